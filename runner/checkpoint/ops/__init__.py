@@ -108,7 +108,7 @@ __all__ = [
     "encode",
 ]
 
-VERSION: Final = 1
+VERSION: Final = 2
 """The highest cluster version that this program knows, and can apply the commands of."""
 
 

@@ -52,4 +52,4 @@ class Program(Checkpoint):
 def as_present(command: bytes) -> bytes:
     """Return a command of the next version as the present program reads it."""
     said = ops._decoder.decode(command)
-    return command if said.version == PRESENT else ops.encode(replace(said, version=PRESENT))
+    return command if said.version <= PRESENT else ops.encode(replace(said, version=PRESENT))

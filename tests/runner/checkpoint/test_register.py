@@ -69,8 +69,9 @@ def test_bytes_that_are_no_command_stop_the_process(raw: bytes) -> None:
 
 def test_another_version_and_an_unknown_op_stop_the_process() -> None:
     book = owned_book()
-    command = ops.Command(version=2, expect_epoch=1, expect_revision=2, now_ms=0, actor="node1", ops=())
-    with pytest.raises(FailStop, match="version 2"):
+    later = ops.VERSION + 1
+    command = ops.Command(version=later, expect_epoch=1, expect_revision=2, now_ms=0, actor="node1", ops=())
+    with pytest.raises(FailStop, match=f"version {later}"):
         book.machine.apply(book.db, ops.encode(command))
     known = msgspec.to_builtins(msgspec.structs.replace(command, version=1))
     with pytest.raises(FailStop, match="cannot be read"):
