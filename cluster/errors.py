@@ -1,4 +1,4 @@
-"""The three outcomes of a proposal (docs/design.md, What a caller gets), and the errors that end a start or the process.
+"""The three outcomes of a proposal (docs/design/architecture.md, What a caller gets), and the errors that end a start or the process.
 
 A write that has begun must succeed or end the process (`must_succeed`): memory never leads the disk, and a failed fsync is
 never tried again.
@@ -11,7 +11,7 @@ from enum import Enum
 from typing import Final
 
 REPLACE_DISK: Final = "replace this voter's disk"
-RESTORE: Final = "restore a backup (docs/backup.md)"
+RESTORE: Final = "restore a backup (docs/how-to/backup.md)"
 """What helps where the other does not: only other voters can accept a new disk."""
 
 

@@ -1,6 +1,6 @@
 """Who may ask for what: every path of every listener, and of a runner's standard input.
 
-A listener serves no path that is not in here. `docs/authorization.md` is printed from these tables.
+A listener serves no path that is not in here. `docs/reference/authentication.md` is printed from these tables.
 """
 
 from collections.abc import Mapping

@@ -1,4 +1,4 @@
-"""What names and ids look like, and how each is made (docs/design.md, Identity and keys)."""
+"""What names and ids look like, and how each is made (docs/design/architecture.md, Identity and keys)."""
 
 import hashlib
 import re

@@ -1,7 +1,7 @@
 """An image: all tables of a checkpoint in one file that any program can read; what `fencepost backup` writes.
 
 An image is a stream of records. Each record is a msgpack array: the CRC-32 of some bytes, and these bytes, which are msgpack
-too. So the published `msgpack` library reads an image in three lines (`docs/backup.md`). The records are, in this order:
+too. So the published `msgpack` library reads an image in three lines (`docs/how-to/backup.md`). The records are, in this order:
 
 - one `Origin`;
 - for each table one `Table`, and then its rows in the order of their keys, some in each record;

@@ -65,7 +65,7 @@ paths:
     get:
       operationId: metrics
       summary: "The asked voter's numbers, as Prometheus reads them"
-      description: "docs/monitoring.md names each."
+      description: "docs/how-to/monitoring.md names each."
       security: [{"bearer": ["operator"]}, {"bearer": ["recovery"]}, {"bearer": ["viewer"]}]
       parameters: [{"$ref": "#/components/parameters/schedules"}]
       responses:
@@ -566,9 +566,9 @@ paths:
       operationId: apply
       summary: "Create or change schedules, rules, endpoints and pools"
       description: >-
-        All or none of it takes effect; what the body does not name is left alone. docs/schedule-file.md has
-        the range of each number; what is out of it is answered 422. A credential for some namespaces may name
-        no other one (403).
+        All or none of it takes effect; what the body does not name is left alone.
+        docs/reference/schedule-file.md has the range of each number; what is out of it is answered 422. A
+        credential for some namespaces may name no other one (403).
       security: [{"bearer": ["operator"]}]
       parameters:
         - $ref: "#/components/parameters/dry_run"
@@ -1051,8 +1051,9 @@ paths:
       summary: "A copy of the asked voter's own tables, to make a backup of"
       description: >-
         Never passed on to the owner. An SQLite database whose tables may differ between versions of this
-        program; `fencepost backup` makes a file of it that any program reads (docs/backup.md). Everything
-        that people wrote into schedules is in it. This takes a credential for all namespaces (403).
+        program; `fencepost backup` makes a file of it that any program reads (docs/how-to/backup.md).
+        Everything that people wrote into schedules is in it. This takes a credential for all namespaces
+        (403).
       security: [{"bearer": ["operator"]}]
       responses:
         "200":
@@ -1616,7 +1617,7 @@ components:
       description: >-
         A fresh UUIDv7 for each change, in lower case, minted at most an hour ahead and less than 7 days ago.
         A repeat with the same key and the same request changes nothing, and gets the first answer again.
-        docs/authorization.md makes one in a shell.
+        docs/reference/authentication.md makes one in a shell.
       schema:
         type: string
         pattern: "^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$"
@@ -1627,7 +1628,8 @@ components:
       description: >-
         A fresh UUIDv7 for each change, in lower case, minted at most an hour ahead and less than 7 days ago.
         A repeat with the same key and the same request changes nothing, and gets the first answer again.
-        docs/authorization.md makes one in a shell. With `dry_run` nothing changes, and no key is needed.
+        docs/reference/authentication.md makes one in a shell. With `dry_run` nothing changes, and no key is
+        needed.
       schema:
         type: string
         pattern: "^[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$"
@@ -1678,7 +1680,7 @@ components:
       description: "The body is no JSON by its Content-Type."
       content: {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
     Misdirected:
-      description: "The voter does not know the name in Host; docs/authorization.md says how to tell it."
+      description: "The voter does not know the name in Host; docs/reference/authentication.md says how to tell it."
       content: {"application/problem+json": {"schema": {"$ref": "#/components/schemas/Problem"}}}
     Unprocessable:
       description: "It could not be meant, whatever the state of things; `detail` says what to correct."
@@ -2991,7 +2993,9 @@ components:
         dst_gap: {"enum": ["next", "skip"], "default": "next"}
         dst_fold: {"enum": ["both", "first", "last"], "default": "first"}
         exclude:
-          description: "when it does not run, as docs/schedule-file.md has it; `calendar:NAME` is one of the body's."
+          description: >-
+            when it does not run, as docs/reference/schedule-file.md has it; `calendar:NAME` is one of the
+            body's.
           type: array
           items: {"type": "string"}
           default: []
@@ -3109,7 +3113,9 @@ components:
         dst_gap: {"enum": ["next", "skip"]}
         dst_fold: {"enum": ["both", "first", "last"]}
         exclude:
-          description: "when it does not run, as docs/schedule-file.md has it; `calendar:NAME` is one of the body's."
+          description: >-
+            when it does not run, as docs/reference/schedule-file.md has it; `calendar:NAME` is one of the
+            body's.
           type: array
           items: {"type": "string"}
         catch_up:

@@ -5,7 +5,7 @@ info:
   version: "1"
   description: >-
     What Fencepost sends to the endpoints of tenants. You may receive a request more than once; deduplicate on
-    X-Idempotency-Key. docs/tenants.md shows how, in any language.
+    X-Idempotency-Key. docs/how-to/receive-webhooks.md shows how, in any language.
 webhooks:
   delivery:
     post:

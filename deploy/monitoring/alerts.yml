@@ -26,7 +26,7 @@ groups:
           summary: Voter {{ $labels.voter }} is away. Work goes on, but not if one more of three fails.
           description: >-
             On its host: `systemctl status fencepost-runner@{{ $labels.voter }}` and `journalctl -u fencepost-runner@{{ $labels.voter }} -n 50`. Start it again, or mend the network.
-            If its disk is lost, do not start it with an empty one: docs/replace-a-voter.md.
+            If its disk is lost, do not start it with an empty one: docs/how-to/replace-a-voter.md.
 
       - alert: FencepostVoterNotReady
         expr: fencepost_trouble == 1
@@ -80,7 +80,7 @@ groups:
           summary: The certificate of {{ $labels.holder }} lasts {{ $value }} more days. Then hosts no longer speak with each other.
           description: >-
             A voter renews its own long before: its log says why not. `fencepost doctor` on its host names what ends.
-            That of the authority lasts 20 years, and is replaced by hand: docs/tls.md.
+            That of the authority lasts 20 years, and is replaced by hand: docs/how-to/tls.md.
 
       - alert: FencepostWorkerAway
         expr: >-
@@ -138,7 +138,7 @@ groups:
           summary: No backup has been taken for two days.
           description: >-
             `fencepost backup --into /var/backups/fencepost` on a voter's host takes one now, and says what is in its way.
-            docs/backup.md has a schedule that takes one each night.
+            docs/how-to/backup.md has a schedule that takes one each night.
 
       - alert: FencepostFrozen
         expr: max without (instance) (fencepost_frozen) == 1

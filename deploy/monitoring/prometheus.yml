@@ -8,10 +8,10 @@ rule_files: [alerts.yml]
 scrape_configs:
   - job_name: fencepost
     # The token of a credential that only reads: `fencepost credential add prometheus --role viewer` on a voter's host, and
-    # `fencepost join` there, which writes it to credentials/prometheus.token (docs/credentials.md).
+    # `fencepost join` there, which writes it to credentials/prometheus.token (docs/how-to/credentials.md).
     authorization:
       credentials_file: /etc/prometheus/fencepost.token
-    # Both where the hosts speak TLS (docs/tls.md), as `fencepost init --host` has it; else neither.
+    # Both where the hosts speak TLS (docs/how-to/tls.md), as `fencepost init --host` has it; else neither.
     scheme: https
     tls_config: {ca_file: /etc/prometheus/fencepost-ca.pem} # the cluster's credentials/ca.pem
     # More than 1,000 schedules? `fencepost_schedules_left_out` counts those without series. This asks for up to 10,000:

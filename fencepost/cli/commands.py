@@ -199,7 +199,7 @@ def _add_restore(commands: Commands) -> None:
     restore = commands.add_parser(
         "restore",
         help=what,
-        description=f"{what}; refuses while one answers. Three options state that they are gone (docs/backup.md).",
+        description=f"{what}; refuses while one answers. Three options state that they are gone (docs/how-to/backup.md).",
     )
     restore.add_argument("backup", metavar="BACKUP", type=Path, help="a file that `fencepost backup` wrote")
     restore.add_argument("folder", metavar="DIR", type=Path, help="of the cluster, as `fencepost init` made it")
@@ -214,7 +214,9 @@ def _add_restore(commands: Commands) -> None:
 
 def _add_grow(commands: Commands) -> None:
     what = "make three voters of one that is alone and stopped; nothing on record is lost"
-    grow = commands.add_parser("grow", help=what, description=f"{what} (docs/grow.md). Cut off, it can be repeated.")
+    grow = commands.add_parser(
+        "grow", help=what, description=f"{what} (docs/how-to/grow.md). Cut off, it can be repeated."
+    )
     where = f"the cluster's folder (default {FOLDER}, as `fencepost dev` made it)"
     grow.add_argument("folder", metavar="DIR", type=Path, nargs="?", default=Path(FOLDER), help=where)
     what = "where a voter is reached and listens, with TLS; name all three, or none if they stay on this machine"

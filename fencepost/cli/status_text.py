@@ -23,7 +23,7 @@ _CLOCKS: Final = {
         " Set wrong ones right. If they are right, `fencepost trigger` runs what cannot wait."
     ),
 }
-_NO_BACKUP: Final = "No backup is on record: docs/backup.md says how to have one taken each night."
+_NO_BACKUP: Final = "No backup is on record: docs/how-to/backup.md says how to have one taken each night."
 _DETAILS: Final = (
     "cluster_id",
     "generation",
@@ -150,7 +150,7 @@ def _strange(answer: Row) -> Iterator[str]:
         own, names = cell(answer["node"]), ", ".join(strange)
         yield (
             f"- {names}: not of the restore that made {own}. Keep the folders that one host's restore made, and bring"
-            " each to its own host: docs/backup.md."
+            " each to its own host: docs/how-to/backup.md."
         )
 
 
@@ -171,7 +171,7 @@ def _away(answer: Row) -> Iterator[str]:
     todo = (
         "Start its runner again, or mend the network" if len(away) == 1 else "Start their runners, or mend the network"
     )
-    yield f"- {are}; {stops}. {todo}; if a disk or a host is lost: docs/replace-a-voter.md."
+    yield f"- {are}; {stops}. {todo}; if a disk or a host is lost: docs/how-to/replace-a-voter.md."
 
 
 def _out_of_contact(answer: Row) -> Iterator[str]:
@@ -248,7 +248,7 @@ def _ending(answer: Row) -> Iterator[str]:
             when = f"ends in {days} days" if days > 0 else "has ended, or ends today"
             todo = f"the log of {answer['node']} says why it is not renewed"
             if holder == "authority":
-                todo = "all others end with it: docs/tls.md says how to replace it"
+                todo = "all others end with it: docs/how-to/tls.md says how to replace it"
             yield f"- The certificate of {holder} {when}; {todo}."
 
 
@@ -259,7 +259,7 @@ def _upgrading(answer: Row) -> Iterator[str]:
     if newer:
         yield Waits(
             f"An upgrade is under way: {', '.join(newer)} can do more than the others. What is new has to wait until all voters"
-            " run the new program; then none can go back: docs/upgrade.md."
+            " run the new program; then none can go back: docs/how-to/upgrade.md."
         )
 
 

@@ -156,7 +156,7 @@ def _refuse_living(voters: Mapping[str, str], answers: Callable[[str], bool]) ->
     if living := [f"{name} ({url})" for name, url in sorted(voters.items()) if answers(url)]:
         raise Failure(
             f"still answering: {', '.join(living)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
-            " them, and replace the disk of each other one (docs/replace-a-voter.md). If not, stop what answers, and say"
+            " them, and replace the disk of each other one (docs/how-to/replace-a-voter.md). If not, stop what answers, and say"
             " this again. Nothing was changed"
         )
 

@@ -118,6 +118,6 @@ def demand_encryption(file: TomlFile, name: str, host: str, insecure_network: In
         raise file.mistake(
             ("listen", name),
             f"listen.{name} leaves this machine in clear text; "
-            "`fencepost init --host …` makes a cluster with TLS, and docs/tls.md shows how to add [tls] to this one. "
+            "`fencepost init --host …` makes a cluster with TLS, and docs/how-to/tls.md shows how to add [tls] to this one. "
             f'If the network itself encrypts, such as WireGuard, say so at the top of the file: insecure_network = "{OWN_ENCRYPTION}"',
         )

@@ -19,7 +19,7 @@ SILENT_POLLS: Final = 2
 _SUFFRAGE: Final = MappingProxyType(
     {
         "catching_up": "it catches up, and does not count yet",
-        "not_accepted": "its disk is not accepted: docs/replace-a-voter.md",
+        "not_accepted": "its disk is not accepted: docs/how-to/replace-a-voter.md",
         "retired": "its disk was replaced",
     }
 )

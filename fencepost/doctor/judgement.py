@@ -290,7 +290,11 @@ def _certificates(certificates: Mapping[str, int]) -> Iterator[Said]:
             yield "certificates", "good", f"the certificate of {holder} lasts {days:,} days"
         else:
             ends = f"ends in {days} days" if days > 0 else "has ended, or ends today"
-            yield "certificates", "wrong", f"the certificate of {holder} {ends}: docs/tls.md says how to replace it"
+            yield (
+                "certificates",
+                "wrong",
+                f"the certificate of {holder} {ends}: docs/how-to/tls.md says how to replace it",
+            )
 
 
 def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Said]:
@@ -308,7 +312,7 @@ def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Said]:
         yield (
             "certificates",
             "wrong",
-            f"its certificate is that of {others[0]}: give it the one of {config.name} (docs/tls.md)",
+            f"its certificate is that of {others[0]}: give it the one of {config.name} (docs/how-to/tls.md)",
         )
     else:
         yield from _certificates(facts.certificates)

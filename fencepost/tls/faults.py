@@ -14,7 +14,7 @@ _FOREIGN: Final = "its certificate is of another authority: both hosts need the 
 _VERIFY: Final[Mapping[int, str]] = MappingProxyType(
     {  # OpenSSL's X509_V_ERR_…
         9: f"its certificate is not valid yet: {_CLOCK}",
-        10: f"its certificate has ended: {_CLOCK}; a worker that was off for most of a year needs a new one (docs/tls.md)",
+        10: f"its certificate has ended: {_CLOCK}; a worker that was off for most of a year needs a new one (docs/how-to/tls.md)",
         18: _FOREIGN,
         19: _FOREIGN,
         20: _FOREIGN,

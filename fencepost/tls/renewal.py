@@ -108,7 +108,11 @@ class Renewal:
         if why != self._why:
             self._why = why
             has_ended = self._shown is not None and self._shown.ends_ms < self._now_ms()
-            todo = {"todo": "it has ended: set the clock right, or see docs/tls.md for a new one"} if has_ended else {}
+            todo = (
+                {"todo": "it has ended: set the clock right, or see docs/how-to/tls.md for a new one"}
+                if has_ended
+                else {}
+            )
             _log.warning("certificate not renewed", why=why, **_told(self._shown), **todo)
 
 

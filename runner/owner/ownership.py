@@ -1,4 +1,4 @@
-"""From leadership to ownership and back: barrier, read, acquire, only then drive (docs/design.md, Ownership)."""
+"""From leadership to ownership and back: barrier, read, acquire, only then drive (docs/design/architecture.md, Ownership)."""
 
 import asyncio
 import math

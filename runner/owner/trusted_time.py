@@ -1,4 +1,4 @@
-"""The owner's `now`: the median of the voters' clocks, and when not to believe it (docs/design.md, Time). Pure.
+"""The owner's `now`: the median of the voters' clocks, and when not to believe it (docs/design/architecture.md, Time). Pure.
 
 No single clock decides when work is due. A step of the median, wall advance minus monotonic advance, is believed
 only once the clocks of a majority have agreed for a while; until then `now` runs on by the monotonic clock alone, so

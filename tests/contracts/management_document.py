@@ -77,7 +77,11 @@ PROBLEMS: Final[dict[int, tuple[str, str, dict[str, Any]]]] = {
     410: ("Gone", "Nothing of it is kept any more.", {}),
     413: ("TooLarge", "The body is longer than the limit, or holds more than one command can.", {}),
     415: ("UnsupportedMediaType", "The body is no JSON by its Content-Type.", {}),
-    421: ("Misdirected", "The voter does not know the name in Host; docs/authorization.md says how to tell it.", {}),
+    421: (
+        "Misdirected",
+        "The voter does not know the name in Host; docs/reference/authentication.md says how to tell it.",
+        {},
+    ),
     422: (
         "Unprocessable",
         "It could not be meant, whatever the state of things; `detail` says what to correct.",

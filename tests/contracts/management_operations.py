@@ -80,7 +80,7 @@ OPERATIONS: Final = {
     ("GET", "/metrics"): Operation(
         "metrics",
         "The asked voter's numbers, as Prometheus reads them",
-        "docs/monitoring.md names each.",
+        "docs/how-to/monitoring.md names each.",
         takes=("schedules",),
     ),
     ("GET", "/v1/status"): Operation(
@@ -204,7 +204,7 @@ OPERATIONS: Final = {
         bodies.ApplyBody,
         answers.Applied,
         PreviewForm,
-        description="All or none of it takes effect; what the body does not name is left alone. docs/schedule-file.md has the range of each number; what is out of it is answered 422.",
+        description="All or none of it takes effect; what the body does not name is left alone. docs/reference/schedule-file.md has the range of each number; what is out of it is answered 422.",
         takes=("dry_run",),
         refusals="409 422",
         stale=True,
@@ -288,7 +288,7 @@ OPERATIONS: Final = {
     ("GET", "/v1/backup"): Operation(
         "copy_tables",
         "A copy of the asked voter's own tables, to make a backup of",
-        "Never passed on to the owner. An SQLite database whose tables may differ between versions of this program; `fencepost backup` makes a file of it that any program reads (docs/backup.md). Everything that people wrote into schedules is in it.",
+        "Never passed on to the owner. An SQLite database whose tables may differ between versions of this program; `fencepost backup` makes a file of it that any program reads (docs/how-to/backup.md). Everything that people wrote into schedules is in it.",
         stale=True,
         file=SQLITE,
     ),

@@ -107,7 +107,7 @@ IN_PATHS: Final = {
 
 _FRESH: Final = (
     "A fresh UUIDv7 for each change, in lower case, minted at most an hour ahead and less than 7 days ago. A repeat with the"
-    " same key and the same request changes nothing, and gets the first answer again. docs/authorization.md makes one in a"
+    " same key and the same request changes nothing, and gets the first answer again. docs/reference/authentication.md makes one in a"
     " shell."
 )
 _UUID7: Final = {

@@ -11,7 +11,7 @@ from tests.contracts.yaml_text import yaml_text
 
 ABOUT: Final = (
     "What Fencepost sends to the endpoints of tenants. You may receive a request more than once; deduplicate on"
-    " X-Idempotency-Key. docs/tenants.md shows how, in any language."
+    " X-Idempotency-Key. docs/how-to/receive-webhooks.md shows how, in any language."
 )
 DELIVERY: Final = (
     "Each planned instant of a schedule is sent at least once: again and again until you answer with a 2xx, for 24 hours"

@@ -1,6 +1,6 @@
 """`deploy/README.md` to the letter, on three hosts with systemd and a network between them.
 
-Then all voters are lost, and `docs/backup.md` brings the cluster back; then one host dies.
+Then all voters are lost, and `docs/how-to/backup.md` brings the cluster back; then one host dies.
 """
 
 import json
@@ -26,7 +26,7 @@ PAGE = (ROOT / "deploy" / "README.md").read_text()
 
 def restore(first: Host) -> None:
     """Bring the cluster back out of a backup, with the lines of the page as one script."""
-    page = (ROOT / "docs" / "backup.md").read_text()
+    page = (ROOT / "docs" / "how-to" / "backup.md").read_text()
     lines = page.partition("\n### On three hosts\n")[2].partition("\n### ")[0].splitlines()
     first.run("\n".join(["set -e", *(line.removeprefix("$ ") for line in lines if line.startswith("$ "))]))
 

@@ -1,4 +1,4 @@
-"""`docs/grow.md` to the letter, from `fencepost up` on one host to three hosts with systemd; then the first one dies."""
+"""`docs/how-to/grow.md` to the letter, from `fencepost up` on one host to three hosts with systemd; then the first one dies."""
 
 import re
 from contextlib import ExitStack
@@ -27,7 +27,9 @@ command.argv = ["hostname"]
 
 
 def test_up_on_one_host_becomes_three(package: Path, network: Namespaces, tmp_path: Path) -> None:
-    section = (ROOT / "docs" / "grow.md").read_text().partition("\n## On three hosts\n")[2].partition("\n## ")[0]
+    section = (
+        (ROOT / "docs" / "how-to" / "grow.md").read_text().partition("\n## On three hosts\n")[2].partition("\n## ")[0]
+    )
     (block,) = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
     with ExitStack() as up:
         hosts = {name: up.enter_context(running_host(tmp_path / name, name, at)) for name, at in network.spaces.items()}

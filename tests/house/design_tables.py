@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.states import attempt, attempt_commands, run
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Reason
 
 DOCS = Path(__file__).parents[2] / "docs"
-PAGE = DOCS / "design.md"
-PAGES = {PAGE: ["attempts", "runs"], DOCS / "authorization.md": ["access"]}
+PAGE = DOCS / "design" / "architecture.md"
+PAGES = {PAGE: ["attempts", "runs"], DOCS / "reference" / "authentication.md": ["access"]}
 """The tables of each page."""
 TABLE = re.compile(r"(<!-- printed: (\w+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
 

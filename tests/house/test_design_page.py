@@ -1,4 +1,4 @@
-"""`docs/design.md`, the tables of other pages and the glossary say what the code says."""
+"""`docs/design/architecture.md`, the tables of other pages and the glossary say what the code says."""
 
 import re
 from itertools import chain
@@ -9,7 +9,7 @@ from fencepost.runner.settings import Timing as OwnerTiming
 from fencepost.worker.timing import Timing as WorkerTiming
 from tests.house.design_tables import PAGE, PAGES, TABLE, renewed
 
-GLOSSARY = Path(__file__).parents[2] / "docs" / "glossary.md"
+GLOSSARY = Path(__file__).parents[2] / "docs" / "reference" / "glossary.md"
 
 
 def test_the_printed_tables_are_those_of_the_code() -> None:

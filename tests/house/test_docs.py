@@ -17,7 +17,7 @@ ROOT = Path(__file__).parents[2]
 
 
 def test_the_vector_of_the_semantics_page() -> None:
-    text = (ROOT / "docs" / "semantics.md").read_text()
+    text = (ROOT / "docs" / "reference" / "run-states.md").read_text()
     rows = dict(re.findall(r"^\| ([a-z_ ]+) \| `([^`]+)` \|$", text, re.MULTILINE))
     instant_ms = int(datetime.fromisoformat(rows["occurrence"]).timestamp() * 1000)
     assert ids.run_id(rows["cluster_id"], rows["schedule_id"], rows["occurrence"], instant_ms) == rows["run_id"]
@@ -25,7 +25,7 @@ def test_the_vector_of_the_semantics_page() -> None:
 
 
 def test_every_test_that_the_feature_status_names_exists() -> None:
-    text = (ROOT / "docs" / "feature-status.md").read_text()
+    text = (ROOT / "docs" / "reference" / "limitations.md").read_text()
     cells = [line.rsplit("|", 2)[1] for line in text.splitlines() if line.startswith("| ")]
     named = [path for cell in cells for path in re.findall(r"`(\w+/[^`]*)`", cell)]
     assert named
@@ -33,7 +33,7 @@ def test_every_test_that_the_feature_status_names_exists() -> None:
 
 
 def test_every_shipped_row_names_a_test() -> None:
-    text = (ROOT / "docs" / "feature-status.md").read_text()
+    text = (ROOT / "docs" / "reference" / "limitations.md").read_text()
     rows = [line for line in text.splitlines() if re.search(r"\| shipped\b", line)]
     assert rows
     assert not [row for row in rows if "`" not in row.rsplit("|", 2)[1] and "by hand" not in row]
@@ -57,7 +57,7 @@ def test_an_administrator_reads_what_is_not_promised_before_the_first_command() 
 
 @pytest.mark.skipif(shutil.which("curl") is None, reason="the lines are for curl")
 def test_a_change_by_curl_has_a_key_that_a_voter_takes(tmp_path: Path) -> None:
-    text = (ROOT / "docs" / "authorization.md").read_text()
+    text = (ROOT / "docs" / "reference" / "authentication.md").read_text()
     (lines,) = re.findall(r"^```sh\n(.*?)^```$", text, re.MULTILINE | re.DOTALL)
     token = tmp_path / "operator.token"
     token.write_text("a-token\n")

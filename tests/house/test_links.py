@@ -1,6 +1,6 @@
 """What pages and comments point to is there.
 
-A comment cites a heading of a page as (docs/design.md, Invariants): as far as its first comma, and to the letter.
+A comment cites a heading of a page as (docs/design/architecture.md, Invariants): as far as its first comma, and to the letter.
 """
 
 import re

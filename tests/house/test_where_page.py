@@ -1,11 +1,11 @@
-"""`docs/where.md` answers with files and names that are there."""
+"""`CONTRIBUTING.md` answers with files and names that are there."""
 
 import ast
 import re
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-PAGE = (ROOT / "docs" / "where.md").read_text()
+PAGE = (ROOT / "CONTRIBUTING.md").read_text()
 
 
 def names_in(body: list[ast.stmt], above: str = "") -> set[str]:

@@ -1,4 +1,4 @@
-"""Backups of a cluster that runs: by the schedule of docs/backup.md, and of a voter that has lost all others."""
+"""Backups of a cluster that runs: by the schedule of docs/how-to/backup.md, and of a voter that has lost all others."""
 
 import re
 import shutil
@@ -15,7 +15,7 @@ from tests.rigs.processes import ENVIRON, ROOT, Cluster, running_cluster, wait_f
 
 pytestmark = pytest.mark.processes
 
-PAGE = (ROOT / "docs" / "backup.md").read_text()
+PAGE = (ROOT / "docs" / "how-to" / "backup.md").read_text()
 
 
 def block(kind: str) -> str:

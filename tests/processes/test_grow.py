@@ -1,4 +1,4 @@
-"""`docs/grow.md` to the letter: what one voter had on record, and what ran, goes on with three."""
+"""`docs/how-to/grow.md` to the letter: what one voter had on record, and what ran, goes on with three."""
 
 import json
 import os
@@ -33,7 +33,7 @@ command = {{ argv = ["sh", "-c", "echo $FENCEPOST_FENCING_TOKEN"] }}
 
 def commands(heading: str) -> list[str]:
     """Return the commands below a heading of the page, one a line."""
-    section = (ROOT / "docs" / "grow.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    section = (ROOT / "docs" / "how-to" / "grow.md").read_text().partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     (block,) = re.findall(r"```console\n(.*?)```", section, re.DOTALL)
     return [line.removeprefix("$ ") for line in block.splitlines()]
 

@@ -1,4 +1,4 @@
-"""A voter's folder is removed, and docs/replace-a-voter.md is followed: then any other voter may be lost."""
+"""A voter's folder is removed, and docs/how-to/replace-a-voter.md is followed: then any other voter may be lost."""
 
 import re
 import shlex
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
 def steps() -> list[list[str]]:
     """Return the commands of the page, one a line, as a shell would part them."""
-    page = (ROOT / "docs" / "replace-a-voter.md").read_text()
+    page = (ROOT / "docs" / "how-to" / "replace-a-voter.md").read_text()
     (block,) = re.findall(r"```console\n(.*?)```", page, re.DOTALL)
     return [shlex.split(line.removeprefix("$ ")) for line in block.splitlines()]
 

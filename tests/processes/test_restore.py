@@ -1,4 +1,4 @@
-"""A backup is taken under load, all voters are lost for good, and docs/backup.md is followed: workers go on, and nothing runs twice."""
+"""A backup is taken under load, all voters are lost for good, and docs/how-to/backup.md is followed: workers go on, and nothing runs twice."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from tests.rigs.side_effects import LINE, UNTIL_LET_GO, command_schedule, launch
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(300)]
 
-PAGE = (ROOT / "docs" / "backup.md").read_text()
+PAGE = (ROOT / "docs" / "how-to" / "backup.md").read_text()
 SCHEDULES = "".join(
     (
         *(command_schedule(f"tick{n}", f"cd {{folder}} && {LINE}") for n in range(4)),

@@ -1,4 +1,4 @@
-"""Python functions in programs of somebody else: the examples of `docs/python.md`, several copies of them, and their ends."""
+"""Python functions in programs of somebody else: the examples of `docs/tutorial/python-tasks.md`, several copies of them, and their ends."""
 
 import os
 import re
@@ -14,7 +14,7 @@ import pytest
 
 from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, Cluster, running_cluster, wait_for
 
-PAGE = (ROOT / "docs" / "python.md").read_text()
+PAGE = (ROOT / "docs" / "tutorial" / "python-tasks.md").read_text()
 BLOCKS = dict(re.findall(r"^```\w+\n# ([\w.]+)\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL))
 
 pytestmark = pytest.mark.processes

@@ -1,4 +1,4 @@
-"""The pictures of docs/console.md, made anew: `PYTHONPATH=.venv/host python -m tests.rigs.console_pictures [FOLDER]`.
+"""The pictures of docs/how-to/console.md, made anew: `PYTHONPATH=.venv/host python -m tests.rigs.console_pictures [FOLDER]`.
 
 Without a folder it writes the few that the page shows; with one, every page in every size, light and dark, to look at.
 """

@@ -1,10 +1,10 @@
-"""The program texts of `docs/tenants.md`."""
+"""The program texts of `docs/how-to/receive-webhooks.md`."""
 
 import re
 from pathlib import Path
 from typing import Final
 
-PAGE: Final = Path(__file__).parents[2] / "docs" / "tenants.md"
+PAGE: Final = Path(__file__).parents[2] / "docs" / "how-to" / "receive-webhooks.md"
 
 
 def blocks(language: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""What `docs/tenants.md` tells tenants to write receives what a worker sends."""
+"""What `docs/how-to/receive-webhooks.md` tells tenants to write receives what a worker sends."""
 
 import os
 import sqlite3

@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-_INSTANT_DIGITS: Final = 12  # of a run id: its instant in milliseconds (docs/semantics.md, Run ids)
+_INSTANT_DIGITS: Final = 12  # of a run id: its instant in milliseconds (docs/reference/run-states.md, Run ids)
 
 
 class OutputFolder:

@@ -13,7 +13,7 @@ from fencepost.console.times import moment
 ROWS: Final = 100
 """More workers are shown to who asks for them."""
 BACKUP_OLD: Final = timedelta(days=2)
-"""As the alert of docs/monitoring.md has it."""
+"""As the alert of docs/how-to/monitoring.md has it."""
 FRESH_S: Final = 2.0
 
 

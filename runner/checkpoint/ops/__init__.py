@@ -1,4 +1,4 @@
-"""The operations of a command, and their bytes in the log (docs/design.md, Ownership).
+"""The operations of a command, and their bytes in the log (docs/design/architecture.md, Ownership).
 
 A command is one compare-and-set: if epoch or revision differ nothing is applied; otherwise every op is applied or
 refused on its own and sees the ops before it. Everything an op needs is in it: apply has no clock and draws nothing.

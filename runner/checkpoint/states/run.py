@@ -1,4 +1,4 @@
-"""The state machine of a run: its state follows from its attempts and its own decisions (docs/design.md, Runs).
+"""The state machine of a run: its state follows from its attempts and its own decisions (docs/design/architecture.md, Runs).
 
 `conclude` is that function. `MOVES` says which reasons may move a run out of which state, and to where; `step` applies
 one, its consequences for the attempts included.

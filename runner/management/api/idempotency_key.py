@@ -1,4 +1,4 @@
-"""Operation keys: what a client mints so that a repeat is known as one (docs/design.md, Identity and keys)."""
+"""Operation keys: what a client mints so that a repeat is known as one (docs/design/architecture.md, Identity and keys)."""
 
 import hashlib
 import sqlite3

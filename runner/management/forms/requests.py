@@ -1,4 +1,4 @@
-"""The request bodies of the management listener, as JSON (docs/design.md, On the wire).
+"""The request bodies of the management listener, as JSON (docs/design/architecture.md, On the wire).
 
 A schedule is written as in its file, with lengths of time as numbers: `every_s`, `retention_s`, `jitter_ms`, `timeout_ms`
 in the command, `backoff_ms` and `max_ms` in `retry`, `window_s` in `catch_up`.
@@ -89,7 +89,7 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
         start: nothing is planned before this instant, written as in `at`.
         end: nothing is planned after it.
         max_runs: how many planned occurrences become runs in all; null for no limit.
-        exclude: when it does not run, as docs/schedule-file.md has it; `calendar:NAME` is one of the body's.
+        exclude: when it does not run, as docs/reference/schedule-file.md has it; `calendar:NAME` is one of the body's.
         jitter_ms: by how much a start may be delayed.
         catch_up: goes with all but a webhook, as do `overlap` and `on_unknown`; null for the default.
         deadline_s: goes with a webhook: until when each delivery is tried, from its instant on.

@@ -193,7 +193,10 @@ def test_status_says_whose_runners_to_start_while_nobody_decides() -> None:
     voters = [{"name": f"node{n}", "connected": n == 3, "applied_index": 11} for n in (1, 2, 3)]
     said = plain(status_text.headline(STATUS | {"owner": None, "voters": voters}))
     assert "\n- node1, node2 are away; it takes 2 of 3 voters to decide, and all of them the first time." in said
-    assert " Start their runners, or mend the network; if a disk or a host is lost: docs/replace-a-voter.md." in said
+    assert (
+        " Start their runners, or mend the network; if a disk or a host is lost: docs/how-to/replace-a-voter.md."
+        in said
+    )
 
 
 def test_status_says_what_a_voter_with_a_full_disk_does_not_do() -> None:
@@ -317,7 +320,7 @@ def test_status_says_which_certificates_end_soon() -> None:
 
     assert needs(authority=7_000, node2=243) == ["Nothing needs a human."]
     assert needs(authority=59, node2=-1) == [
-        "- The certificate of authority ends in 59 days; all others end with it: docs/tls.md says how to replace it.",
+        "- The certificate of authority ends in 59 days; all others end with it: docs/how-to/tls.md says how to replace it.",
         "- The certificate of node2 has ended, or ends today; the log of node2 says why it is not renewed.",
     ]
 

@@ -1,4 +1,4 @@
-"""`docs/configuration.md` has a row for each key that the files may hold, with its kind, its default and why one would change it."""
+"""`docs/reference/configuration.md` has a row for each key that the files may hold, with its kind, its default and why one would change it."""
 
 import dataclasses
 import re
@@ -17,7 +17,7 @@ from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.places import MAX_PLACES
 from fencepost.worker.timing import Timing as WorkerTiming
 
-PAGE = (Path(__file__).parents[3] / "docs" / "configuration.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "reference" / "configuration.md").read_text()
 FORMS = {
     "## `nodeN.toml`": files._NodeForm,
     "### `[listen]`": files._ListenForm,

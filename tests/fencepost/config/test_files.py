@@ -145,7 +145,9 @@ def test_a_worker_file_that_cannot_be_meant_so(folder: Path, old: str, new: str,
 
 def test_one_number_is_for_all_work_and_a_table_gives_places_to_kinds_and_pools(folder: Path) -> None:
     assert load_worker(folder / "worker.toml").places == Places(8)
-    (example,) = re.findall(r"^slots = .*$", (ROOT / "docs" / "configuration.md").read_text(), re.MULTILINE)
+    (example,) = re.findall(
+        r"^slots = .*$", (ROOT / "docs" / "reference" / "configuration.md").read_text(), re.MULTILINE
+    )
     path = changed(folder / "worker.toml", "slots = 8", example)
     stated = load_worker(changed(path, '["default"]', '["default", "gpu"]')).places
     assert stated == Places(20, {"command": 8, "remote": 2_000}, {"gpu": 1})

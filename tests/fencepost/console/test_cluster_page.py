@@ -131,10 +131,10 @@ async def test_a_backup_is_old_after_two_days() -> None:
         await site.sign_in()
         said = shown(await site.get("cluster"), "state")
         assert "Last backup 03:12:40 , 42 min ago" in said
-        assert "docs/backup.md" not in said
+        assert "docs/how-to/backup.md" not in said
     async with console(voters, now_ms=lambda: at_ms + 49 * 3_600_000) as site:
         await site.sign_in()
-        assert "docs/backup.md" in shown(await site.get("cluster"), "state")
+        assert "docs/how-to/backup.md" in shown(await site.get("cluster"), "state")
 
 
 async def test_a_freeze_has_a_question_of_its_own_and_ends_by_another(voters: tuple[Voter, Voter]) -> None:

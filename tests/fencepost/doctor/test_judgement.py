@@ -237,7 +237,7 @@ def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
         return [line for line in said if "certificate" in line]
 
     assert "the certificate of the authority lasts 7,299 days" in lines(7_299)[0]
-    assert "the certificate of the authority ends in 59 days: docs/tls.md" in lines(59)[0]
+    assert "the certificate of the authority ends in 59 days: docs/how-to/tls.md" in lines(59)[0]
     foreign = Answer(how="broken", why="its certificate is of another authority: take ca.pem")
     assert "node2 at http://10.0.0.2:7101: its certificate is of another authority" in told(
         node(ALL | {"node2": foreign})
@@ -247,7 +247,7 @@ def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
 def test_a_worker_with_the_certificate_of_another_one() -> None:
     turned_away = Answer(how="answered", status=403)
     said = told(worker(turned_away, NOT_FOUND, certificates={"w2": 300}))
-    assert "wrong  worker.toml: its certificate is that of w2: give it the one of w1 (docs/tls.md).\n" in said
+    assert "wrong  worker.toml: its certificate is that of w2: give it the one of w1 (docs/how-to/tls.md).\n" in said
     assert (
         "wrong  worker.toml: a voter at http://10.0.0.1:7201 takes this credential only with the certificate of" in said
     )

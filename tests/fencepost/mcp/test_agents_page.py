@@ -1,4 +1,4 @@
-"""What docs/agents.md tells people is what they get."""
+"""What docs/how-to/mcp.md tells people is what they get."""
 
 import json
 import re
@@ -9,7 +9,7 @@ from fencepost.mcp.strangers import MARK
 from fencepost.mcp.tools import offered
 from tests.rigs.processes import ROOT
 
-PAGE = (ROOT / "docs" / "agents.md").read_text()
+PAGE = (ROOT / "docs" / "how-to" / "mcp.md").read_text()
 
 
 def test_the_configuration_starts_a_server_that_only_reads() -> None:

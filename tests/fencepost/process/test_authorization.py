@@ -1,4 +1,4 @@
-"""Every path of every listener of a running voter, asked by everybody: the answers are those of docs/authorization.md."""
+"""Every path of every listener of a running voter, asked by everybody: the answers are those of docs/reference/authentication.md."""
 
 import asyncio
 import hashlib

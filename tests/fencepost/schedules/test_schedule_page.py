@@ -1,4 +1,4 @@
-"""`docs/schedule-file.md` and the README's example are fed to the loader that reads people's files."""
+"""`docs/reference/schedule-file.md` and the README's example are fed to the loader that reads people's files."""
 
 import re
 from pathlib import Path
@@ -41,7 +41,7 @@ from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
 
 ROOT = Path(__file__).parents[3]
-PAGE = (ROOT / "docs" / "schedule-file.md").read_text()
+PAGE = (ROOT / "docs" / "reference" / "schedule-file.md").read_text()
 EXAMPLES = re.findall(r"^```toml\n(.*?)^```$", PAGE + (ROOT / "README.md").read_text(), re.MULTILINE | re.DOTALL)
 FORMS = {
     "## `[[schedule]]`": ScheduleBody,

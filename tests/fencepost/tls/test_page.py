@@ -1,4 +1,4 @@
-"""What docs/tls.md has people type makes what our processes take."""
+"""What docs/how-to/tls.md has people type makes what our processes take."""
 
 import re
 import shutil
@@ -14,7 +14,7 @@ from fencepost.tls.contexts import Contexts
 from tests.rigs.certificates import now_ms
 from tests.rigs.configuration import layout, numbers
 
-PAGE = (Path(__file__).parents[3] / "docs" / "tls.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "tls.md").read_text()
 
 
 def blocks(kind: str) -> list[str]:

@@ -1,7 +1,7 @@
 """Whatever is asked of the calendar, whenever and how often: every planned instant is accounted for once, and rightly.
 
 What is planned comes from the oracle, which looks at every minute; what runs of it, from
-the rule of docs/calendar.md, Catch-up, stated again in a few lines.
+the rule of docs/reference/cron-and-time-zones.md, Catch-up, stated again in a few lines.
 """
 
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""`docs/calendar.md`: its commands are run, its tables and limits compared with what the code holds."""
+"""`docs/reference/cron-and-time-zones.md`: its commands are run, its tables and limits compared with what the code holds."""
 
 import doctest
 import re
@@ -12,7 +12,7 @@ from fencepost.runner.calendar import exclusions, jitter, timing, wall
 from fencepost.runner.calendar.expression import ALIASES, MAX_CHARS, parse
 from fencepost.schedules.schedule_file import load_schedules
 
-PAGE = Path(__file__).parents[3] / "docs" / "calendar.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference" / "cron-and-time-zones.md"
 TEXT = PAGE.read_text()
 CONSOLE = re.findall(r"^```console\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
 COMMANDS = [
