@@ -193,17 +193,19 @@ def test_a_leader_counts_itself_only_for_what_is_on_its_disk(tmp_path: Path, mon
     assert counted == [(2, 2), (3, 3)]
 
 
-def test_not_even_a_batch_leaves_before_the_term_is_on_disk(tmp_path: Path) -> None:
-    bench = Bench(tmp_path)
-    for peer in ("node2", "node3"):
-        bench.links[peer] = Watched(peer, f"s-{peer}", bench)
-        bench.replica.connected(bench.links[peer])
-    elect(bench)
-    bench.replica.propose(b"work", lambda _: None)
-    bench.log._claims_unsynced = True  # no way there is known; the rule must hold by itself
-    bench.replica.tick()
-    claims = bench.links["node2"].claims
-    assert claims[-1] == (Append, True, False)
+def test_no_batch_is_sent_before_a_changed_term_is_on_disk(bench: Bench) -> None:
+    term = lead(bench)
+    link = bench.links["node2"]
+    link.frames.clear()
+    # Queued directly: a leader normally queues batches only in ticks that leave its term unchanged.
+    bench.replica._outbox.post("node2", term, Append(1, bench.log.last_index, term, ()))
+    bench.hear("node3", term + 1, Append(1, bench.log.last_index, term, ()), tick=False)
+    step = bench.replica.step()
+    flush = next(step)
+    assert link.frames == []
+    flush()
+    assert list(step) == []
+    assert len(link.sent(Append)) == 1
 
 
 def test_while_a_tick_waits_for_its_disk_callers_queue_and_nothing_is_claimed(bench: Bench) -> None:

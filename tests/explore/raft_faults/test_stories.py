@@ -7,6 +7,7 @@ import pytest
 
 from fencepost.cluster.errors import Applied, NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.messages import Append, Frame, Matched, encode_frame
+from fencepost.cluster.raft.trust import COMPARE_EVERY_S
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from tests.explore.raft_faults.network import End
 from tests.explore.raft_faults.recording import Event, StateWritten
@@ -337,17 +338,21 @@ def test_while_a_missing_voter_could_decide_nobody_stops_but_both_are_in_trouble
     assert [process.replica.status().trouble for process in world.live.values()] == [None, None]
 
 
-@pytest.mark.xfail(reason="the digest is made of commands and their results, not of the tables")
-def test_a_row_that_changed_and_alters_no_later_result_is_noticed(tmp_path: Path) -> None:
+def test_a_corrupted_row_is_served_until_the_next_table_comparison_repairs_it(tmp_path: Path) -> None:
+    """Per-command digests cover results only, so detection waits for the periodic comparison of the tables."""
     world, leader = cluster(tmp_path)
     ops = [world.propose(leader.name) for _ in range(10)]
     assert world.run_until(lambda: world.acknowledged >= set(ops) and world.converged(), 3.0)
     odd = world.live[others(world, leader)[0]]
-    odd.checkpoint._db._db.execute("UPDATE appended SET op = 'rot' WHERE position = 3")
-    for _ in range(30):
-        world.propose(leader.name)
-    world.run(10.0)
-    assert odd.name not in world.live or odd.replica.status().trouble, "it serves what nobody committed"
+    world.run(3.0)
+    assert odd.checkpoint._db._db.execute("UPDATE appended SET op = 'rot' WHERE op = 'op3'").rowcount == 1
+    ops += [world.propose(leader.name) for _ in range(30)]
+    world.run(3.0)
+    assert "rot" in odd.replica.read(appended)
+    assert odd.replica.status().trouble is None
+    assert world.run_until(lambda: world.installed == 1, COMPARE_EVERY_S)
+    assert world.run_until(world.converged, 10.0)
+    assert odd.replica.read(appended) == ops
 
 
 # ---- deadlines

@@ -1,0 +1,60 @@
+"""Guards around receiving and installing a snapshot."""
+
+import zlib
+from contextlib import closing
+
+import pytest
+
+from fencepost.cluster.messages import Append, Piece, PieceKept
+from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S
+from fencepost.cluster.snapshot.copy import make_copy
+from tests.rigs.raft import Bench
+from tests.rigs.state_machine import appended
+
+
+@pytest.fixture
+def snapshot(tmp_path):
+    """A snapshot of the commands "a" and "b", committed in term 2."""
+    source = Bench(tmp_path / "source")
+    with closing(source.replica):
+        source.link("node2")
+        source.hear("node2", 2, Append(3, 1, 0, ((2, b"\x00a"), (2, b"\x00b"))))
+        source.catch_up()
+        source.wait(MAX_UNSAVED_S + 0.2)
+        return make_copy(source.home / "checkpoint.db", tmp_path / "snapshot")
+
+
+@pytest.fixture
+def follower(tmp_path):
+    bench = Bench(tmp_path / "follower")
+    with closing(bench.replica):
+        bench.link("node2")
+        yield bench
+
+
+def first_piece(snapshot, size=None):
+    content = snapshot.path.read_bytes()[:size]
+    return Piece(snapshot.index, snapshot.term, snapshot.digest, snapshot.total, 0, zlib.crc32(content), content)
+
+
+def test_a_partial_snapshot_does_not_commit_stale_log_entries(follower, snapshot):
+    follower.hear("node2", 1, Append(1, 1, 0, ((1, b"\x00stale"),)))
+    follower.hear("node2", 2, Append(1, 1, 0, ()))
+    follower.hear("node2", 2, first_piece(snapshot, 100))
+    assert follower.links["node2"].sent(PieceKept)
+    follower.hear("node2", 2, Append(1, 1, 0, ()))
+    follower.catch_up()
+    assert (follower.log.commit_index, follower.replica.read(appended)) == (1, [])
+
+
+def test_a_snapshot_is_not_installed_while_a_backup_copies_the_checkpoint(follower, snapshot):
+    follower.hear("node2", 2, Append(1, 1, 0, ()))
+    follower.hear("node2", 2, first_piece(snapshot))
+    follower.executor.run_all()
+    backup = follower.replica._maintenance.copy()
+    follower.replica.tick()
+    assert follower.replica.read(appended) == []
+    follower.executor.run_all()
+    backup.result().file.close()
+    follower.replica.tick()
+    assert follower.replica.read(appended) == ["a", "b"]
