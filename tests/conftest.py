@@ -1,21 +1,39 @@
-"""Tests that start real processes wait most of their time: they come first, so that none runs alone at the end."""
+"""Suite-wide setup: isolation from the caller, logging and test order."""
 
+import os
+import signal
 from collections.abc import Iterator
 
 import pytest
 import structlog
 from hypothesis import settings
 
-settings.register_profile("a busy machine", deadline=None)  # no test judges by the time that something takes
-settings.load_profile("a busy machine")
+settings.register_profile("repeatable", deadline=None, derandomize=True)
+settings.load_profile("repeatable")
+
+CALLER_VARIABLES = (
+    *("FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
+    *("NO_COLOR", "FORCE_COLOR", "PYTHON_COLORS", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),
+)
+
+
+def pytest_configure() -> None:
+    """Reset inherited process state, which every process that a test starts would inherit in turn.
+
+    Shells ignore SIGINT and SIGQUIT in background jobs, and `nohup` ignores SIGHUP.
+    """
+    for number in (signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGCHLD):
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL)
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    os.umask(0o022)
+    for name in CALLER_VARIABLES:
+        os.environ.pop(name, None)
 
 
 @pytest.fixture(autouse=True)
-def logs_of_its_own(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
-    """Have each test log as if it were the first: one may run a whole command in here, and that says where logs go.
-
-    They would go to that test's standard error for good, which is closed by then.
-    """
+def isolated_logging(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Undo logging configuration, which would otherwise keep writing to an earlier test's closed standard error."""
     configure = structlog.configure
     monkeypatch.setattr(structlog, "configure", lambda **how: configure(**{**how, "cache_logger_on_first_use": False}))
     yield
@@ -23,6 +41,7 @@ def logs_of_its_own(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Start tests with real processes first: they mostly wait, and should not run alone at the end."""
     items.sort(key=lambda item: item.get_closest_marker("processes") is None)
 
 
