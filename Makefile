@@ -91,7 +91,7 @@ sweep: $(READY)
 	$(VENV)/bin/python -m tests.explore.changed_bytes.sweep $(or $(BYTES),20000) $(or $(FIRST),0)
 
 mutants: $(READY)
-	PYTHONHASHSEED=0 $(VENV)/bin/python -m tests.explore.mutants.product $(ONLY)
+	$(VENV)/bin/python -m tests.explore.mutants.run product --every-check $(ONLY)
 
 mutants-cluster: $(READY)
 	$(VENV)/bin/python -m tests.explore.mutants.run cluster $(ONLY)

@@ -1,18 +1,20 @@
-"""The lists of deliberate faults, and how one is put into a copy of the checkout."""
+"""Read the mutant definitions and apply them to a copy of the checkout."""
 
 import shutil
 import tomllib
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
+from importlib.util import cache_from_source
 from pathlib import Path
 
 ROOT = Path(__file__).parents[3]
-COPIED = ("cluster", "fencepost", "runner", "worker", "tests", "docs")
+COPIED = ("cluster", "fencepost", "runner", "worker", "tests", "docs", "contracts", "examples", "sdk")
 
 
 @dataclass(frozen=True)
 class Edit:
-    """`find`, which stands once in `file`, becomes `put`."""
+    """`find`, which occurs once in `file`, becomes `put`."""
 
     file: str
     find: str
@@ -21,15 +23,15 @@ class Edit:
 
 @dataclass(frozen=True)
 class Fault:
-    """One guard taken away.
+    """A mutant: the removal of one guard.
 
     Attributes:
-        story: number of the audited hazard whose own scripted test must notice, or None: any test may.
-        edits: one; more where a hazard is closed twice and either guard alone is enough.
-        walk: the walk of the exhaustive search that must find it, or None if none goes there.
-        seed: one in which the simulation of the product finds it, where that takes long to look for.
-        left: why the simulation does not find it; None if it must.
-        test: a file below `tests/` that must find it, where neither simulation nor search do.
+        story: the audited Raft hazard that the guard closes. Its scripted tests must fail, unless `test` is set.
+        edits: usually one; several where redundant guards must all be removed.
+        walk: the walk of the exhaustive search that must find a violation.
+        seed: a simulator seed to try first.
+        left: why the simulator cannot find the mutant; None if it must.
+        test: a file or `file::function` below `tests/` that must fail.
     """
 
     hazard: str
@@ -64,16 +66,34 @@ def _fault(
 
 
 def misfits(fault: Fault) -> list[str]:
-    """Return what in it does not fit the code as it is: a text that does not stand exactly once in its file."""
+    """Describe each edit whose search text does not occur exactly once in its file."""
     found = [(edit, (ROOT / edit.file).read_text().count(edit.find)) for edit in fault.edits]
-    return [f"its text stands {times} times in {edit.file}" for edit, times in found if times != 1]
+    return [f"its text occurs {times} times in {edit.file}" for edit, times in found if times != 1]
 
 
-def faulty_copy(fault: Fault, home: Path) -> None:
-    """Copy the checkout into an empty folder, with the fault in it."""
+def copy_checkout(home: Path) -> None:
+    """Copy the checkout into an empty directory. Cached bytecode is copied too, which saves most of a check's time."""
     for name in COPIED:
-        shutil.copytree(ROOT / name, home / name, ignore=shutil.ignore_patterns("__pycache__"), symlinks=True)
-    shutil.copy(ROOT / "pyproject.toml", home)
+        shutil.copytree(ROOT / name, home / name, symlinks=True)
+    for name in ("pyproject.toml", "README.md"):
+        shutil.copy(ROOT / name, home)
+
+
+@contextmanager
+def mutated(fault: Fault, home: Path) -> Iterator[None]:
+    """Apply a mutant to a copy of the checkout for the duration of the block."""
+    originals = {home / edit.file: (home / edit.file).read_text() for edit in fault.edits}
     for edit in fault.edits:
         path = home / edit.file
-        path.write_text(path.read_text().replace(edit.find, edit.put))
+        _rewrite(path, path.read_text().replace(edit.find, edit.put))
+    try:
+        yield
+    finally:
+        for path, text in originals.items():
+            _rewrite(path, text)
+
+
+def _rewrite(path: Path, text: str) -> None:
+    path.write_text(text)
+    # Python would reuse the bytecode after an edit of the same size within the same second.
+    Path(cache_from_source(str(path))).unlink(missing_ok=True)

@@ -1,8 +1,4 @@
-"""Look for a seed of the whole product in which something is wrong: `python -m tests.explore.mutants.hunt SEEDS SECONDS [SEED]`.
-
-Tries the seed that is given first, then all from 0 on; stops at the first find, and after so many seconds of CPU.
-Prints the number of the seed, counted from 1, and what was found.
-"""
+"""Search simulator seeds for a violation: `python -m tests.explore.mutants.hunt SEEDS CPU_SECONDS [FIRST_SEED]`."""
 
 import sys
 import time
@@ -12,18 +8,15 @@ from tests.explore.simulate.scenario import run_seed
 
 
 def main(seeds: int, seconds: float, known: list[int]) -> int:
-    """Run seeds one after the other."""
+    """Print the first violation and return 1; return 0 when the seeds or the time run out."""
     quiet()
     began = time.process_time()
     for seed in (*known, *range(seeds)):
-        violations = run_seed(seed).violations
-        if violations:
-            print(f"{seed + 1} {violations[0]}")
+        if violations := run_seed(seed).violations:
+            print(f"seed {seed}: {violations[0]}")
             return 1
         if time.process_time() - began > seconds:
-            print(f"{seed + 1} nothing, and time is up")
-            return 0
-    print(f"{seeds} nothing")
+            break
     return 0
 
 

@@ -1,83 +1,111 @@
-"""Take each guard away in turn and print what notices: `python -m tests.explore.mutants.run cluster [WORD …]`.
+"""Apply each mutant to a copy of the checkout and report which check kills it. Exits 1 unless all are killed."""
 
-A fault of an audited hazard must be noticed by that hazard's own scripted test, and only that is run. For any other,
-unit tests and stories come first, the seeded simulation only where they stay green. Words choose faults by name or
-hazard, numbers by hazard as in the audit. Exit code 1 if a fault survives.
-"""
-
+import argparse
 import os
+import re
 import subprocess
 import sys
 import tempfile
-import time
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-import pytest
-
-from tests.explore.mutants.faults import Fault, faulty_copy, misfits, read_faults
+from tests.explore.mutants.faults import Fault, copy_checkout, misfits, mutated, read_faults
 
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
-HANG_S = 300
-STORIES = [
-    f"tests/explore/raft_faults/test_{each}.py"
-    for each in ("stories", "elections", "snapshots", "going_back", "replacement", "order", "crashes", "bytes_at_rest")
-]
-TESTS = {"cluster": ["tests/cluster", "tests/explore/changed_bytes", *STORIES]}
-SCRIPTED = {"cluster": "tests/explore/raft_faults/hazards"}
-NOT_NOTICED = ("SURVIVED", "OUT OF DATE")
-SIMULATIONS = {"cluster": ["tests.explore.raft_faults.fuzz", "0", "99"]}
+PYTEST = ("pytest", "-qx", "-m", "", "-p", "no:cacheprovider", "--tb=line", "--timeout-method=signal")
+FAILED_TEST = r"^(?:FAILED|ERROR) (\S+::\w+)"
+SEEDS = 2_000
+SIMULATOR_CPU_S = os.environ.get("LONGEST_S", "300")
 
 
-def noticed_by(package: str, fault: Fault) -> str | None:
-    """Return what went red, or None."""
+@dataclass(frozen=True)
+class Check:
+    """A Python module with its arguments. It kills a mutant by exiting 1 with output that matches `finding`."""
+
+    name: str
+    command: tuple[str, ...]
+    finding: str
+
+
+@dataclass(frozen=True)
+class Verdict:
+    killed: bool
+    detail: str
+
+
+def checks(package: str, fault: Fault) -> Iterator[Check]:
+    """Yield the checks designated for a mutant, cheapest first."""
+    if fault.test is not None:
+        yield Check("test", (*PYTEST, f"tests/{fault.test}"), FAILED_TEST)
+    elif fault.story is not None:
+        yield Check("test", (*PYTEST, "tests/explore/raft_faults/hazards", f"-khazard_{fault.story:02}"), FAILED_TEST)
+    if fault.walk is not None:
+        yield Check("search", ("tests.explore.search", fault.walk, "--first", "--jobs=1"), r"^  (\S.*)")
+    if package == "product" and fault.left is None:
+        known = () if fault.seed is None else (str(fault.seed),)
+        yield Check("simulator", ("tests.explore.mutants.hunt", str(SEEDS), SIMULATOR_CPU_S, *known), r"^(seed .*)")
+
+
+def run_mutant(package: str, fault: Fault, *, every_check: bool = False) -> Verdict:
+    """Run a mutant's first check, or all of them. Every check that runs must kill it."""
+    if outdated := misfits(fault):
+        return Verdict(False, f"OUT OF DATE: {outdated[0]}")
+    selected = list(checks(package, fault))[: None if every_check else 1]
+    if not selected:
+        return Verdict(False, "NO CHECK: give it a `test`")
     with tempfile.TemporaryDirectory(dir=MEMORY) as home:
-        faulty_copy(fault, Path(home))
-        if fault.story is not None:
-            own = [SCRIPTED[package], "-k", f"hazard_{fault.story:02}"]
-            return _red(home, ["-m", "pytest", *own, "-q", "-p", "no:cacheprovider", "--timeout=60"])
-        tests = [*TESTS[package], "-q", "-x", "-p", "no:cacheprovider", "--timeout=60"]
-        return _red(home, ["-m", "pytest", *tests]) or _red(home, ["-m", *SIMULATIONS[package]])
+        copy_checkout(Path(home))
+        verdicts = [_run_check(check, fault, Path(home)) for check in selected]
+    return Verdict(all(each.killed for each in verdicts), "; ".join(each.detail for each in verdicts))
 
 
-def _red(home: str, words: list[str]) -> str | None:
-    env = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "1", "PYTHONPATH": home}
-    try:
-        done = subprocess.run(
-            [sys.executable, *words], cwd=home, env=env, capture_output=True, text=True, timeout=HANG_S, check=False
-        )
-    except subprocess.TimeoutExpired:
-        return "it hangs"
-    if done.returncode in {0, pytest.ExitCode.NO_TESTS_COLLECTED}:
-        return None
-    lines = [line for line in done.stdout.splitlines() if line.startswith(("FAILED", "ERROR", "seed "))]
-    told = [line.partition(" - ")[0].replace("tests/explore/raft_faults/", "")[:150] for line in lines]
-    more = f" and {len(told) - 1} more" if len(told) > 1 else ""
-    return (told or done.stderr.splitlines()[-1:] or ["it fails"])[0] + more
+def _run_check(check: Check, fault: Fault, home: Path) -> Verdict:
+    with mutated(fault, home):
+        done = _run_module(check.command, home)
+    if done.returncode == 0:
+        return Verdict(False, f"SURVIVED the {check.name}")
+    finding = re.search(check.finding, done.stdout, re.MULTILINE)
+    if done.returncode != 1 or finding is None:
+        return Verdict(False, f"BROKEN {check.name}: {(done.stdout + done.stderr)[-300:]}")
+    if check.name == "test" and _run_module((*PYTEST, finding[1]), home).returncode != 0:
+        return Verdict(False, f"BROKEN test: {finding[1]} also fails without the mutant")
+    return Verdict(True, f"{check.name}: {finding[1][:200]}")
 
 
-def main(package: str, words: list[str]) -> int:
-    """Run every chosen fault."""
-    began, survived = time.monotonic(), 0
-    chosen = [f for f in read_faults(package) if not words or any(_chooses(word, f) for word in words)]
-    with ThreadPoolExecutor(os.cpu_count()) as pool:  # each waits for processes of its own
-        for fault, verdict in zip(chosen, pool.map(partial(_verdict, package), chosen), strict=True):
-            survived += verdict.startswith(NOT_NOTICED)
-            number = "" if fault.story is None else str(fault.story)
-            print(f"{number:>2} {fault.hazard:<11} {fault.name:<52} {verdict}", flush=True)
-    print(f"{len(chosen)} faults, {survived} not noticed, {time.monotonic() - began:.0f} s")
-    return 1 if survived else 0
+def _run_module(command: tuple[str, ...], home: Path) -> subprocess.CompletedProcess[str]:
+    path = os.pathsep.join([str(home), *filter(None, [os.environ.get("PYTHONPATH")])])
+    env = {**os.environ, "PYTHONHASHSEED": "0", "PYTHONDONTWRITEBYTECODE": "", "PYTHONPATH": path}
+    return subprocess.run(
+        [sys.executable, "-m", *command], cwd=home, env=env, capture_output=True, text=True, check=False
+    )
 
 
-def _verdict(package: str, fault: Fault) -> str:
-    outdated = misfits(fault)
-    return f"OUT OF DATE: {outdated[0]}" if outdated else noticed_by(package, fault) or "SURVIVED"
-
-
-def _chooses(word: str, fault: Fault) -> bool:
+def _matches(word: str, fault: Fault) -> bool:
     return int(word) == fault.story if word.isdigit() else word in f"{fault.hazard} {fault.name}"
 
 
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.explore.mutants.run", description=__doc__)
+    parser.add_argument("package", choices=("cluster", "product"))
+    parser.add_argument("words", nargs="*", help="select mutants by name, hazard or hazard number")
+    parser.add_argument("--every-check", action="store_true", help="also require the search and the simulator to kill")
+    parser.add_argument("--jobs", type=int, default=os.cpu_count())
+    options = parser.parse_intermixed_args()
+    faults = [f for f in read_faults(options.package) if any(_matches(word, f) for word in options.words or [""])]
+    if not faults:
+        parser.error("no mutant matches")
+    killed = 0
+    with ThreadPoolExecutor(options.jobs) as pool:
+        verdicts = pool.map(partial(run_mutant, options.package, every_check=options.every_check), faults)
+        for fault, verdict in zip(faults, verdicts, strict=True):
+            killed += verdict.killed
+            print(f"{fault.hazard:<11} {fault.name:<60} {verdict.detail}", flush=True)
+    print(f"{killed} of {len(faults)} mutants killed")
+    return 0 if killed == len(faults) else 1
+
+
 if __name__ == "__main__":
-    sys.exit(main(sys.argv[1], sys.argv[2:]))
+    sys.exit(main())

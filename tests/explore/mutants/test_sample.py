@@ -1,0 +1,41 @@
+"""A sample of the mutants is killed. The sample rotates daily; set MUTANT_SLICE to repeat an earlier one."""
+
+import os
+import time
+from dataclasses import replace
+
+import pytest
+
+from tests.explore.mutants.faults import Edit, Fault, read_faults
+from tests.explore.mutants.run import run_mutant
+
+pytestmark = [pytest.mark.host, pytest.mark.timeout(600)]
+
+SLICES = 30
+MUTANTS = [(package, fault) for package in ("cluster", "product") for fault in read_faults(package)]
+HARMLESS = Fault(
+    "none",
+    "adds a comment",
+    None,
+    (Edit("cluster/raft/outbox.py", "class Outbox:", "class Outbox:  # unchanged"),),
+    test="cluster/raft/test_outbox.py",
+)
+
+
+@pytest.mark.parametrize("row", range(0, len(MUTANTS), SLICES))
+def test_a_sampled_mutant_is_killed(row):
+    offset = int(os.environ.get("MUTANT_SLICE", time.time() // 86_400)) % SLICES
+    package, fault = MUTANTS[(row + offset) % len(MUTANTS)]
+    verdict = run_mutant(package, fault)
+    assert verdict.killed, f"MUTANT_SLICE={offset}: {fault.name}: {verdict.detail}"
+
+
+def test_a_harmless_mutant_is_reported_as_surviving():
+    verdict = run_mutant("cluster", HARMLESS)
+    assert (verdict.killed, verdict.detail) == (False, "SURVIVED the test")
+
+
+def test_a_check_that_cannot_run_does_not_count_as_a_kill():
+    verdict = run_mutant("cluster", replace(HARMLESS, test="cluster/raft/test_outbox.py::test_missing"))
+    assert not verdict.killed
+    assert verdict.detail.startswith("BROKEN")
