@@ -92,6 +92,9 @@ def await_answer(run_id: str, shell: Shell, pause: Callable[[float], None]) -> E
         shell.warn(f"{run['state']} without a try; `fencepost show {run_id}` has the rest")
         return Exit.REFUSED
     shell.warn(_end(ended, ended["tail"]))
+    if ended["state"] == "Succeeded":  # success may come with a warning, such as a killed background mailer
+        for line in ended.get("evidence", "").splitlines():
+            shell.warn(cell(line))
     return Exit.DONE if ended["state"] == "Succeeded" else Exit.REFUSED
 
 

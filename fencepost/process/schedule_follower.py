@@ -16,6 +16,7 @@ from fencepost.cli.shell import schedule_name
 from fencepost.errors import Failure, Mistake, Uncertain, Unfitting
 from fencepost.runner.ids import instant_text, uuid7
 from fencepost.runner.management.forms.requests import ApplyBody
+from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
 
 MOST_LINES: Final = 5
@@ -40,6 +41,15 @@ def load_followed(file: Path) -> ApplyBody:
     return load_schedules(file)
 
 
+def _stamp(file: Path) -> tuple[int, ...] | None:
+    """Return a value that changes whenever the file is saved; None if it does not exist."""
+    try:
+        stat = file.stat()
+    except (OSError, ValueError):
+        return None
+    return stat.st_mtime_ns, stat.st_size, stat.st_ino
+
+
 class ScheduleFollower:
     """One file, the cluster that follows it, and the person who watches."""
 
@@ -52,7 +62,7 @@ class ScheduleFollower:
             memory: the file that holds the names that `file` had last, so that what others applied is left alone.
         """
         self._file, self._memory, self._client, self._say, self._now_ms = file, memory, client, say, now_ms
-        self._seen: tuple[int, ...] | None = ()
+        self._seen: dict[Path, tuple[int, ...] | None] = {}
         self._trouble = ""
         self._since = self._heard = instant_text(now_ms())
         self._told: set[str] = set()
@@ -66,10 +76,11 @@ class ScheduleFollower:
             return False
 
     def take_file(self) -> None:
-        """Take the file up if it was saved since the last look; one that is not right changes nothing."""
-        seen = self._stamp()
-        if seen == self._seen:
+        """Apply the file if it or one of its calendar files has changed; an invalid file changes nothing."""
+        if self._seen and all(_stamp(path) == stamp for path, stamp in self._seen.items()):
             return
+        seen = {self._file: _stamp(self._file)}  # stamp before reading, so that a concurrent save is not missed
+        seen |= {path: _stamp(path) for path in referenced_files(self._file)}
         try:
             self._follow(load_followed(self._file))
         except (Mistake, Unfitting) as fault:
@@ -81,14 +92,6 @@ class ScheduleFollower:
             self._trouble = str(fault)
             return
         self._seen, self._trouble = seen, ""
-
-    def _stamp(self) -> tuple[int, ...] | None:
-        """Return what is another once the file was saved again; None if it is not there."""
-        try:
-            stat = self._file.stat()
-        except OSError:
-            return None
-        return stat.st_mtime_ns, stat.st_size, stat.st_ino
 
     def _follow(self, body: ApplyBody) -> None:
         names = {f"{each.namespace}/{each.name}" for each in body.schedules}

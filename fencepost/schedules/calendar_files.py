@@ -59,6 +59,16 @@ def load_calendars(file: TomlFile, forms: list[CalendarForm]) -> tuple[tuple[Cal
         raise _placed(file, bodies, sources, fault) from fault
 
 
+def referenced_files(path: Path) -> list[Path]:
+    """Return the date files that a schedule file refers to, even if they are missing or its schedules are invalid."""
+    try:
+        tables = TomlFile.read(path).table.get("calendar") if path.is_file() else None
+    except (Mistake, OSError):
+        return []
+    names = [each.get("file") for each in tables if isinstance(each, dict)] if isinstance(tables, list) else []
+    return [path.parent / name for name in names[:MAX_CALENDARS] if isinstance(name, str)]
+
+
 def _dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody, _Source]:
     if form.dates is None and form.file is None:
         words = f'calendar {form.name}: write dates = ["2026-12-25"], file = "holidays.toml", or both'

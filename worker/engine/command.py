@@ -1,7 +1,10 @@
 """The command engine: runs argv as a process tree under a keeper, never through a shell of ours."""
 
 import asyncio
+import os
+import pwd
 from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 from types import MappingProxyType
@@ -13,6 +16,7 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import host
 from fencepost.worker.engine.base import NotNow, OutcomeUnknown, Proof, Refused, SubmissionUnknown, Trace
 from fencepost.worker.engine.cgroup import is_empty
+from fencepost.worker.engine.command_tree import leftover_warning
 from fencepost.worker.engine.disk_room import DiskRoom
 from fencepost.worker.engine.keeping import Keeper, Keepers
 from fencepost.worker.engine.output_folder import OutputFolder
@@ -23,6 +27,8 @@ from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, CommandTarget, StreamName
 
 PASSED_ON: Final = ("PATH", "HOME", "LANG", "TZ")
+_CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
+_IDENTITY: Final = ("HOME", "USER", "LOGNAME")
 _LOOK_S: Final = 0.25
 _ROOM_S: Final = 10.0  # so long a host may have no room for a command
 _AGAIN_S: Final = 0.25
@@ -49,20 +55,22 @@ class CommandEngine:
         """Keep output and records below a folder.
 
         Args:
-            host_env: the host's variables, of which only `PASSED_ON` reach a command.
+            host_env: the host's variables, of which only `PASSED_ON` and the locale reach a command.
             users: whom a command may ask to run as, beside the worker's own user.
         """
         self._users = frozenset(users)
         self._secrets = secrets
         self._output = OutputFolder(data_dir / "output")
         self._room = DiskRoom(data_dir)
-        self._host_env = MappingProxyType({name: host_env[name] for name in PASSED_ON if name in host_env})
+        self._host_env = MappingProxyType(_default_environment(host_env))
         self._clock = clock
         self._limits = limits if limits is not None else Limits()
         self._boot = host.boot_id()
         self._keepers = Keepers(data_dir / "keepers", self._limits)
 
     def __enter__(self) -> Self:
+        if not host.has_pidfd():
+            _log.warning("pidfd_unavailable", effect="commands are signalled by PID", needs="Linux 5.3 or later")
         self._keepers.__enter__()
         return self
 
@@ -94,7 +102,7 @@ class CommandEngine:
             run_id=binding.run_id,
             attempt=binding.attempt,
             argv=list(target.argv),
-            env={**self._host_env, **own, **environment(claim, token)},
+            env={**_merge_environment(self._host_env, own, target.user), **environment(claim, token)},
             cwd=target.cwd,
             timeout_s=target.timeout_ms / 1000 if target.timeout_ms is not None else None,
             output=str(self._output.place(binding.run_id, binding.attempt)),
@@ -244,9 +252,35 @@ def _outcome(record: Record) -> Outcome:
         exit_code=record.exit_code,
         ended_ms=record.ended_ms,
         tail=record.tail,
-        evidence=f"{record.ended} process(es) it left running were ended" if record.ended else "",
+        evidence=leftover_warning(record.ended) if record.ended else "",
         before_stop=record.cause != "stopped",
     )
+
+
+def _default_environment(host_env: Mapping[str, str]) -> dict[str, str]:
+    """Return the variables that cron would set, and the worker's search path, home, locale and time zone."""
+    defaults = dict(_CRON_DEFAULTS)
+    with suppress(KeyError):  # a container may run under a UID that has no passwd entry
+        account = pwd.getpwuid(os.geteuid())
+        defaults |= {"HOME": account.pw_dir, "USER": account.pw_name, "LOGNAME": account.pw_name}
+    inherited = {name: value for name, value in host_env.items() if name in PASSED_ON or _overrides_lang(name)}
+    if inherited.get("LC_CTYPE") == "C.UTF-8" and b"LC_CTYPE=C.UTF-8" not in host.initial_environment(os.getpid()):
+        del inherited["LC_CTYPE"]  # set by Python (PEP 538), not by the operator
+    return defaults | inherited
+
+
+def _merge_environment(defaults: Mapping[str, str], own: Mapping[str, str], user: str | None) -> dict[str, str]:
+    """Return the schedule's variables plus the defaults that do not contradict them."""
+    dropped = set(_IDENTITY if user is not None else ())  # the keeper looks up the other user's
+    if "LANG" in own:
+        dropped.update(filter(_overrides_lang, defaults))
+    elif any(name.startswith("LC_") for name in own):
+        dropped.add("LC_ALL")
+    return {**{name: value for name, value in defaults.items() if name not in dropped}, **own}
+
+
+def _overrides_lang(name: str) -> bool:
+    return name == "LANGUAGE" or name.startswith("LC_")
 
 
 def environment(claim: Claim, token: int) -> dict[str, str]:

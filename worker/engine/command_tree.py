@@ -8,12 +8,18 @@ from typing import Final
 
 from fencepost.worker.engine import host
 from fencepost.worker.engine.output import Stream, tail_text
-from fencepost.worker.engine.record import MAX_WORDS, Limits, Record
+from fencepost.worker.engine.record import MAX_WORDS, Job, Limits, Record
+from fencepost.worker.engine.script_hints import script_hint
 
 _LOOK_FIRST_S: Final = 0.01
 _LOOK_MOST_S: Final = 0.25
 _LOOK_IN_VAIN_S: Final = 5.0  # at what SIGKILL did not end in time
 _FOR_EVER: Final = float("inf")
+
+
+def leftover_warning(count: int) -> str:
+    """Return the warning for a command that exited before its background processes did."""
+    return f"killed {count} background process(es) still running when the command exited; make it wait for them"
 
 
 class CommandTree:
@@ -28,7 +34,7 @@ class CommandTree:
         streams: Sequence[Stream],
         *,
         limits: Limits,
-        timeout_s: float | None,
+        job: Job,
         tell: Callable[[], None],
     ) -> None:
         """Take over a command that was just started.
@@ -41,7 +47,8 @@ class CommandTree:
         self._streams = streams
         self._open = {stream.source: stream for stream in streams}
         self._limits = limits
-        self._timeout_mono_s = _FOR_EVER if timeout_s is None else time.monotonic() + timeout_s
+        self._job = job
+        self._timeout_mono_s = _FOR_EVER if job.timeout_s is None else time.monotonic() + job.timeout_s
         self._tell = tell
         self._called_mono_s = self._called_ticks = _FOR_EVER  # when something called for its end
         self._emptied_mono_s = _FOR_EVER
@@ -53,7 +60,7 @@ class CommandTree:
         """Keep what one of the pipes holds; False once it has ended."""
         if self._open[source].drain():
             return True
-        self._open.pop(source).close()
+        del self._open[source]
         return False
 
     def turn(self, *, stop_asked: bool) -> float | None:
@@ -67,10 +74,21 @@ class CommandTree:
         self._emptied_mono_s = min(self._emptied_mono_s, now_s)
         if self._open:
             return self._wait_for_output(now_s)
-        self._record.state, self._record.trouble = "over", ""
-        if (self._record.cause, self._record.exit_code) != ("exited", 0):
-            self._record.tail = tail_text(*(stream.last for stream in reversed(self._streams)))
+        self._finish()
         return None
+
+    def _finish(self) -> None:
+        """Complete the record, append any warnings to standard error, and close the output."""
+        record, (out, err) = self._record, self._streams
+        record.state, record.trouble = "over", ""
+        if (record.cause, record.exit_code) != ("exited", 0):
+            if record.cause == "exited" and (hint := script_hint(self._job)):
+                err.annotate(hint)
+            record.tail = tail_text(err.last, out.last)
+        if record.ended:
+            err.annotate(leftover_warning(record.ended))
+        out.close()
+        err.close()
 
     def _reap(self) -> bool:
         """Reap what has ended; True if the kernel answers that there is no child left."""

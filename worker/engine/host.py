@@ -1,5 +1,6 @@
 """Processes of this host as /proc lists them, and signals that hit exactly the process that is meant."""
 
+import errno
 import os
 import signal
 import time
@@ -17,6 +18,7 @@ Key = tuple[int, int]
 
 _PROC: Final = Path("/proc")
 _DEAD: Final = frozenset("ZXx")
+_EXHAUSTED: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 _STOPPED: Final = "T"
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _MOST_NAMED: Final = 20
@@ -153,27 +155,44 @@ def holders(inodes: Iterable[int]) -> list[int]:
     return [pid for pid in _pids() if pid != os.getpid() and not wanted.isdisjoint(_open(pid))]
 
 
-def send(target: Key, number: int) -> bool:
-    """Signal exactly this process; nothing happens if it has ended, even if its pid is in use again.
-
-    Returns:
-        False if this process has no descriptor left to do it with: try again.
-    """
+def has_pidfd() -> bool:
+    """Return whether processes can be signalled by descriptor: not before Linux 5.3, nor in some sandboxes."""
     try:
-        handle = linux.pidfd_open(target[0])
-    except ProcessLookupError:
-        return True
+        _send_by_pidfd(key_of(os.getpid()), 0)
     except OSError:
         return False
+    return True
+
+
+def send(target: Key, number: int) -> bool:
+    """Signal exactly this process; nothing happens if it has exited, even if its PID was reused.
+
+    Without pidfds this falls back to kill(2) directly after checking the start time. That can hit another process
+    only if the PID is reused between those two system calls.
+
+    Returns:
+        False if this process is out of descriptors or memory: try again.
+    """
     try:
-        now = process(target[0])  # read after the handle was opened: if it is the one, the handle is its own
-        if now is not None and now.key == target:
+        try:
+            _send_by_pidfd(target, number)
+        except OSError as fault:
+            if fault.errno in _EXHAUSTED:
+                raise
+            if key_of(target[0]) == target:
+                os.kill(target[0], number)
+    except OSError as fault:
+        return fault.errno not in _EXHAUSTED  # otherwise it has exited, or is not ours to signal
+    return True
+
+
+def _send_by_pidfd(target: Key, number: int) -> None:
+    handle = linux.pidfd_open(target[0])
+    try:
+        if key_of(target[0]) == target:  # read after opening: if it matches, the descriptor is that process's
             linux.pidfd_send_signal(handle, number)
-    except OSError:
-        return True  # it has ended since, or is not ours to signal
     finally:
         os.close(handle)
-    return True
 
 
 def end_with_group(target: Key) -> None:
@@ -215,7 +234,8 @@ def _table() -> dict[int, Process]:
     return {pid: found for pid in _pids() if (found := process(pid)) is not None}
 
 
-def _variables(pid: int) -> list[bytes]:
+def initial_environment(pid: int) -> list[bytes]:
+    """Return the `NAME=value` entries that a process was started with; none if they cannot be read."""
     try:
         return (_PROC / str(pid) / "environ").read_bytes().split(b"\0")
     except OSError:
@@ -223,7 +243,7 @@ def _variables(pid: int) -> list[bytes]:
 
 
 def _named(pid: int, run_id: str, attempt: int) -> bool:
-    variables = _variables(pid)
+    variables = initial_environment(pid)
     return f"FENCEPOST_RUN_ID={run_id}".encode() in variables and f"FENCEPOST_ATTEMPT={attempt}".encode() in variables
 
 

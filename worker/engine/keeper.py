@@ -28,6 +28,7 @@ from fencepost.worker.engine.command_tree import CommandTree
 from fencepost.worker.engine.deadline import Deadline
 from fencepost.worker.engine.output import Stream
 from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_WORDS, STOP, Job, Limits, Record
+from fencepost.worker.engine.script_hints import script_hint
 from fencepost.worker.engine.spawn import NotStarted, spawn
 
 _PR_SET_NAME: Final = 15
@@ -107,7 +108,9 @@ class Keeper:
         except (NotStarted, OSError) as fault:
             self._begin_by.clear()
             refusal = NotStarted.because(fault) if isinstance(fault, OSError) else fault
-            record.state, record.why, record.not_now = "refused", str(refusal)[:MAX_WORDS], refusal.not_now
+            hint = "" if refusal.not_now else script_hint(job)
+            why = f"{refusal}; {hint}" if hint else str(refusal)
+            record.state, record.why, record.not_now = "refused", why[:MAX_WORDS], refusal.not_now
             for stream in streams:
                 stream.let_go()
                 stream.close()
@@ -119,7 +122,7 @@ class Keeper:
             stream.let_go()
             self._events.register(stream.source, select.POLLIN)
         tell = partial(self._note, record)
-        tree = CommandTree(record, streams, limits=self._limits, timeout_s=job.timeout_s, tell=tell)
+        tree = CommandTree(record, streams, limits=self._limits, job=job, tell=tell)
         while (pause_s := tree.turn(stop_asked=self._stop_asked)) is not None:
             self._wait(tree, pause_s)
         self._note(record)

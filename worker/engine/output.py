@@ -103,6 +103,11 @@ class Stream:
         self._kept.take(chunk)
         return bool(chunk)
 
+    def annotate(self, message: str) -> None:
+        """Append a line from Fencepost to the command's output."""
+        separator = "" if self.last[-1:] in {b"", b"\n"} else "\n"
+        self._kept.take(f"{separator}fencepost: {message}\n".encode(errors="replace"))
+
     def close(self) -> None:
         """Stop reading. Called once."""
         os.close(self.source)

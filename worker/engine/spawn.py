@@ -111,7 +111,10 @@ def _become(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) 
     env = job.env
     if job.user is not None:
         who = pwd.getpwnam(job.user)
-        env = {**env, "HOME": who.pw_dir, "USER": who.pw_name, "LOGNAME": who.pw_name}
+        env = {"HOME": who.pw_dir, "USER": who.pw_name, "LOGNAME": who.pw_name, **env}
+        for handle in output:  # opening /dev/stdout or /dev/stderr checks the owner of the pipe
+            with suppress(PermissionError):  # without CAP_CHOWN, the inherited descriptors still work
+                os.fchown(handle, who.pw_uid, who.pw_gid)
         os.initgroups(who.pw_name, who.pw_gid)
         os.setgid(who.pw_gid)
         os.setuid(who.pw_uid)

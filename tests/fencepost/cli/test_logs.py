@@ -331,3 +331,11 @@ def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
     ) as voter:
         assert main(["notify", "test", "ops/on-call", "--wait", "--config", operator(tmp_path, voter.url)]) == code
     assert capsys.readouterr().err == f"fencepost: {says}\n"
+
+
+def test_a_notification_test_shows_the_warnings_of_a_successful_attempt(tmp_path, capsys):
+    attempt = {"n": 1, "state": "Succeeded", "ended_at": "2026-01-01T00:00:00Z", "tail": "", "evidence": "killed 2"}
+    run = {"run_id": "r1", "state": "Succeeded", "attempts": [attempt]}
+    with ScriptedVoter(answers(200, {"run_id": "r1", "state": "Pending"}), answers(200, run)) as voter:
+        assert main(["notify", "test", "ops/on-call", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
+    assert capsys.readouterr().err == "fencepost: attempt 1 Succeeded\nfencepost: killed 2\n"

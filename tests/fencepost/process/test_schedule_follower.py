@@ -163,3 +163,22 @@ def test_a_file_that_the_voter_could_not_take_is_offered_again(tmp_path: Path) -
     assert ["no owner" in each for each in said] == [True, False, False], "each trouble is told once"
     assert said[-1] == f"{file}: a/one created"
     assert [each.line.split()[1] for each in voter.heard] == ["/v1/apply"] * 4 + ["/v1/schedules", "/v1/notify"]
+
+
+def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
+    applied = []
+
+    class Recording(Voter):
+        def answer(self, method, target, body, headers):
+            if target == "/v1/apply":
+                applied.append(json.loads(body)["calendars"][0]["dates"])
+            return super().answer(method, target, body, headers)
+
+    (tmp_path / "schedules.toml").write_text(f'{SCHEDULE}[[calendar]]\nname = "closed"\nfile = "holidays.toml"\n')
+    follower = Recording({}).follower(tmp_path)
+    follower.take_file()
+    for text in ('dates = ["2030-01-01"]', "dates = [", 'dates = ["2030-01-01", "2030-05-01"]'):
+        (tmp_path / "holidays.toml").write_text(text)
+        follower.take_file()
+        follower.take_file()
+    assert applied == [["2030-01-01"], ["2030-01-01", "2030-05-01"]]

@@ -69,7 +69,7 @@ async def test_c50_an_escapee_ends_with_its_command(folder: Path, escape: str) -
     await asyncio.to_thread(go.write_text, "go\n")
     outcome = await end_of(work)
     assert outcome.succeeded
-    assert "it left running were ended" in outcome.evidence
+    assert "background process(es)" in outcome.evidence
     assert not is_alive(escaped)
     assert living(folder) == []
 
@@ -202,7 +202,8 @@ async def test_c52a_a_grandchild_that_holds_stdout_does_not_hang_it(folder: Path
     outcome = await shell(folder, "sleep 300 & echo hi; exit 0")
     assert outcome.succeeded
     assert output(folder).read_text() == "hi\n"
-    assert "1 process(es) it left running were ended" in outcome.evidence
+    assert "killed 1 background process(es)" in outcome.evidence
+    assert output(folder, "err").read_text() == f"fencepost: {outcome.evidence}\n"
     assert living(folder) == []
 
 
