@@ -16,8 +16,10 @@ from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.runner.workers.output_requests import NotRead
 from fencepost.runner.workers.registry import WorkerContact
+from fencepost.runner.workers.target_support import upgrade_needed
 from fencepost.runner.workers.task_fit import CallTrouble, trouble_of, unserved
 from fencepost.worker.protocol import OutputPiece, StreamName, Target, TaskTarget
+from fencepost.worker.targets import extensions_of
 
 
 class Runner:
@@ -156,7 +158,7 @@ class Runner:
     ) -> CallTrouble | None:
         """Return why workers cannot make a call, or not all of them; None if they can, or this voter cannot know."""
         owned = self._loop.owned
-        if owned is None or not isinstance(target, TaskTarget | None):
+        if owned is None or not (isinstance(target, TaskTarget | None) or extensions_of(target)):
             return None
         served_s = owned.served.served_s
         heard = [
@@ -168,7 +170,9 @@ class Runner:
             found = unserved(pool, namespace, [one.worker for one in heard], drained)
         else:
             able = [one for one in heard if not one.takes_nothing]  # who does ends, or has no disk left
-            found = trouble_of(target, able, drained)
+            found = trouble_of(target, able, drained) if isinstance(target, TaskTarget) else None
+            if found is None or not found.waits:
+                found = upgrade_needed(target, able, drained) or found
         is_early = served_s < FRESH_POLLS * self._timing.poll_s  # some may not have polled this owner yet
         return None if is_early and found is not None and not found.refused else found
 

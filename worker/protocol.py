@@ -6,11 +6,27 @@ milliseconds since the Unix epoch, UTC, and end in `_ms`; lengths of time are in
 Either side may run a later program. What the other does not know costs itself alone (cluster/DESIGN.md, Versions).
 """
 
-from typing import Annotated, Any, Final, Literal, cast
+# ruff: noqa: PLC0414 -- `X as X` re-exports the target types, which are part of the protocol
+
+from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
-from fencepost.worker.places import MAX_PLACES, MAX_POOLS, Kind, KindName, Places, Taken
+from fencepost.worker.places import MAX_PLACES, MAX_POOLS, KindName, Places, Taken
+from fencepost.worker.targets import LARGEST as LARGEST
+from fencepost.worker.targets import MAX_SECRETS as MAX_SECRETS
+from fencepost.worker.targets import NAME_PATTERN as NAME_PATTERN
+from fencepost.worker.targets import CommandTarget as CommandTarget
+from fencepost.worker.targets import Endpoint as Endpoint
+from fencepost.worker.targets import Name as Name
+from fencepost.worker.targets import Ordinal as Ordinal
+from fencepost.worker.targets import RemoteTarget as RemoteTarget
+from fencepost.worker.targets import SecretName as SecretName
+from fencepost.worker.targets import Target as Target
+from fencepost.worker.targets import TaskTarget as TaskTarget
+from fencepost.worker.targets import Value as Value
+from fencepost.worker.targets import WebhookTarget as WebhookTarget
+from fencepost.worker.targets import kind_of as kind_of
 from fencepost.worker.task_form import TaskForm
 
 VERSION: Final = 1
@@ -19,7 +35,6 @@ MAX_BODY_BYTES: Final = 1 << 20
 MAX_POLL_S: Final = 5.0
 MAX_TAIL_BYTES: Final = 1024
 MAX_PIECE_BYTES: Final = 128 * 1024
-MAX_SECRETS: Final = 2
 
 GRANT_EXPIRY_S: Final = 60.0
 """A worker drops a grant that comes later than this after its first ask, so an unused permit is void by then."""
@@ -31,118 +46,12 @@ COPY_HEADER: Final = "Fencepost-Copy"
 """Names one of several workers that share a credential: each is a worker of its own, called `CREDENTIAL/COPY`."""
 COPY_PATTERN: Final = r"[0-9a-f]{8}"
 
-NAME_PATTERN: Final = r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?"
-LARGEST: Final = (1 << 53) - 1  # what every JSON reader keeps exactly
 Count = Annotated[int, Meta(ge=0, le=LARGEST)]
-Ordinal = Annotated[int, Meta(ge=1, le=LARGEST)]
 Instant = Annotated[int, Meta(ge=-LARGEST, le=LARGEST)]
 ExitCode = Annotated[int, Meta(ge=-(1 << 31), lt=1 << 32)]
 Id = Annotated[str, Meta(max_length=64)]
 Word = Annotated[str, Meta(max_length=64)]  # one of several, of which a later program may know more
 Text = Annotated[str, Meta(max_length=1024)]
-Name = Annotated[str, Meta(max_length=64, pattern=rf"^{NAME_PATTERN}\Z")]
-
-
-class SecretName(Struct, frozen=True, forbid_unknown_fields=True):
-    """Stands for a value that is never stored or shown: a worker reads it from its file `secrets/NAMESPACE/NAME`.
-
-    Attributes:
-        secret: the file's name; the namespace is the schedule's own.
-    """
-
-    secret: Name
-
-
-Value = str | SecretName
-
-
-class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="command"):
-    """A command to run on the worker's host; argv is never passed through a shell.
-
-    Attributes:
-        argv: program and arguments, at least the program.
-        env: variables added to PATH, HOME, LANG, TZ and FENCEPOST_*.
-        cwd: working directory, or None for the worker's own.
-        timeout_ms: how long it may run, milliseconds, or None for no limit.
-        user: whom it runs as, or None for the worker's own user; the worker allows those that its file names.
-        umask: what its files are not open to, octal, or None for the worker's own.
-        nofile: how many files one of its processes may have open, or None for as many as the worker was given.
-        memory_mib: how much address space one of its processes may have, or None for no limit.
-        cpu_s: how many seconds of CPU one of its processes may use, or None for no limit.
-    """
-
-    argv: Annotated[tuple[str, ...], Meta(min_length=1)]
-    env: dict[str, Value] = {}
-    cwd: str | None = None
-    timeout_ms: Ordinal | None = None
-    user: Annotated[str, Meta(min_length=1, max_length=64)] | None = None
-    umask: Annotated[str, Meta(pattern=r"^[0-7]{3}\Z")] | None = None
-    nofile: Ordinal | None = None
-    memory_mib: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
-    cpu_s: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
-
-
-class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="webhook"):
-    """A body to POST to an endpoint.
-
-    Attributes:
-        endpoint: the name of an endpoint of the schedule's namespace.
-        body: sent byte for byte as UTF-8, the same on every try.
-    """
-
-    endpoint: Name
-    body: str = "{}"
-
-
-class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):
-    """A Python function to call, in a worker whose program has it.
-
-    Attributes:
-        task: the name that `@task` gives to the function.
-        args: its arguments by name, as JSON.
-        timeout_ms: how long it may run, milliseconds, or None for no limit.
-    """
-
-    task: Name
-    args: dict[str, Any] = {}
-    timeout_ms: Ordinal | None = None
-
-
-class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):
-    """A job to submit to a service that runs it and says when it is over: a remote engine.
-
-    Attributes:
-        endpoint: where that engine is: the name of an endpoint of the schedule's namespace.
-        body: what it is told, byte for byte as UTF-8.
-        timeout_ms: how long the job may run before it is told to stop, milliseconds, or None for no limit.
-    """
-
-    endpoint: Name
-    body: str = "{}"
-    timeout_ms: Ordinal | None = None
-
-
-Target = CommandTarget | WebhookTarget | TaskTarget | RemoteTarget
-
-
-def kind_of(target: Target) -> Kind:
-    """Return which engine a target is for: its tag on the wire."""
-    return cast("Kind", target.__struct_config__.tag)
-
-
-class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
-    """Where a webhook or a remote job goes, as the endpoint stands at this attempt.
-
-    Attributes:
-        headers: sent beside those that are ours, and never in their place.
-        sign_with: names of the secrets that sign it, the newest first: two while one replaces the other.
-        timeout_ms: the limit of one request, from before the connection to the end of the answer, milliseconds.
-    """
-
-    url: Value
-    timeout_ms: Ordinal
-    headers: dict[str, Value] = {}
-    sign_with: Annotated[tuple[Name, ...], Meta(max_length=MAX_SECRETS)] = ()
 
 
 class Binding(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
@@ -231,6 +140,7 @@ class Poll(Struct, frozen=True):
         serves: the kinds of target that this process can launch, by name: `command`, `webhook`, `task`, `remote`; None for all that there are.
         tasks: the Python functions that its program has; no other is offered to it.
         leaves: this process ends as planned, and takes nothing more.
+        extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
     """
 
     version: Count
@@ -251,6 +161,7 @@ class Poll(Struct, frozen=True):
     places: Places | None = None
     taken: Annotated[list[Taken], Meta(max_length=MAX_ITEMS)] = []
     leaves: bool = False
+    extensions: Annotated[list[Word], Meta(max_length=256)] = []
 
 
 class Stop(Struct, frozen=True):

@@ -184,12 +184,11 @@ class Replica:
     def barrier(self, answer: Answer) -> None:
         """Queue a no-op of the current term; `answer` gets the result None, and is called as in `propose`.
 
-        A version increase that is due goes first, so the first owner of a new cluster already runs at the latest version.
-
         Raises:
             NotApplied: as `propose`.
         """
         self._refuse_unless_leading()
+        # Raise the version first, so that the first owner of a new cluster already runs at the latest one.
         offer_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.counting)
         self._proposals.offer_barrier(answer)
         self.urgent = True

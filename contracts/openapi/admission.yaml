@@ -1403,6 +1403,14 @@ components:
           description: "this process ends as planned, and takes nothing more."
           type: boolean
           default: false
+        extensions:
+          description: "the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`."
+          type: array
+          items:
+            type: string
+            maxLength: 64
+          maxItems: 256
+          default: []
     PollReply:
       description: >-
         Level-triggered: *all* open claims of this incarnation that the poll does not list, and *all* stops of

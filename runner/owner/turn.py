@@ -41,10 +41,11 @@ from fencepost.runner.owner.troubles import Trouble, troubles
 from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, bars, bars_of_edit, catch_up, due, walked
 from fencepost.runner.ports import Memory
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.assignment import FRESH_POLLS, Match, Room, match, newborn, rooms, taken_by
+from fencepost.runner.workers.assignment import FRESH_POLLS, Match, Room, match, newborn, rooms
 from fencepost.runner.workers.failure_detector import fell_together, has_left, overdue, watch
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
+from fencepost.runner.workers.target_support import TargetSupport
 from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
 from fencepost.worker.places import Kind
 
@@ -137,7 +138,7 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
     by_worker = memory.open_attempts(db)
     room = _room(db, wants, by_worker)
     pools = {pool.name: pool for pool in queries.pools(db)} if room else {}
-    is_taken = taken_by(each.contact for each in room)
+    support = TargetSupport(db, [each.contact for each in room])
     found: list[Claimable] = []
     walks: dict[Kind, Walk] = {}
     for kind, runs in wanted_runs(room, pools).items():
@@ -148,13 +149,19 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
             wants.walks.get(kind, Walk()),
             runs.room,
             does=runs.does,
-            is_taken=is_taken,
+            is_taken=support.is_taken,
             only_notices=head.frozen,
         )
         found += ready
     sends = wanted_deliveries(room, pools)
     deliveries, sent_after = deliverable(
-        db, sends.served, wants.now_ms, wants.sent_after, sends.by_pool, only_notices=head.frozen
+        db,
+        sends.served,
+        wants.now_ms,
+        wants.sent_after,
+        sends.by_pool,
+        is_taken=support.is_taken,
+        only_notices=head.frozen,
     )
     named = {name: queries.schedule_named(db, *name) for name in sorted(wants.edited)}
     return View(
@@ -164,7 +171,7 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
         enabled=tuple(queries.enabled_ids(db)) if wants.enabled else (),
         schedules=_schedules(db, wants.schedules, memory),
         attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
-        claimable=(*found, *deliveries),
+        claimable=tuple(map(support.with_extensions, (*found, *deliveries))),
         planned=planned_work(db) if room else (),
         walks=walks,
         sent_after=sent_after,

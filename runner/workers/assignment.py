@@ -19,6 +19,7 @@ from fencepost.runner.workers.task_fit import takes
 from fencepost.worker.frozen_target import target_bytes
 from fencepost.worker.places import Kind, Occupancy
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.targets import extensions_of
 
 # A worker that has not polled for two polls' time gets no new claims: they would only wait for their fence.
 FRESH_POLLS = 2.0
@@ -89,9 +90,9 @@ def rooms(
 
 
 def taken_by(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
-    """Return what tells whether one of these workers takes a run, as far as its arguments go."""
+    """Return what tells whether one of these workers takes a run, as far as its arguments and target extensions go."""
     kept = tuple(contacts)
-    return lambda run: run.call is None or any(_fits(contact, run) for contact in kept)
+    return lambda run: (run.call is None and not run.extensions) or any(_fits(contact, run) for contact in kept)
 
 
 def newborn(
@@ -119,10 +120,11 @@ def newborn(
             first, last = 0, int(row.slot_run_id is None)
         starts, target = op.starts_ms or op.due, row.spec.target
         call = target_bytes(target) if isinstance(target, TaskTarget) else None
+        needs, extensions = needs_of(target), extensions_of(target)
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):
             if start_ms <= now_ms:
                 made = run_id(cluster_id, op.schedule_id, instant_text(at_ms), at_ms)
-                found.append(Claimable(made, row.spec.namespace, row.spec.pool, 1, needs_of(target), call))
+                found.append(Claimable(made, row.spec.namespace, row.spec.pool, 1, needs, call, extensions=extensions))
     return found
 
 
@@ -201,6 +203,8 @@ def _line(claimable: Iterable[Claimable], last_claims: Mapping[str, int]) -> deq
 
 
 def _fits(contact: Contact, candidate: Claimable) -> bool:
+    if not candidate.extensions <= contact.extensions:
+        return False
     needs, call = candidate.needs, candidate.call
     has = contact.does("webhook") if candidate.endpoint is not None else contact.has(needs)
     if has and needs is not None and call is not None:

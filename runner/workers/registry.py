@@ -17,6 +17,7 @@ from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.settings import Timing
 from fencepost.worker.places import Group, Kind, Occupancy, Places, Taken
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
+from fencepost.worker.targets import supported_extensions
 from fencepost.worker.task_form import TaskForm
 
 COPY_KEPT_S: Final = 600.0
@@ -76,6 +77,7 @@ class Contact:
         places: how many attempts it takes at once; None if it tells only how many more, in `slots`.
         taken: what is at work there, for `places`.
         leaves: it ends as planned.
+        extensions: the target extensions that it supports (`worker.targets`).
     """
 
     worker: str
@@ -99,6 +101,7 @@ class Contact:
     places: Places | None = None
     taken: Sequence[Taken] = ()
     leaves: bool = False
+    extensions: frozenset[str] = frozenset()
 
     def occupancy(self) -> Occupancy | None:
         """Return which places are taken, as the poll says; None where all kinds and pools share them."""
@@ -248,7 +251,7 @@ class WorkerRegistry:
         if same is None:
             self._told.pop(worker, None)
             self.wake(worker, answer=True)
-        contact = Contact(
+        contact = self._contacts[worker] = Contact(
             worker=worker,
             pools=_served(pools, poll),
             namespaces=namespaces,
@@ -265,12 +268,12 @@ class WorkerRegistry:
             mono_s=mono_s,
             since_s=served_s if same is None else same.since_s,
             serves=None if poll.serves is None else frozenset(poll.serves),
+            extensions=supported_extensions().intersection(poll.extensions),
             tasks=tasks,
             places=poll.places,
             taken=poll.taken,
             leaves=poll.leaves,
         )
-        self._contacts[worker] = contact
         return contact
 
     def _of(self, credential: str) -> list[Contact]:

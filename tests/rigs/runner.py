@@ -31,6 +31,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
+from fencepost.worker.targets import supported_extensions
 from fencepost.worker.task_form import TaskForm
 from tests.rigs.clock import VirtualClock
 from tests.rigs.fake_node import FakeLog, FakeNode
@@ -131,6 +132,7 @@ class FakeWorker:
     namespaces: frozenset[str] | None = None
     serves: list[Kind] | None = None
     tasks: list[TaskForm] = field(default_factory=list)
+    extensions: frozenset[str] = field(default_factory=supported_extensions)
 
     @property
     def principal(self) -> Principal:
@@ -154,6 +156,7 @@ class FakeWorker:
             wait_s=wait_s,
             serves=self.serves,
             tasks=self.tasks,
+            extensions=sorted(self.extensions),
         )
 
     async def poll(self, wait_s: float = 0.0) -> PollReply:

@@ -27,6 +27,7 @@ from fencepost.worker.protocol import (
     Stop,
     kind_of,
 )
+from fencepost.worker.targets import supported_extensions
 from fencepost.worker.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
@@ -189,6 +190,7 @@ class Poller:
             places=self._occupied.places,
             taken=self._occupied.taken,
             leaves=self._closed,
+            extensions=sorted(supported_extensions()),
         )
 
     def _room(self) -> int:

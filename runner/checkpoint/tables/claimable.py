@@ -81,6 +81,7 @@ class Claimable(Struct, frozen=True, gc=False):
         needs: as in `Run.needs`.
         call: what is called of a task, as it is stored; None for other work.
         endpoint: where a delivery goes; None for a command.
+        extensions: those that its target uses; filled in only where they matter (`workers.target_support`).
     """
 
     run_id: str
@@ -90,6 +91,7 @@ class Claimable(Struct, frozen=True, gc=False):
     needs: str | None = None
     call: bytes | None = None
     endpoint: str | None = None
+    extensions: frozenset[str] = frozenset()
 
     @property
     def kind(self) -> Kind:

@@ -7,7 +7,9 @@ A look takes some steps for each endpoint that something waits for, whatever the
 
 import sqlite3
 from bisect import bisect
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import closing
+from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Endpoint
@@ -19,6 +21,8 @@ from fencepost.runner.ids import NOTICE
 
 MAX_ENDPOINTS: Final = 200
 """Endpoints looked at in one look, over all pools."""
+MAX_PASSED_OVER: Final = 1_000
+"""Deliveries of one endpoint that a scan passes over because no available worker supports their target."""
 
 Place = tuple[str, str, str]
 """Pool, namespace and name of an endpoint."""
@@ -47,6 +51,7 @@ def deliverable(
     after: Place | None,
     room: Mapping[str, int],
     *,
+    is_taken: Callable[[Claimable], bool] = lambda _: True,
     only_notices: bool = False,
 ) -> tuple[list[Claimable], Place | None]:
     """Return deliveries that a claim would be granted for now, and where the next look goes on; None for from the start.
@@ -55,6 +60,7 @@ def deliverable(
         served: pools with room, of which workers in contact send webhooks.
         after: the last endpoint of the look before, if that could not see all.
         room: by pool, how many deliveries its workers can take.
+        is_taken: whether an available worker supports a delivery.
         only_notices: the cluster is frozen, and no other delivery would be granted a claim.
     """
     found: list[Claimable] = []
@@ -64,8 +70,8 @@ def deliverable(
         endpoint = queries.endpoint(db, namespace, name)
         if endpoint is not None and endpoints_of.against(endpoint, now_ms) is None:
             most = min(endpoint.places, _share(endpoint, free[pool])) - endpoint.held
-            runs = _next_of(db, (*place, only_notices), endpoint, now_ms, most) if most > 0 else ()
-            found += (Claimable(run_id, namespace, pool, n, endpoint=name) for run_id, n in runs)
+            runs = _next_of(db, (*place, only_notices), endpoint, now_ms, most, is_taken) if most > 0 else ()
+            found += runs
             free[pool] -= len(runs)
         if seen == MAX_ENDPOINTS:
             return found, place
@@ -81,19 +87,31 @@ def _share(endpoint: Endpoint, room: int) -> int:
 
 
 def _next_of(
-    db: sqlite3.Connection, among: tuple[str, str, str, bool], endpoint: Endpoint, now_ms: int, most: int
-) -> Sequence[tuple[str, int]]:
-    """Return what may be sent to one endpoint, and the number of each next try.
+    db: sqlite3.Connection,
+    among: tuple[str, str, str, bool],
+    endpoint: Endpoint,
+    now_ms: int,
+    most: int,
+    is_taken: Callable[[Claimable], bool],
+) -> Sequence[Claimable]:
+    """Return what may be sent to one endpoint.
 
     While every try fails that is one alone: the one whose last try is oldest.
     """
+    pool, namespace, name, _ = among
+
+    def first(query: str, bound: int, count: int) -> list[tuple[Claimable, bool]]:
+        with closing(db.execute(query, (*among, bound, count + MAX_PASSED_OVER))) as rows:
+            runs = ((Claimable(run_id, namespace, pool, n, endpoint=name), tried) for run_id, n, tried in rows)
+            return list(islice(((run, tried) for run, tried in runs if is_taken(run)), count))
+
     if endpoint.rests_until_ms is not None:
-        return [(run_id, n) for run_id, n, _ in db.execute(_TRIED_BEFORE, (*among, _NEVER, 1))]
-    found = {run_id: n for run_id, n, _ in db.execute(_DUE, (*among, now_ms, most))}
+        return [run for run, _ in first(_TRIED_BEFORE, _NEVER, 1)]
+    found = {run.run_id: run for run, _ in first(_DUE, now_ms, most)}
     if endpoint.back_revision and len(found) < most:
-        waited = db.execute(_TRIED_BEFORE, (*among, endpoint.back_revision, most))
-        found.update((run_id, n) for run_id, n, was_tried in waited if was_tried)
-    return list(found.items())[:most]
+        waited = first(_TRIED_BEFORE, endpoint.back_revision, most)
+        found.update((run.run_id, run) for run, was_tried in waited if was_tried)
+    return list(found.values())[:most]
 
 
 def _places(db: sqlite3.Connection, served: Served, after: Place | None) -> Iterator[Place]:

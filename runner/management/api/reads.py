@@ -428,8 +428,8 @@ def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> str | None:
     schedule = queries.schedule(db, run.schedule_id)
     holder, first = (None, None) if run.beside or schedule is None else _ahead(db, schedule, run)
     call = calls(None, run.pool, run.namespace)
-    if call is None and run.needs is not None:
-        call = calls(queries.target(db, run.digest), run.pool, run.namespace)
+    if call is None and (target := queries.claimed_target(db, run.digest)) is not None:
+        call = calls(target, run.pool, run.namespace)
     return waits_for(
         run,
         slot_run_id=holder,

@@ -1,0 +1,63 @@
+"""Keeps a run away from workers that are too old for a field of its target (see `worker.targets`)."""
+
+import sqlite3
+from collections.abc import Collection
+
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.claimable import Claimable
+from fencepost.runner.ids import is_named
+from fencepost.runner.workers.assignment import taken_by
+from fencepost.runner.workers.registry import Contact
+from fencepost.runner.workers.task_fit import CallTrouble
+from fencepost.worker.targets import Target, TaskTarget, extensions_of, kind_of, supported_extensions
+
+
+class TargetSupport:
+    """Matches pending runs against the available workers during one read of the checkpoint.
+
+    Targets are loaded only while one of the workers is outdated, so a fully upgraded cluster makes no extra queries.
+    """
+
+    def __init__(self, db: sqlite3.Connection, workers: Collection[Contact]) -> None:
+        self._db = db
+        self._is_taken = taken_by(workers)
+        supported = supported_extensions()
+        self._all_current = all(supported <= worker.extensions for worker in workers)
+        self._by_digest: dict[str, frozenset[str]] = {}
+
+    def with_extensions(self, run: Claimable) -> Claimable:
+        """Return the run with `extensions` filled in, unless every worker supports all of them."""
+        if self._all_current:
+            return run
+        (digest,) = self._db.execute("SELECT digest FROM runs WHERE run_id = ?", (run.run_id,)).fetchone()
+        if digest not in self._by_digest:
+            target = queries.claimed_target(self._db, digest)  # a corrupt target is never sent to a worker
+            self._by_digest[digest] = frozenset() if target is None else extensions_of(target)
+        return replace(run, extensions=self._by_digest[digest])
+
+    def is_taken(self, run: Claimable) -> bool:
+        """Return whether at least one worker supports the run's target and accepts its arguments."""
+        return self._is_taken(self.with_extensions(run))
+
+
+def upgrade_needed(target: Target, workers: Collection[Contact], drained: Collection[str]) -> CallTrouble | None:
+    """Return why a target's runs wait, if every worker that would otherwise launch them is too old.
+
+    Args:
+        workers: the connected workers that serve the target's pool and namespace.
+        drained: names of workers that receive no new runs.
+    """
+    used = extensions_of(target)
+    missing = {
+        worker.worker: used - worker.extensions
+        for worker in workers
+        if (target.task in worker.tasks if isinstance(target, TaskTarget) else worker.does(kind_of(target)))
+        and not is_named(worker.worker, drained)
+    }
+    if not missing or not all(missing.values()):
+        return None
+    name = min(missing)
+    words = f"no available worker supports {', '.join(sorted(missing[name]))}: upgrade Fencepost on worker {name}"
+    return CallTrouble(words, refused=False, waits=True)

@@ -1,0 +1,58 @@
+"""A worker never receives a target with a field that it does not support."""
+
+import asyncio
+from functools import partial
+
+import pytest
+
+from fencepost.runner.management.api import reads
+from fencepost.runner.schedule_spec import EndpointSpec
+from fencepost.worker import targets
+from fencepost.worker.targets import CommandTarget, Endpoint, RemoteTarget, TaskTarget, WebhookTarget, kind_of
+from fencepost.worker.task_form import TaskForm
+from tests.rigs.clock import simulate
+from tests.rigs.management import OPERATOR
+from tests.rigs.runner import FakeWorker, running, tick, triggered, voter
+
+SHOP = EndpointSpec("demo", "shop", Endpoint("https://shop.example", 5_000), 1)
+TASKS = [TaskForm("close", ())]
+
+
+async def poll_without_claims(worker):
+    for _ in range(15):
+        assert not (await worker.poll()).claims
+        await asyncio.sleep(1)  # simulated time
+
+
+@pytest.mark.parametrize("every_s", [1, 3_600], ids=["scheduled", "triggered"])
+@pytest.mark.parametrize(
+    ("target", "field"),
+    [
+        (CommandTarget(("true",)), "argv"),
+        (WebhookTarget("shop"), "body"),
+        (TaskTarget("close"), "args"),
+        (RemoteTarget("shop"), "body"),
+    ],
+)
+def test_a_run_waits_for_an_upgraded_worker_and_shows_why(monkeypatch, target, field, every_s):
+    monkeypatch.setitem(targets._EXTENSION_FIELDS, kind_of(target), (field,))
+
+    async def story():
+        one = voter()
+        async with running(one):
+            old = FakeWorker(one, slots=9, tasks=TASKS, extensions=frozenset())
+            await old.poll()
+            await one.apply(tick(every_s=every_s, target=target), endpoints=(SHOP,))
+            if every_s > 1:
+                await triggered(one)
+            await poll_without_claims(old)
+            (run_id,) = one.log.db.execute("SELECT MIN(run_id) FROM runs WHERE state = 'Pending'").fetchone()
+            shown = reads.show(one.log.db, OPERATOR, run_id, calls=partial(one.runner.call_trouble, drained=()))
+            assert f"supports {kind_of(target)}.{field}: upgrade Fencepost on worker w1" in shown.waits_for
+
+            claim = await FakeWorker(one, "w2", "i2", "l2", slots=2, tasks=TASKS).claim()
+            assert (claim.binding.run_id, claim.binding.attempt, claim.target) == (run_id, 1, target)
+            assert one.runner.call_trouble(target, "default", "demo", drained=()) is None
+            assert one.runner.call_trouble(target, "default", "demo", drained=["w2"]).waits
+
+    simulate(story)

@@ -1,0 +1,138 @@
+"""Job targets and endpoints: the description of the work that a worker launches.
+
+A target's JSON is hashed, so a new field must default to `UNSET`. Such a field is an *extension*. Workers list the
+extensions they support in every poll, and the owner assigns a run only to a worker that supports all those it uses.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, cast, get_args
+
+from msgspec import UNSET, Meta, Struct
+from msgspec.structs import fields
+
+from fencepost.worker.places import Kind
+
+MAX_SECRETS: Final = 2
+NAME_PATTERN: Final = r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?"
+LARGEST: Final = (1 << 53) - 1  # what every JSON reader keeps exactly
+Ordinal = Annotated[int, Meta(ge=1, le=LARGEST)]
+Name = Annotated[str, Meta(max_length=64, pattern=rf"^{NAME_PATTERN}\Z")]
+
+
+class SecretName(Struct, frozen=True, forbid_unknown_fields=True):
+    """Stands for a value that is never stored or shown: a worker reads it from its file `secrets/NAMESPACE/NAME`.
+
+    Attributes:
+        secret: the file's name; the namespace is the schedule's own.
+    """
+
+    secret: Name
+
+
+Value = str | SecretName
+
+
+class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="command"):
+    """A command to run on the worker's host; argv is never passed through a shell.
+
+    Attributes:
+        argv: program and arguments, at least the program.
+        env: variables added to PATH, HOME, LANG, TZ and FENCEPOST_*.
+        cwd: working directory, or None for the worker's own.
+        timeout_ms: how long it may run, milliseconds, or None for no limit.
+        user: whom it runs as, or None for the worker's own user; the worker allows those that its file names.
+        umask: what its files are not open to, octal, or None for the worker's own.
+        nofile: how many files one of its processes may have open, or None for as many as the worker was given.
+        memory_mib: how much address space one of its processes may have, or None for no limit.
+        cpu_s: how many seconds of CPU one of its processes may use, or None for no limit.
+    """
+
+    argv: Annotated[tuple[str, ...], Meta(min_length=1)]
+    env: dict[str, Value] = {}
+    cwd: str | None = None
+    timeout_ms: Ordinal | None = None
+    user: Annotated[str, Meta(min_length=1, max_length=64)] | None = None
+    umask: Annotated[str, Meta(pattern=r"^[0-7]{3}\Z")] | None = None
+    nofile: Ordinal | None = None
+    memory_mib: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
+    cpu_s: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
+
+
+class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="webhook"):
+    """A body to POST to an endpoint.
+
+    Attributes:
+        endpoint: the name of an endpoint of the schedule's namespace.
+        body: sent byte for byte as UTF-8, the same on every try.
+    """
+
+    endpoint: Name
+    body: str = "{}"
+
+
+class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):
+    """A Python function to call, in a worker whose program has it.
+
+    Attributes:
+        task: the name that `@task` gives to the function.
+        args: its arguments by name, as JSON.
+        timeout_ms: how long it may run, milliseconds, or None for no limit.
+    """
+
+    task: Name
+    args: dict[str, Any] = {}
+    timeout_ms: Ordinal | None = None
+
+
+class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):
+    """A job to submit to a service that runs it and says when it is over: a remote engine.
+
+    Attributes:
+        endpoint: where that engine is: the name of an endpoint of the schedule's namespace.
+        body: what it is told, byte for byte as UTF-8.
+        timeout_ms: how long the job may run before it is told to stop, milliseconds, or None for no limit.
+    """
+
+    endpoint: Name
+    body: str = "{}"
+    timeout_ms: Ordinal | None = None
+
+
+Target = CommandTarget | WebhookTarget | TaskTarget | RemoteTarget
+
+
+def kind_of(target: Target) -> Kind:
+    """Return which engine a target is for: its tag on the wire."""
+    return cast("Kind", target.__struct_config__.tag)
+
+
+class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
+    """Where a webhook or a remote job goes, as the endpoint stands at this attempt.
+
+    Attributes:
+        headers: sent beside those that are ours, and never in their place.
+        sign_with: names of the secrets that sign it, the newest first: two while one replaces the other.
+        timeout_ms: the limit of one request, from before the connection to the end of the answer, milliseconds.
+    """
+
+    url: Value
+    timeout_ms: Ordinal
+    headers: dict[str, Value] = {}
+    sign_with: Annotated[tuple[Name, ...], Meta(max_length=MAX_SECRETS)] = ()
+
+
+_EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
+    form.__struct_config__.tag: tuple(field.name for field in fields(form) if field.default is UNSET)
+    for form in get_args(Target)
+}
+
+
+def supported_extensions() -> frozenset[str]:
+    """Return the extensions that this build supports, each as `KIND.FIELD`."""
+    return frozenset(f"{kind}.{name}" for kind, names in _EXTENSION_FIELDS.items() for name in names)
+
+
+def extensions_of(target: Target) -> frozenset[str]:
+    """Return the extensions that a target uses, each as `KIND.FIELD`."""
+    kind = kind_of(target)
+    return frozenset(f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)
