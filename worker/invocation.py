@@ -4,8 +4,7 @@ import asyncio
 from collections.abc import Callable
 from dataclasses import dataclass
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import (
@@ -29,7 +28,7 @@ from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
 from fencepost.worker.timing import Timing
 
-_log = structlog.get_logger("worker.invocation")
+_log = get_logger("worker.invocation")
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,8 +4,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.ledger.earlier_lives import news_of
 from fencepost.worker.ledger.ledger import Key, Ledger
@@ -14,7 +13,7 @@ from fencepost.worker.ledger.row import End, LedgerRow, Lose
 
 LOOK_S: Final = 2.0
 
-_log = structlog.get_logger("worker.lookout")
+_log = get_logger("worker.lookout")
 
 
 class Lookout:

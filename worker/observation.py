@@ -4,14 +4,13 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Protocol
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.engine.base import OutcomeUnknown, Work
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import End, KeepReceipt, LedgerRow, Lose, NoteStop
 from fencepost.worker.outcome import Receipt
 
-_log = structlog.get_logger("worker.observation")
+_log = get_logger("worker.observation")
 
 
 class Watched(Protocol):

@@ -6,8 +6,7 @@ from contextlib import suppress
 from functools import partial
 from typing import Final
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission
 from fencepost.worker.admission.forgetting import Forgetter
@@ -31,7 +30,7 @@ from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
-_log = structlog.get_logger("worker.service")
+_log = get_logger("worker.service")
 _STOPPING: Final = "the worker is stopping"
 _MOST_NAMED: Final = 20
 _FAREWELL_S: Final = 1.0  # a farewell that gets lost costs the next attempt a claim deadline, and no more

@@ -4,8 +4,7 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Final, NoReturn
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.tls.authority import BACKDATED, Certificate, Unusable, certificates_in, new_request
 from fencepost.tls.contexts import Contexts
 
@@ -16,7 +15,7 @@ APART_S: Final = 3_600.0
 OLD: Final = 3
 """A certificate is renewed once one part in so many of its life has passed."""
 
-_log = structlog.get_logger("fencepost.tls")
+_log = get_logger("fencepost.tls")
 
 
 class NotIssued(Exception):

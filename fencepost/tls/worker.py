@@ -6,12 +6,11 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.tls.contexts import Contexts
 from fencepost.tls.renewal import Renewal
 
-_log = structlog.get_logger("fencepost.tls")
+_log = get_logger("fencepost.tls")
 
 
 def renewal_of(

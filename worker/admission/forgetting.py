@@ -8,8 +8,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from typing import Final
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, NotAnswered
 from fencepost.worker.admission.reports import OpenReport, key_of, last_report
 from fencepost.worker.ledger.incarnation import Incarnation
@@ -19,7 +18,7 @@ from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import VERSION, Answer, FenceRequest, Fences, Reports
 from fencepost.worker.timing import Timing
 
-_log = structlog.get_logger("worker.forgetting")
+_log = get_logger("worker.forgetting")
 GONE: Final = "no_such_run"
 MANY: Final = 100_000  # answered rows, some 60 MB: of more than these the oldest are asked about whatever their age
 BATCH: Final = 256

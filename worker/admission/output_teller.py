@@ -3,15 +3,14 @@
 from base64 import b64encode
 from collections.abc import Collection, Sequence
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, NotAnswered
 from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.protocol import MAX_PIECE_BYTES, VERSION, OutputPiece, Outputs, OutputWanted
 
-_log = structlog.get_logger("worker.output")
+_log = get_logger("worker.output")
 
 
 class OutputTeller:

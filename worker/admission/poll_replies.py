@@ -4,15 +4,15 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import msgspec
-import structlog
 
+from fencepost.log import get_logger
 from fencepost.worker.frozen_target import UNREADABLE
 from fencepost.worker.protocol import Claim, OutputWanted, PollReply, Stop
 
 _ITEMS: Final[Mapping[str, type]] = {"claims": Claim, "stops": Stop, "wanted": OutputWanted}
 
 _reply: Final = msgspec.json.Decoder(PollReply)
-_log = structlog.get_logger("worker.polling")
+_log = get_logger("worker.polling")
 
 
 def read_poll_reply(raw: bytes) -> PollReply:

@@ -4,8 +4,7 @@ import asyncio
 from collections.abc import Collection, Sequence
 from typing import Final, Protocol
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission, NotAnswered
 from fencepost.worker.admission.held_listing import HeldListing
@@ -31,7 +30,7 @@ from fencepost.worker.targets import supported_extensions
 from fencepost.worker.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
-_log = structlog.get_logger("worker.polling")
+_log = get_logger("worker.polling")
 _IN_VAIN: Final = 3  # so many answers in a row may come at once with nothing to start; more are a circle
 
 

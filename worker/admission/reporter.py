@@ -4,8 +4,7 @@ import asyncio
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.batch import Batch
 from fencepost.worker.admission.client import Admission, NotAnswered
@@ -26,7 +25,7 @@ from fencepost.worker.protocol import (
 )
 from fencepost.worker.timing import Timing
 
-_log = structlog.get_logger("worker.reporting")
+_log = get_logger("worker.reporting")
 
 
 class Reporter:

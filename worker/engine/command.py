@@ -10,8 +10,7 @@ from signal import SIGKILL, SIGTERM
 from types import MappingProxyType
 from typing import Final, Self
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import host
 from fencepost.worker.engine.base import NotNow, OutcomeUnknown, Proof, Refused, SubmissionUnknown, Trace
@@ -33,7 +32,7 @@ _LOOK_S: Final = 0.25
 _ROOM_S: Final = 10.0  # so long a host may have no room for a command
 _AGAIN_S: Final = 0.25
 
-_log = structlog.get_logger("worker.engine")
+_log = get_logger("worker.engine")
 
 
 class CommandEngine:

@@ -4,12 +4,12 @@ import os
 from pathlib import Path
 from typing import Final
 
-import structlog
+from fencepost.log import get_logger
 
 _RESERVE_BYTES: Final = 64 << 20  # for what runs: its output, and the ledger
 _RECOVERY_BYTES: Final = 16 << 20  # on top of that before work is taken again, so that it does not flap
 
-_log = structlog.get_logger("worker.engine")
+_log = get_logger("worker.engine")
 
 
 class DiskRoom:

@@ -8,8 +8,8 @@ from typing import Final, Literal, Self
 from urllib.parse import quote
 
 import aiohttp
-import structlog
 
+from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import NotNow, OutcomeUnknown, Proof, Refused, Trace, kept_of
 from fencepost.worker.engine.dialling import Network
@@ -26,7 +26,7 @@ FENCING_TOKEN: Final = "X-Fencing-Token"  # noqa: S105 - a header's name
 
 Method = Literal["POST", "GET", "DELETE"]
 
-_log = structlog.get_logger("worker.remote")
+_log = get_logger("worker.remote")
 
 
 class _NotSent(NoAnswer):

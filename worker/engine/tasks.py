@@ -16,8 +16,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import NotNow, Proof, Refused, Trace
 from fencepost.worker.engine.cgroup import is_empty
@@ -34,7 +33,7 @@ _MOST_WORDS: Final = 400
 _MOST_THREADS: Final = 1_000  # the worker itself looks up names in one: it must never wait for those of tasks
 _NOT_CALLED: Final = "it was stopped, or its permit had expired, before it was called"
 
-_log = structlog.get_logger("worker.tasks")
+_log = get_logger("worker.tasks")
 _program_log = logging.getLogger("fencepost.tasks")  # where the program's own alerts look
 
 

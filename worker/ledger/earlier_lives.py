@@ -3,8 +3,7 @@
 from collections.abc import Iterable
 from typing import Final
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.engine.base import ENDS_WITH_WORKER, LIVES_ON_HOST, Engine, HostEngine, Trace, Work
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
@@ -16,7 +15,7 @@ _EMPTIED: Final = (
 )
 _CUT_OFF: Final = "a webhook ends with the worker that sends it, so nothing of it is on its way, nor can begin"
 
-_log = structlog.get_logger("worker.earlier_lives")
+_log = get_logger("worker.earlier_lives")
 
 
 def judge(

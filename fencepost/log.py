@@ -1,0 +1,33 @@
+"""Loggers for code that may run inside another application, and therefore must not configure structlog."""
+
+import logging
+from typing import Final, cast
+
+import structlog
+
+ROOT: Final = "fencepost"
+
+
+def get_logger(name: str) -> structlog.typing.FilteringBoundLogger:
+    """Return a logger that uses structlog's configuration if the process has one, and `logging` otherwise."""
+    return cast("structlog.typing.FilteringBoundLogger", _Logger(name))
+
+
+class _Logger:
+    def __init__(self, name: str) -> None:
+        self._configured = structlog.get_logger(name)
+        self._standard = structlog.stdlib.BoundLogger(
+            logging.getLogger(name if name.startswith(ROOT) else f"{ROOT}.{name}"),
+            [structlog.processors.format_exc_info, _render],
+            {},
+        )
+
+    def __getattr__(self, method: str) -> object:
+        return getattr(self._configured if structlog.is_configured() else self._standard, method)
+
+
+def _render(_: object, __: str, event: structlog.typing.EventDict) -> str:
+    """Return an event as one line, followed by its traceback if it has one."""
+    message, traceback = event.pop("event"), event.pop("exception", None)
+    fields = " ".join(f"{name}={value!r}" for name, value in event.items())
+    return "\n".join(filter(None, (f"{message}: {fields}" if fields else message, traceback)))
