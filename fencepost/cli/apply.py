@@ -19,15 +19,15 @@ from fencepost.schedules.schedule_set import load_set
 
 def add_apply(commands: Commands) -> None:
     """Add the command."""
-    apply = add_change(commands, "apply", "create or change what schedule files name, all or nothing", _apply)
-    several = "- for standard input; may be repeated: all of them are one set"
+    apply = add_change(commands, "apply", "Create or update schedules from files, atomically.", _apply)
+    several = "schedule file, or - for standard input; repeat to apply several files as one set"
     apply.add_argument("-f", "--file", type=Path, action="append", required=True, metavar="FILE", help=several)
     apply.add_argument(
-        "--dry-run", action="store_true", help="only say what would change; exit code 10 if anything would"
+        "--dry-run", action="store_true", help="show the changes without applying them; exit with 10 if there are any"
     )
-    what = "also end the schedules and rules that the files do not name, in the namespaces that they name"
+    what = "delete schedules and notification rules missing from the files; affects only namespaces used in the files"
     apply.add_argument("--prune", action="store_true", help=what)
-    apply.add_argument("--yes", action="store_true", help="end them without asking")
+    apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:

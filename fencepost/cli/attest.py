@@ -29,25 +29,30 @@ _USAGE: Final = "give RUN N, or --worker W --incarnation I (`fencepost attest --
 
 def add_attest(commands: Commands) -> None:
     """Add the command."""
-    attest = add_change(commands, "attest", "state, as a named human, that nothing of an attempt is alive", _attest)
+    attest = add_change(
+        commands,
+        "attest",
+        "Record a person's confirmation that an attempt has stopped. Requires the recovery role and cannot be undone.",
+        _attest,
+    )
     attest.usage = (
         "%(prog)s (RUN N [--row-revision R] | --worker W --incarnation I [--row RUN:N:R ...])"
         " --attester NAME --statement TEXT --evidence TEXT [--despite-evidence TEXT] [--config FILE] [--key K]"
     )
     attest.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=WHAT)
-    attest.add_argument("attempt", metavar="N", nargs="?", type=between(1, MAX_ATTEMPT))
+    attest.add_argument("attempt", metavar="N", nargs="?", type=between(1, MAX_ATTEMPT), help="attempt number")
     add_statement(attest)
     attest.add_argument(
         "--row-revision",
         type=between(0, MAX_REVISION),
         metavar="R",
-        help="the row that you read, as `unknown` and `show` print it (default: a terminal shows the row and asks)",
+        help="revision of the attempt that you checked, from `unknown` or `show` (default: confirm at the terminal)",
     )
     attest.add_argument(
-        "--worker", type=text_argument, metavar="W", help="of a lost incarnation: attest all that it left"
+        "--worker", type=text_argument, metavar="W", help="attest all attempts of one lost incarnation of this worker"
     )
     attest.add_argument(
-        "--incarnation", type=text_argument, metavar="I", help="its process life, as `unknown` lists it"
+        "--incarnation", type=text_argument, metavar="I", help="the lost incarnation, as listed by `unknown`"
     )
     attest.add_argument(
         "--row",
@@ -55,22 +60,25 @@ def add_attest(commands: Commands) -> None:
         action="append",
         type=_row,
         metavar="RUN:N:R",
-        help="an attempt that it left, with the row revision that you read (default: a terminal lists all and asks)",
+        help="an attempt of that incarnation and the revision that you checked; repeatable (default: confirm at the terminal)",
     )
     attest.add_argument(
         "--despite-evidence",
         dest="despite",
         type=_statement,
         metavar="TEXT",
-        help="why you are right although the last word heard says that the work lives; it stands on the trail",
+        help="override a last report that the work is still running; the reason goes into the audit log",
     )
 
 
 def add_statement(command: Parser) -> None:
     """Add what a named human states, and on what evidence."""
-    for name in ("--attester", "--statement", "--evidence"):
-        metavar = "NAME" if name == "--attester" else "TEXT"
-        command.add_argument(name, required=True, type=_statement, metavar=metavar)
+    for name, metavar, description in (
+        ("--attester", "NAME", "name of the person who made the check"),
+        ("--statement", "TEXT", "what that person confirms has stopped"),
+        ("--evidence", "TEXT", "how it was verified, such as commands and their output"),
+    ):
+        command.add_argument(name, required=True, type=_statement, metavar=metavar, help=description)
 
 
 def _statement(text: str) -> str:

@@ -4,7 +4,7 @@ from argparse import Namespace
 from pathlib import Path
 from typing import Final
 
-from fencepost.cli.parser import Commands, between
+from fencepost.cli.parser import Commands, add_command, between
 from fencepost.cli.shell import Shell, add_client, add_forms
 from fencepost.errors import Exit
 
@@ -13,19 +13,19 @@ MOST_KEPT: Final = 10_000
 
 def add_backup(commands: Commands) -> None:
     """Add `backup` and `backup verify`."""
-    what = "write all that a voter has on record into a file, and check it"
+    what = "Write a backup of the cluster state and verify it."
     backup = add_client(commands, "backup", what, _take)
-    backup.add_argument("--into", metavar="DIR", type=Path, help="the folder that it goes into; made if it is missing")
-    stopped = "take it from the data folder of a voter that does not run, and change nothing there (default: ask one)"
+    backup.add_argument("--into", metavar="DIR", type=Path, help="destination directory; created if missing")
+    stopped = "read a stopped voter's data directory without modifying it (default: ask a running voter)"
     backup.add_argument("--from", dest="stopped", metavar="DIR", type=Path, help=stopped)
-    kept = "delete this cluster's older backups there but the newest N, this one included (default: none)"
+    kept = "keep only this cluster's newest N backups in the directory, including this one (default: keep all)"
     backup.add_argument("--keep", metavar="N", type=between(1, MOST_KEPT), help=kept)
     add_forms(backup)
     actions = backup.add_subparsers(dest="action", metavar="ACTION")
-    what = "check backups, and say what is in each: numbers and names, nothing secret; asks no voter"
-    verify = actions.add_parser("verify", help=what, description=what)
+    what = "Verify backup files and summarize their contents. Prints no secrets. Works offline."
+    verify = add_command(actions, "verify", what)
     verify.set_defaults(do=_verify)
-    verify.add_argument("files", metavar="FILE", nargs="+", type=Path)
+    verify.add_argument("files", metavar="FILE", nargs="+", type=Path, help="backup files")
     add_forms(verify)
 
 

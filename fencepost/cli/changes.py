@@ -8,7 +8,7 @@ import msgspec
 
 from fencepost.cli import schedule_text
 from fencepost.cli.logs import await_answer, await_end, ended_attempts
-from fencepost.cli.parser import Commands, Parser, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Do, Shell, add_change, add_forms, add_read, add_span, instant, schedule_name
 from fencepost.cli.which_run import WHAT, run_to_change
 from fencepost.errors import Exit, Mistake
@@ -24,60 +24,69 @@ from fencepost.runner.management.forms.requests import (
     WorkerBody,
 )
 
-_WAIT: Final = "show what it writes until it has ended; exit 1 if it failed"
+_WAIT: Final = "stream the output until the run finishes; exit with 1 if it fails"
 
 
 def add_changes(commands: Commands) -> None:
     """Add them all but `apply` and `attest`, which have modules of their own."""
-    trigger = _of_schedule(commands, "trigger", "run a schedule once now", _trigger)
+    trigger = _of_schedule(commands, "trigger", "Run a schedule once, now.", _trigger)
     trigger.add_argument(
-        "--overlap", choices=["allow"], help="run it whatever else of the schedule is open; nothing waits for it"
+        "--overlap",
+        choices=["allow"],
+        help="run concurrently with the schedule's unfinished runs, without blocking any",
     )
     trigger.add_argument("--wait", action="store_true", help=_WAIT)
-    enable = _of_schedule(commands, "enable", "plan a schedule from now on", _enable)
+    enable = _of_schedule(commands, "enable", "Resume a paused schedule.", _enable)
     enable.add_argument(
-        "--catch-up", action="store_true", help="look at what was due while it was disabled, by its catch-up policy"
+        "--catch-up", action="store_true", help="apply the catch-up policy to occurrences missed while paused"
     )
-    _of_schedule(commands, "disable", "plan no more of a schedule; open runs go on", _disable_or_delete)
-    what = "end a schedule; open runs go on, and an apply of the same name brings it back"
+    _of_schedule(commands, "disable", "Pause a schedule. Unfinished runs continue.", _disable_or_delete)
+    what = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
     _of_schedule(commands, "delete", what, _disable_or_delete)
     _add_backfill(commands)
-    cancel = add_change(commands, "cancel", "cancel a run; it is Cancelled only once the stop is confirmed", _cancel)
+    cancel = add_change(
+        commands, "cancel", "Cancel a run. It stays Cancelling until the work is confirmed stopped.", _cancel
+    )
     cancel.add_argument("run", metavar="RUN", type=text_argument, help=WHAT)
-    what = "run an occurrence that has ended once more: same instant, same idempotency key, a new attempt"
+    what = "Start a new attempt of a finished run. Keeps the scheduled time and idempotency key."
     rerun = add_change(commands, "rerun", what, _rerun)
     rerun.add_argument("run", metavar="RUN", type=text_argument, help=WHAT)
-    rerun.add_argument("--succeeded", action="store_true", help="also if it succeeded")
+    rerun.add_argument("--succeeded", action="store_true", help="allow rerunning a run that succeeded")
     rerun.add_argument("--wait", action="store_true", help=_WAIT)
-    why = "why nothing of it lives although the last word heard says so; it stands on the trail"
+    why = "override a last report that the work is still running; the reason goes into the audit log"
     rerun.add_argument("--despite-evidence", dest="despite", metavar="TEXT", type=text_argument, help=why)
     _add_redeliver(commands)
-    what = "start nothing more, in all namespaces; what runs goes on, and is reported and cancelled"
+    what = "Stop launching work in all namespaces. Running jobs continue, report their results and can be cancelled."
     add_change(commands, "freeze", what, _freeze)
-    what = "start work again; catch-up policy decides about what fell due meanwhile"
+    what = "Resume launching work. The catch-up policy applies to occurrences that fell due during the freeze."
     add_change(commands, "unfreeze", what, _freeze)
-    what = "give a worker no more work, to empty its host; what it has goes on, and the answer says how much that is"
-    for name, does in (("drain", what), ("undrain", "give a drained worker work again")):
-        add_change(commands, name, does, _drain).add_argument("worker", metavar="WORKER", type=text_argument)
+    what = "Stop assigning work to a worker. Its current attempts continue; the command prints their number."
+    for name, does in (("drain", what), ("undrain", "Resume assigning work to a drained worker.")):
+        add_change(commands, name, does, _drain).add_argument(
+            "worker", metavar="WORKER", type=text_argument, help="worker name"
+        )
 
 
 def add_endpoint(commands: Commands) -> None:
     """Add `endpoint enable` and `endpoint delete`."""
-    endpoint = commands.add_parser("endpoint", help="change one place where webhooks go; `endpoints` lists them")
+    endpoint = add_command(commands, "endpoint", "Enable or delete a webhook endpoint.")
     actions = endpoint.add_subparsers(dest="action", required=True, metavar="ACTION")
-    sends = "send to it again, whatever it answered before; all that wait for it are due at once"
-    for name, what in (("enable", sends), ("delete", "delete one that no schedule and no open delivery uses")):
-        add_change(actions, name, what, _endpoint).add_argument("endpoint", metavar="NS/NAME")
+    sends = "Resume deliveries to an endpoint. All waiting deliveries become due immediately."
+    for name, what in (
+        ("enable", sends),
+        ("delete", "Delete an endpoint. No schedule or unfinished delivery may be using it."),
+    ):
+        add_change(actions, name, what, _endpoint).add_argument("endpoint", metavar="NS/NAME", help="endpoint name")
 
 
 def add_notify(commands: Commands) -> None:
     """Add `notify list` and `notify test`."""
-    notify = commands.add_parser("notify", help="who is told when a schedule fails, does not run, or is well again")
+    notify = add_command(commands, "notify", "List or test notification rules.")
     actions = notify.add_subparsers(dest="action", required=True, metavar="ACTION")
-    add_read(actions, "list", "all rules, and what could not be told", _rules)
-    test = add_change(actions, "test", "send a notice that says that it is a test", _test_rule)
-    test.add_argument("rule", metavar="NS/NAME")
-    test.add_argument("--wait", action="store_true", help="say how it was answered; exit 1 if it did not arrive")
+    add_read(actions, "list", "List notification rules and undelivered notifications.", _rules)
+    test = add_change(actions, "test", "Send a test notification.", _test_rule)
+    test.add_argument("rule", metavar="NS/NAME", help="notification rule name")
+    test.add_argument("--wait", action="store_true", help="print the response; exit with 1 if delivery fails")
 
 
 def _rules(arguments: Namespace, shell: Shell) -> Exit:
@@ -101,7 +110,7 @@ def _endpoint(arguments: Namespace, shell: Shell) -> Exit:
 
 def _of_schedule(commands: Commands, name: str, what: str, do: Do) -> Parser:
     command = add_change(commands, name, what, do)
-    command.add_argument("schedule", metavar="NS/NAME")
+    command.add_argument("schedule", metavar="NS/NAME", help="schedule name")
     return command
 
 
@@ -144,10 +153,12 @@ def _disable_or_delete(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _add_backfill(commands: Commands) -> None:
-    backfill = _of_schedule(commands, "backfill", "make runs of past instants that nothing is on record of", _backfill)
+    backfill = _of_schedule(commands, "backfill", "Create runs for past occurrences that have no record.", _backfill)
     add_span(backfill)
-    backfill.add_argument("--dry-run", action="store_true", help="only say what would become of each instant")
-    add_forms(backfill, " (of --dry-run)")
+    backfill.add_argument(
+        "--dry-run", action="store_true", help="show the effect on each occurrence without changing anything"
+    )
+    add_forms(backfill, " (with --dry-run)")
 
 
 def _backfill(arguments: Namespace, shell: Shell) -> Exit:
@@ -181,14 +192,16 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _add_redeliver(commands: Commands) -> None:
-    what = "send webhooks once more: same instants, same idempotency keys, a whole deadline"
+    what = "Send webhooks again. Keeps their scheduled times and idempotency keys, and restarts the deadline."
     redeliver = add_change(commands, "redeliver", what, _redeliver)
-    redeliver.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=f"one that has ended: {WHAT}")
-    redeliver.add_argument("--endpoint", metavar="NS/NAME", help="all of it that failed or was missed")
-    redeliver.add_argument("--since", metavar="ISO", help="from this instant on (UTC unless it says otherwise)")
-    redeliver.add_argument("--delivered", action="store_true", help="also what succeeded")
-    redeliver.add_argument("--dry-run", action="store_true", help="only say how many that are")
-    add_forms(redeliver, " (of --dry-run)")
+    redeliver.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=f"a finished delivery: {WHAT}")
+    redeliver.add_argument(
+        "--endpoint", metavar="NS/NAME", help="redeliver this endpoint's failed and missed deliveries; requires --since"
+    )
+    redeliver.add_argument("--since", metavar="ISO", help="earliest scheduled time (UTC unless it has an offset)")
+    redeliver.add_argument("--delivered", action="store_true", help="include successful deliveries")
+    redeliver.add_argument("--dry-run", action="store_true", help="count the deliveries without sending them")
+    add_forms(redeliver, " (with --dry-run)")
 
 
 def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
@@ -224,9 +237,12 @@ def _drain(arguments: Namespace, shell: Shell) -> Exit:
 
 def add_clock(commands: Commands) -> None:
     """Add `clock accept`."""
-    clock = commands.add_parser("clock", help="the clocks that decide what is due")
+    clock = add_command(commands, "clock", "Resume scheduling after a clock step.")
     actions = clock.add_subparsers(dest="action", required=True, metavar="ACTION")
-    what = "believe the clocks as they stand, after a step (`clock_stepped` in status): only if they are right, for it cannot be taken back"
+    what = (
+        "Accept the voters' current time. Use when `status` reports `clock_stepped`. Check the clocks first: "
+        "this cannot be undone."
+    )
     add_change(actions, "accept", what, _accept_clock)
 
 
@@ -236,11 +252,14 @@ def _accept_clock(arguments: Namespace, shell: Shell) -> Exit:
 
 def add_replace(actions: Commands) -> None:
     """Add `replace` to the actions of `voter`."""
-    what = "have the new disk of a voter accepted, and the lost one refused for ever"
+    what = "Admit a voter's new disk. The lost disk is rejected permanently."
     replace = add_change(actions, "replace", what, _replace)
-    replace.add_argument("name", metavar="NAME", type=text_argument, help="the voter")
+    replace.add_argument("name", metavar="NAME", type=text_argument, help="voter name")
     replace.add_argument(
-        "--disk", metavar="ID", type=text_argument, help="as prepare printed it (default: the disk that is linked)"
+        "--disk",
+        metavar="ID",
+        type=text_argument,
+        help="disk ID printed by `voter prepare` (default: the connected disk)",
     )
 
 

@@ -12,10 +12,12 @@ from fencepost.cli.attest import add_attest, add_statement
 from fencepost.cli.backup import add_backup
 from fencepost.cli.changes import add_changes, add_clock, add_endpoint, add_notify, add_replace
 from fencepost.cli.credentials import add_credentials, add_worker_actions
+from fencepost.cli.help import RootParser, add_examples
 from fencepost.cli.listen import add_listen
 from fencepost.cli.logs import add_logs
-from fencepost.cli.parser import Commands, Help, Parser, between
+from fencepost.cli.parser import Commands, Help, Parser, add_command, between
 from fencepost.cli.reads import add_reads
+from fencepost.cli.shell import DEFAULT_CONFIG
 from fencepost.cli.top import add_top
 from fencepost.config.address import HIGHEST_PORT, is_host
 from fencepost.config.layout import CONSOLE_OFFSET, FOLDER, LOOPBACK, MAX_WORKERS, VOTERS
@@ -24,14 +26,18 @@ from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 def parser() -> Parser:
     """Return the parser; what it puts into `command` names the command, and `do` carries out one of a client."""
-    top = Parser(
+    top = RootParser(
         prog="fencepost",
-        description="A Raft-replicated schedule runner that never launches the same work twice, and says Unknown when it cannot know.",
-        epilog="Exit codes: 0 done, 1 refused, failed or not launched, 2 usage, 3 outcome unknown, 10 apply --dry-run found changes.",
+        description="A highly available job scheduler for work that must not run twice.",
+        epilog=(
+            "Exit codes: 0 success; 1 refused, failed or not launched; 2 usage error; 3 outcome unknown; 10 apply "
+            "--dry-run found changes."
+        ),
     )
     top.add_argument("--version", action=_Version, help="print the version")
-    commands = top.add_subparsers(dest="command", required=True, metavar="COMMAND")
+    commands = top.add_subparsers(dest="command", required=True, metavar="COMMAND", parser_class=Parser)
     _add_one_machine(commands)
+    _add_init(commands)
     _add_processes(commands)
     add_apply(commands)
     add_changes(commands)
@@ -53,6 +59,7 @@ def parser() -> Parser:
     _add_grow(commands)
     _add_doctor(commands)
     _add_mcp(commands)
+    add_examples(top)
     return top
 
 
@@ -67,41 +74,43 @@ class _Version(argparse.Action):
 
 
 def _add_one_machine(commands: Commands) -> None:
-    follows = "takes the file up again whenever it is saved, and goes on where it was the next time"
+    reloads = "Reloads the file when it changes and keeps its state across restarts."
     for name, what in (
-        ("dev", "run the schedules of a file on this machine, and show what becomes of them"),
-        ("up", "the same without showing it, for a service manager"),
+        ("dev", "Run a schedule file on this machine and print each result."),
+        ("up", "Run a schedule file on this machine as a service. Like `dev`, without the live output."),
     ):
-        command = commands.add_parser(name, help=what, description=f"{what}; {follows}")
-        command.add_argument("file", metavar="FILE", type=Path)
+        command = add_command(commands, name, f"{what} {reloads}")
+        command.add_argument("file", metavar="FILE", type=Path, help="schedule file (TOML)")
         command.add_argument(
-            "--data", metavar="DIR", type=Path, help="where it keeps everything (default: .fencepost beside the file)"
+            "--data", metavar="DIR", type=Path, help="data directory (default: .fencepost next to FILE)"
         )
         _add_tasks(command)
 
 
 def _add_tasks(command: Parser) -> None:
-    what = "import this module, so that schedules can call the functions that it marks with @task; may be repeated"
+    what = "import this module to register its @task functions; repeatable"
     command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=what)
 
 
-def _add_processes(commands: Commands) -> None:
-    init = commands.add_parser("init", help="create a new cluster's folder")
-    init.add_argument("folder", metavar="DIR", type=Path, help="must not exist, or be empty")
-    init.add_argument("--voters", type=int, choices=VOTERS, default=3)
-    init.add_argument("--workers", type=between(0, MAX_WORKERS), default=1, metavar="N")
+def _add_init(commands: Commands) -> None:
+    init = add_command(commands, "init", "Create the configuration and credentials of a new cluster.")
+    init.add_argument("folder", metavar="DIR", type=Path, help="cluster directory; must be new or empty")
+    init.add_argument("--voters", type=int, choices=VOTERS, default=3, help="number of voters (default: 3)")
+    init.add_argument(
+        "--workers", type=between(0, MAX_WORKERS), default=1, metavar="N", help="number of workers (default: 1)"
+    )
     init.add_argument(
         "--cluster-id",
         type=_cluster_id,
         metavar="ID",
-        help="of a lost cluster whose backup comes next (default: a new one)",
+        help="reuse the ID of a lost cluster in order to restore its backup (default: a new ID)",
     )
     init.add_argument(
         "--base-port",
         type=between(1, HIGHEST_PORT - CONSOLE_OFFSET - VOTERS[-1]),
         default=7100,
         metavar="PORT",
-        help="node I takes PORT+I, PORT+100+I and PORT+200+I, the console PORT+401 (default 7100)",
+        help="voter I listens on PORT+I, PORT+100+I and PORT+200+I, the console on PORT+401 (default: 7100)",
     )
     init.add_argument(
         "--host",
@@ -109,149 +118,170 @@ def _add_processes(commands: Commands) -> None:
         action="append",
         default=[],
         metavar="NODE=ADDR",
-        help=f"where a voter and its workers' door are reached and listen (default {LOOPBACK}), with TLS; management stays on loopback",
+        help=(
+            f"address of a voter's cluster and admission listeners (default: {LOOPBACK}); enables TLS; repeatable. "
+            "The management listener stays on loopback"
+        ),
     )
-    stdin = "It takes line commands on its standard input unless that is /dev/null: `help` lists them."
-    for name, what, more in (("runner", "run one voter with its runner", stdin), ("worker", "run one worker", "")):
-        process = commands.add_parser(name, help=what, description=more or None)
-        process.add_argument("--config", type=Path, required=name == "runner", metavar="FILE")
+
+
+def _add_processes(commands: Commands) -> None:
+    what = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
+    runner = add_command(commands, "runner", what)
+    runner.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
+    process = add_command(commands, "worker", "Run a worker, or invite a new one.")
+    process.add_argument("--config", type=Path, metavar="FILE", help="worker configuration; required to run a worker")
     process.add_argument(
         "--hand-over",
         action="store_true",
-        help="when told to end, leave running commands to the next start; needs a host that ends this process alone",
+        help=(
+            "on shutdown, leave commands running for the next worker process to adopt; the service manager must stop "
+            "only the main process"
+        ),
     )
     _add_tasks(process)
     process.add_argument(
         "--own-cgroup",
         action="store_true",
-        help="this process is alone in its cgroup and may divide it; then an empty one proves that no command is left",
+        help=(
+            "declare that the worker has a delegated cgroup to itself; an empty child cgroup then proves that its "
+            "commands have stopped"
+        ),
     )
     add_worker_actions(process)
-    what = "serve the web page of a cluster; everybody signs in with their own credential"
-    console = commands.add_parser("console", help=what, description=what)
-    console.add_argument("--config", type=Path, required=True, metavar="FILE", help="console.toml")
-    join = commands.add_parser("join", help="take up an invitation on this host: it comes from standard input")
-    join.add_argument("folder", metavar="DIR", type=Path, help="must not exist, be empty, or have joined before")
+    what = "Serve the web console. Users sign in with their own credentials."
+    console = add_command(commands, "console", what)
+    console.add_argument(
+        "--config", type=Path, required=True, metavar="FILE", help="console configuration (console.toml)"
+    )
+    join = add_command(commands, "join", "Redeem an invitation on this host. Reads the invitation from standard input.")
+    join.add_argument(
+        "folder", metavar="DIR", type=Path, help="directory to write; must be new, empty or from an earlier join"
+    )
 
 
 def _add_import(commands: Commands) -> None:
-    what = "write a schedule file for what cron, systemd, Kubernetes or dkron runs; asks no voter"
-    other = commands.add_parser("import", help=what, description=what)
+    what = "Convert cron, systemd, Kubernetes or dkron jobs. Prints a schedule file. Works offline."
+    other = add_command(commands, "import", what)
     sources = "output of `crontab -l`, `systemctl cat A.timer A.service`, `kubectl get cronjobs -A -o yaml` or dkron's /v1/jobs"
     other.add_argument(
         "file",
         metavar="FILE",
         type=Path,
-        help=f"{sources}; a .timer, a folder of them, or /etc/cron.d; - for standard input",
+        help=f"{sources}; a .timer file, a directory of timers, or /etc/cron.d; - for standard input",
     )
     formats = ["crontab", "systemd", "kubernetes", "dkron"]
-    other.add_argument("--format", choices=formats, help="whose file it is (default: told by what it holds)")
+    other.add_argument("--format", choices=formats, help="input format (default: detected from the content)")
     other.add_argument(
         "--namespace",
         metavar="NS",
-        help="of the schedules, one for each old host (default: as in Kubernetes, else the program's name)",
+        help=(
+            "namespace of the schedules; use one per source host (default: the Kubernetes namespace, or the source "
+            "scheduler's name)"
+        ),
     )
     other.add_argument(
-        "--tz", metavar="ZONE", help="whose clock the old host has (default: this host's; UTC for Kubernetes)"
+        "--tz", metavar="ZONE", help="time zone of the source host (default: this host's; UTC for Kubernetes)"
     )
     other.add_argument(
         "--pool",
         metavar="POOL",
         default="default",
-        help="of the schedules: only its workers run them (default: default)",
+        help="worker pool that runs the schedules (default: default)",
     )
-    other.add_argument("--system", action="store_true", help="of a crontab: each line names a user, as in /etc/crontab")
+    other.add_argument("--system", action="store_true", help="read a system crontab, which has a user column")
     other.add_argument(
-        "--shadow", action="store_true", help="write shadow = true: they launch nothing while the old scheduler runs"
+        "--shadow", action="store_true", help="set shadow = true: record occurrences without launching them"
     )
     other.add_argument(
-        "--into", type=Path, metavar="DIR", help="write files of at most 1,000 schedules into a new folder"
+        "--into", type=Path, metavar="DIR", help="write files of up to 1,000 schedules into a new directory"
     )
 
 
 def _add_completion(commands: Commands) -> None:
-    what = "write what a shell needs to complete commands, options, files and names of schedules"
-    completion = commands.add_parser("completion", help=what, description=f"{what}; README.md says where to put it")
-    completion.add_argument("shell", choices=("bash", "zsh", "fish"))
+    what = "Print a shell completion script. Completes commands, options, files and schedule names."
+    completion = add_command(commands, "completion", what)
+    completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="shell to generate the script for")
 
 
 def _add_calendar(commands: Commands) -> None:
-    calendar = commands.add_parser("calendar", help="lists of dates for schedules to exclude; asks no voter")
+    calendar = add_command(commands, "calendar", "Generate date lists for schedules to exclude. Works offline.")
     actions = calendar.add_subparsers(dest="action", required=True, metavar="ACTION")
-    write = actions.add_parser("write", help="write a country's public holidays as a list (extra `holidays`)")
+    write = add_command(actions, "write", "Print a country's public holidays. Requires the `holidays` extra.")
     write.add_argument("country", metavar="COUNTRY", help="ISO 3166 code, such as DE")
-    write.add_argument("--part", metavar="CODE", help="a part of it, such as BY (default: what holds in all of it)")
-    write.add_argument("--years", required=True, metavar="Y..Y", help="such as 2026..2028")
+    write.add_argument("--part", metavar="CODE", help="subdivision, such as BY (default: national holidays only)")
+    write.add_argument("--years", required=True, metavar="Y..Y", help="range of years, such as 2026..2028")
 
 
 def _add_voter(commands: Commands) -> None:
-    voter = commands.add_parser("voter", help="put a new disk in the place of a voter's lost one")
+    voter = add_command(commands, "voter", "Replace a voter's lost disk.")
     actions = voter.add_subparsers(dest="action", required=True, metavar="ACTION")
-    prepare = actions.add_parser("prepare", help="create the data folder of a voter whose disk is lost, on its host")
-    prepare.add_argument("--config", type=Path, required=True, metavar="FILE", help="the voter's own configuration")
-    restored = "of the cluster, which each restore raises (default: as another voter says, or 1)"
+    prepare = add_command(
+        actions, "prepare", "Create an empty data directory for the voter. Run this on the voter's host."
+    )
+    prepare.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
+    restored = "cluster generation, which each restore increments (default: as reported by another voter, or 1)"
     prepare.add_argument("--generation", type=between(1, MAX_GENERATION), metavar="N", help=restored)
     add_replace(actions)
 
 
 def _add_restore(commands: Commands) -> None:
-    what = "make a backup the data folders of all voters, once none of the old ones is left"
-    restore = commands.add_parser(
-        "restore",
-        help=what,
-        description=f"{what}; refuses while one answers. Three options state that they are gone (docs/how-to/backup.md).",
+    what = (
+        "Rebuild all voters from a backup. Refuses while any old voter responds. You must attest that all old "
+        "voters are permanently gone."
     )
-    restore.add_argument("backup", metavar="BACKUP", type=Path, help="a file that `fencepost backup` wrote")
-    restore.add_argument("folder", metavar="DIR", type=Path, help="of the cluster, as `fencepost init` made it")
+    restore = add_command(commands, "restore", what)
+    restore.add_argument("backup", metavar="BACKUP", type=Path, help="file written by `fencepost backup`")
+    restore.add_argument("folder", metavar="DIR", type=Path, help="cluster directory created by `fencepost init`")
     add_statement(restore)
     restore.add_argument(
         "--generation",
         type=between(2, MAX_GENERATION),
         metavar="N",
-        help="higher than every one before (default: the next one, as what is left of the old voters tells)",
+        help="new generation; must exceed all earlier ones (default: the next, judging by the old voters' remaining files)",
     )
 
 
 def _add_grow(commands: Commands) -> None:
-    what = "make three voters of one that is alone and stopped; nothing on record is lost"
-    grow = commands.add_parser(
-        "grow", help=what, description=f"{what} (docs/how-to/grow.md). Cut off, it can be repeated."
-    )
-    where = f"the cluster's folder (default {FOLDER}, as `fencepost dev` made it)"
+    what = "Convert a stopped single voter into a three-voter cluster. Keeps all data. Safe to repeat if interrupted."
+    grow = add_command(commands, "grow", what)
+    where = f"cluster directory (default: {FOLDER}, as created by `fencepost dev`)"
     grow.add_argument("folder", metavar="DIR", type=Path, nargs="?", default=Path(FOLDER), help=where)
-    what = "where a voter is reached and listens, with TLS; name all three, or none if they stay on this machine"
+    what = "address of a voter; enables TLS. Give all three, or none to keep them on this machine"
     grow.add_argument("--host", type=_host, action="append", default=[], metavar="NODE=ADDR", help=what)
 
 
 def _add_doctor(commands: Commands) -> None:
-    what = "say what is wrong on this host, and what to do: before a first start, and in an incident"
-    doctor = commands.add_parser(
-        "doctor", help=what, description=f"{what}; it changes nothing. Exit code 1: something is."
-    )
+    what = "Diagnose problems on this host and suggest fixes. Changes nothing. Exits with 1 if a check fails."
+    doctor = add_command(commands, "doctor", what)
     doctor.add_argument(
         "--config",
         type=Path,
         action="append",
         metavar="FILE|DIR",
-        help="a configuration file, or a folder of them; may be repeated (default: the folder of the environment's"
-        " FENCEPOST_CONFIG, else /etc/fencepost)",
+        help=(
+            "configuration file or directory; repeatable (default: the directory of $FENCEPOST_CONFIG, or else "
+            "/etc/fencepost and /etc/fencepost-worker)"
+        ),
     )
-    doctor.add_argument("--json", action="store_true", help="for programs")
+    doctor.add_argument("--json", action="store_true", help="print JSON")
 
 
 def _add_mcp(commands: Commands) -> None:
-    what = "offer commands to agents: an MCP server on standard input and output (extra `mcp`)"
-    mcp = commands.add_parser("mcp", help=what, description=f"{what}; it only reads unless told otherwise")
+    what = "Serve MCP tools to AI agents on standard input and output. Read-only by default. Requires the `mcp` extra."
+    mcp = add_command(commands, "mcp", what)
     mcp.add_argument(
         "--config",
         type=Path,
         metavar="FILE",
-        help="operator.toml (default: the environment's FENCEPOST_CONFIG, else"
-        " .fencepost/operator.toml, else /etc/fencepost/operator.toml)",
+        help=f"client configuration ({DEFAULT_CONFIG})",
     )
-    mcp.add_argument("--allow-changes", action="store_true", help="also trigger, cancel, disable and freeze")
+    mcp.add_argument("--allow-changes", action="store_true", help="also offer trigger, cancel, disable and freeze")
     mcp.add_argument(
-        "--recovery", type=Path, metavar="FILE", help="recovery.toml: with --allow-changes also attest, for a person"
+        "--recovery",
+        type=Path,
+        metavar="FILE",
+        help="recovery.toml; with --allow-changes, lets the agent relay a person's attestation",
     )
 
 

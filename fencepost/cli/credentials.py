@@ -8,7 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.cli.output import Bad, Page, Table, cell
-from fencepost.cli.parser import Commands, Parser, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read, worded
 from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
@@ -23,30 +23,46 @@ PEOPLE: Final = ("operator", "recovery", "viewer")
 
 def add_credentials(commands: Commands) -> None:
     """Add `credentials` and `credential`."""
-    add_read(commands, "credentials", "who may get in: roles, pools, since when, by whom; never a value", _list)
-    credential = commands.add_parser("credential", help="let somebody in, renew a credential, or end it, on all voters")
+    add_read(
+        commands, "credentials", "List credentials with their roles, pools and creators. Never prints tokens.", _list
+    )
+    credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.")
     actions = credential.add_subparsers(dest="action", required=True, metavar="ACTION")
-    what = "invite a person, or a program of theirs; on a voter's host, `fencepost join` takes the invitation"
+    what = "Invite a person or program. Redeem the invitation with `fencepost join` on a voter's host."
     new = add_change(actions, "add", what, _add)
-    new.add_argument("name", metavar="NAME", type=text_argument)
-    new.add_argument("--role", required=True, choices=PEOPLE)
-    new.add_argument("--namespaces", metavar="NS,...", type=_names, help="only these (default: all)")
-    what = "invite the holder to take up a new value; the one before goes on for a day after that"
-    add_change(actions, "rotate", what, _rotate).add_argument("name", metavar="NAME", type=text_argument)
-    revoke = add_change(actions, "revoke", "end a credential at once, on all voters", _revoke)
-    revoke.add_argument("name", metavar="NAME", type=text_argument)
-    revoke.add_argument("--older", action="store_true", help="only the value that it had before it was renewed")
-    revoke.add_argument("--yes", action="store_true", help="do not ask, whatever its worker has open")
+    new.add_argument("name", metavar="NAME", type=text_argument, help="credential name")
+    new.add_argument("--role", required=True, choices=PEOPLE, help="role to grant")
+    new.add_argument(
+        "--namespaces", metavar="NS,...", type=_names, help="restrict access to these namespaces (default: all)"
+    )
+    what = "Print an invitation for a new token. The old token stays valid for 24 hours after it is redeemed."
+    add_change(actions, "rotate", what, _rotate).add_argument(
+        "name", metavar="NAME", type=text_argument, help="credential name"
+    )
+    revoke = add_change(actions, "revoke", "Revoke a credential immediately on all voters.", _revoke)
+    revoke.add_argument("name", metavar="NAME", type=text_argument, help="credential name")
+    revoke.add_argument("--older", action="store_true", help="revoke only the token from before the last rotation")
+    revoke.add_argument(
+        "--yes", action="store_true", help="skip confirmation, even if the worker has unfinished attempts"
+    )
 
 
 def add_worker_actions(worker: Parser) -> None:
     """Add `worker add`."""
     actions = worker.add_subparsers(dest="action", metavar="ACTION")
-    what = "invite a new host; there, `fencepost join` takes the invitation and writes the worker's folder"
+    what = "Invite a worker host. Redeem the invitation there with `fencepost join`."
     new = add_change(actions, "add", what, _add)
-    new.add_argument("name", metavar="NAME", type=text_argument)
-    new.add_argument("--pools", metavar="POOL,...", type=_names, default=["default"], help="default: default")
-    new.add_argument("--namespaces", metavar="NS,...", type=_names, help="only the work of these (default: of all)")
+    new.add_argument("name", metavar="NAME", type=text_argument, help="worker name")
+    new.add_argument(
+        "--pools",
+        metavar="POOL,...",
+        type=_names,
+        default=["default"],
+        help="pools that the worker serves (default: default)",
+    )
+    new.add_argument(
+        "--namespaces", metavar="NS,...", type=_names, help="restrict the worker to these namespaces (default: all)"
+    )
     new.set_defaults(role="worker")
 
 

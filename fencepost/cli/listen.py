@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli.parser import Commands, text_argument
+from fencepost.cli.parser import Commands, add_command, text_argument
 from fencepost.cli.shell import OTHER_FORM, Shell, add_read, schedule_name
 from fencepost.errors import Exit, Failure, Mistake
 from fencepost.worker.engine.base import Refused
@@ -25,14 +25,18 @@ _TEXTS: Final = ("cluster_id", "occurrence", "owner", "worker", "incarnation", "
 
 def add_listen(commands: Commands) -> None:
     """Add the command."""
-    webhook = commands.add_parser("webhook", help="try out what receives webhooks")
+    webhook = add_command(commands, "webhook", "Test a webhook receiver during development.")
     actions = webhook.add_subparsers(dest="action", required=True, metavar="ACTION")
-    what = "send copies of new deliveries to a program of yours; what the endpoints get stays as it is"
+    what = "Forward copies of new deliveries to your receiver. Deliveries to the real endpoints are unaffected."
     listen = add_read(actions, "listen", what, _listen)
     listen.add_argument(
-        "--forward-to", required=True, type=text_argument, metavar="URL", help="http://localhost:8000/…"
+        "--forward-to",
+        required=True,
+        type=text_argument,
+        metavar="URL",
+        help="receiver URL, such as http://localhost:8000/hook",
     )
-    listen.add_argument("--schedule", metavar="NS/NAME", help="of this one alone")
+    listen.add_argument("--schedule", metavar="NS/NAME", help="forward only this schedule's deliveries")
 
 
 class _OneSecret(SecretFiles):

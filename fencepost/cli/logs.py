@@ -30,13 +30,15 @@ _LINES: Final = getincrementaldecoder("utf-8")
 
 def add_logs(commands: Commands) -> None:
     """Add the command."""
-    logs = add_read(commands, "logs", "what a run's command wrote, while it runs and after that", _logs)
-    which = "the last 8 digits of a run do; of a schedule: its newest run that was started"
+    logs = add_read(commands, "logs", "Print the output of a running or finished job.", _logs)
+    which = "run ID or its last 8 digits, or a schedule name for its latest started run"
     logs.add_argument("run", metavar="RUN|NS/NAME", type=text_argument, help=which)
-    logs.add_argument("-f", "--follow", action="store_true", help="go on until the command has ended")
+    logs.add_argument("-f", "--follow", action="store_true", help="stream the output until the job finishes")
     for name, what in STREAMS.items():
-        logs.add_argument(f"--{name}", action="store_true", help=f"its {what} alone, on standard output")
-    logs.add_argument("--attempt", type=between(1, MAX_ATTEMPT), metavar="N", help="default: the newest one")
+        logs.add_argument(f"--{name}", action="store_true", help=f"print only the job's {what}, on standard output")
+    logs.add_argument(
+        "--attempt", type=between(1, MAX_ATTEMPT), metavar="N", help="attempt number (default: the latest)"
+    )
 
 
 def ended_attempts(run_id: str, shell: Shell) -> Collection[int]:

@@ -53,6 +53,12 @@ class Parser(argparse.ArgumentParser):
     def __init__(self, **settings: Any) -> None:  # noqa: ANN401  # argparse's own
         super().__init__(**settings)
         self.register("action", None, _Once)
+        self.examples: Sequence[str] = ()
+
+    def format_help(self) -> str:
+        """Return the help text, followed by the examples, which must not be wrapped."""
+        examples = "".join(f"  {line}\n" for line in self.examples)
+        return super().format_help() + (f"\nexamples:\n{examples}" if examples else "")
 
     def error(self, message: str) -> NoReturn:
         """Raise a Mistake: wrong usage is one line like every other mistake, without the usage in front."""
@@ -173,6 +179,16 @@ def _with_value(option: str, value: str) -> list[str]:
 
 
 Commands: TypeAlias = "argparse._SubParsersAction[Parser]"  # noqa: SLF001  # it has no public name
+
+
+def add_command(commands: Commands, name: str, description: str) -> Parser:
+    """Add a command; command lists show the first sentence of its description."""
+    return commands.add_parser(name, help=summary(description), description=description)
+
+
+def summary(description: str) -> str:
+    """Return the first sentence, without its period."""
+    return description.partition(". ")[0].removesuffix(".")
 
 
 @dataclass(frozen=True, slots=True)

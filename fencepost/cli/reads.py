@@ -28,46 +28,65 @@ _OF_CRON: Final = ("tz", "dst_gap", "dst_fold", "exclude")
 
 def add_reads(commands: Commands) -> None:
     """Add them all."""
-    add_read(commands, "status", "whether the cluster can decide, what needs a human, who is there", _status)
-    add_read(commands, "schedules", "what is planned next, how it ended last, what is wrong since when", _schedules)
-    add_read(commands, "endpoints", "where webhooks go, how that fares, and how much waits", _endpoints)
-    runs = add_read(commands, "runs", "runs and skipped occurrences, newest first", _runs)
-    runs.add_argument("--schedule", metavar="NS/NAME")
+    add_read(commands, "status", "Show cluster health, voters, workers and open problems.", _status)
+    add_read(commands, "schedules", "List schedules with their next run, last result and health.", _schedules)
+    add_read(commands, "endpoints", "List webhook endpoints with their health and backlog.", _endpoints)
+    runs = add_read(commands, "runs", "List runs and skipped occurrences, newest first.", _runs)
+    runs.add_argument("--schedule", metavar="NS/NAME", help="show only this schedule")
     runs.add_argument(
-        "--not", dest="without", action="append", metavar="NS/NAME", help="leave one out; may be repeated"
+        "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
     )
-    what = "leave older instants out: since so long ago (18h, 7d), or since an instant (UTC unless it says otherwise)"
-    runs.add_argument("--since", metavar="LENGTH|ISO", help=what)
-    runs.add_argument("--state", type=str.capitalize, choices=[state.value for state in RunState])
-    events = add_read(commands, "events", "the trail of transitions, newest first", _events)
-    events.add_argument("--run", metavar="RUN", type=text_argument, help=f"of one run alone: {WHAT}")
-    what = "webhooks that have not arrived, newest first, with how their last try was answered"
+    what = "earliest scheduled time: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
+    runs.add_argument("--since", metavar="DURATION|ISO", help=what)
+    runs.add_argument(
+        "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
+    )
+    events = add_read(commands, "events", "Show the audit log, newest first.", _events)
+    events.add_argument("--run", metavar="RUN", type=text_argument, help=f"show only this run: {WHAT}")
+    what = "List undelivered webhooks and their last responses."
     deliveries = add_read(commands, "deliveries", what, _deliveries)
-    deliveries.add_argument("--endpoint", metavar="NS/NAME")
+    deliveries.add_argument("--endpoint", metavar="NS/NAME", help="show only this endpoint")
     states = [state.value for state in RunState if state not in {RunState.UNKNOWN, RunState.QUIESCED}]
-    what = "those in one state, whether they have arrived or not"
+    what = "show deliveries in this state, delivered or not"
     deliveries.add_argument("--state", type=str.capitalize, choices=states, help=what)
     for each in (runs, events, deliveries):
-        each.add_argument("--limit", type=between(1, PAGE), default=50, metavar="N")
         each.add_argument(
-            "--before", metavar="MARK", type=text_argument, help="older ones; MARK is what the page before named"
+            "--limit", type=between(1, PAGE), default=50, metavar="N", help="maximum number of rows (default: 50)"
         )
-    what = "one run and its attempts; or a schedule or an endpoint whole, as a file that `apply` takes"
-    show = add_read(commands, "show", what, _show)
-    show.add_argument("run", metavar="RUN|NS/NAME", type=text_argument, help="the last 8 digits of a run do")
-    unknown = add_read(
-        commands, "unknown", "the attempts whose end nobody can confirm, which a human may attest", _unknown
+        each.add_argument(
+            "--before",
+            metavar="CURSOR",
+            type=text_argument,
+            help="continue from the cursor printed with the previous page",
+        )
+    what = (
+        "Show a run, or the definition of a schedule or endpoint. Definitions are printed in the format that "
+        "`apply` reads."
     )
-    unknown.add_argument("--worker", metavar="W", type=text_argument)
-    unknown.add_argument("--incarnation", metavar="I", type=text_argument)
-    what = "what became of each planned instant, or what is in its way: ran, skipped, missed, disabled, forgotten"
-    why = add_read(commands, "why", what, _why)
-    why.add_argument("schedule", metavar="NS/NAME")
-    what = "from so long ago on (18h, 7d), or from an instant (UTC unless it says otherwise)"
-    default = "default: the newest 1,000 instants of the day before --to"
-    why.add_argument("--from", dest="first", metavar="LENGTH|ISO", help=f"{what}; {default}")
-    why.add_argument("--to", dest="last", metavar="ISO", help="the last instant; default: now")
+    show = add_read(commands, "show", what, _show)
+    show.add_argument(
+        "run",
+        metavar="RUN|NS/NAME",
+        type=text_argument,
+        help="run ID or its last 8 digits, or a schedule or endpoint name",
+    )
+    unknown = add_read(
+        commands, "unknown", "List attempts that are not confirmed stopped. Recovery staff can attest them.", _unknown
+    )
+    unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
+    unknown.add_argument("--incarnation", metavar="I", type=text_argument, help="show only this worker incarnation")
+    _add_why(commands)
     _add_next(commands)
+
+
+def _add_why(commands: Commands) -> None:
+    what = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
+    why = add_read(commands, "why", what, _why)
+    why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
+    what = "start of the range: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
+    default = "default: the last 1,000 occurrences in the day before --to"
+    why.add_argument("--from", dest="first", metavar="DURATION|ISO", help=f"{what}; {default}")
+    why.add_argument("--to", dest="last", metavar="ISO", help="end of the range (default: now)")
 
 
 def _status(arguments: Namespace, shell: Shell) -> Exit:
@@ -182,24 +201,32 @@ def _why(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _add_next(commands: Commands) -> None:
-    what = "what a schedule plans next, or when a cron expression fires (that asks no voter)"
+    what = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
     upcoming = add_read(commands, "next", what, _next)
-    upcoming.add_argument("schedule", metavar="NS/NAME|CRON")
-    upcoming.add_argument("-n", type=between(1, MAX_INSTANTS), default=5, metavar="N")
+    upcoming.add_argument("schedule", metavar="NS/NAME|CRON", help="schedule name or cron expression")
     upcoming.add_argument(
-        "--after", metavar="ISO", help="strictly after this instant (UTC unless it says otherwise; default now)"
+        "-n", type=between(1, MAX_INSTANTS), default=5, metavar="N", help="number of occurrences (default: 5)"
     )
-    upcoming.add_argument("--explain", action="store_true", help="say which rule applied; show what is skipped too")
-    cron = upcoming.add_argument_group("of a cron expression")
-    cron.add_argument("--tz", metavar="ZONE", help="IANA name (default UTC)")
-    cron.add_argument("--dst-gap", choices=get_args(Gap), help="of a reading that is jumped over (default next)")
-    cron.add_argument("--dst-fold", choices=get_args(Fold), help="of a reading that comes twice (default first)")
+    upcoming.add_argument(
+        "--after", metavar="ISO", help="start strictly after this time (UTC unless it has an offset; default: now)"
+    )
+    upcoming.add_argument(
+        "--explain", action="store_true", help="show the rule behind each occurrence, including skipped ones"
+    )
+    cron = upcoming.add_argument_group("cron expression options")
+    cron.add_argument("--tz", metavar="ZONE", help="IANA time zone of the cron expression (default: UTC)")
+    cron.add_argument(
+        "--dst-gap", choices=get_args(Gap), help="policy for local times that a DST change skips (default: next)"
+    )
+    cron.add_argument(
+        "--dst-fold", choices=get_args(Fold), help="policy for local times that a DST change repeats (default: first)"
+    )
     cron.add_argument(
         "--exclude",
         action="append",
         type=text_argument,
         metavar="WHEN",
-        help="a date, a range (2026-12-24..2027-01-01) or a weekly window (mon-fri 22:00-06:00); may be repeated",
+        help="exclude a date, a range (2026-12-24..2027-01-01) or a weekly window (mon-fri 22:00-06:00); repeatable",
     )
 
 

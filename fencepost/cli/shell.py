@@ -12,7 +12,7 @@ from urllib.parse import urlencode
 from fencepost.cli import change_text, output
 from fencepost.cli.client import Answer, Client
 from fencepost.cli.next import instant_ms
-from fencepost.cli.parser import Commands, Parser, text_argument
+from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, Mistake, Unwritten
@@ -21,6 +21,7 @@ from fencepost.runner.management.forms.requests import ScheduleName
 
 F = TypeVar("F")
 
+DEFAULT_CONFIG: Final = "default: $FENCEPOST_CONFIG, then .fencepost/operator.toml, then /etc/fencepost/operator.toml"
 OTHER_FORM: Final = "the answer is not in the form that this version knows; --json shows it as it is"
 
 
@@ -126,17 +127,17 @@ def add_read(commands: Commands, name: str, what: str, do: Do) -> Parser:
 
 def add_forms(command: Parser, what: str = "") -> None:
     """Add the forms in which an answer can be had; `what` says of which answer, if not of every one."""
-    command.add_argument("--json", action="store_true", help=f"the whole answer, for programs{what}")
-    command.add_argument("--local", action="store_true", help=f"times in this machine's time zone, not in UTC{what}")
+    command.add_argument("--json", action="store_true", help=f"print JSON{what}")
+    command.add_argument("--local", action="store_true", help=f"show times in the local time zone instead of UTC{what}")
 
 
 def add_change(commands: Commands, name: str, what: str, do: Do) -> Parser:
     """Add a command that asks for a change."""
     command = add_client(commands, name, what, partial(_change, do))
-    command.add_argument("--key", metavar="K", help="repeat the change that was given this key (default: a fresh one)")
     command.add_argument(
-        "--because", metavar="TEXT", type=text_argument, help="why you want it, in your own words; `events` shows that"
+        "--key", metavar="K", help="idempotency key, to retry a change whose outcome is unknown (default: a new key)"
     )
+    command.add_argument("--because", metavar="TEXT", type=text_argument, help="reason to record in the audit log")
     return command
 
 
@@ -154,20 +155,19 @@ def worded(arguments: Namespace, path: str) -> str:
 def add_span(command: Parser) -> None:
     """Add `--from` and `--to`, both included."""
     for name, what in (("from", "first"), ("to", "last")):
-        told = f"the {what} instant (UTC unless it says otherwise)"
+        told = f"{what} scheduled time, inclusive (UTC unless it has an offset)"
         command.add_argument(f"--{name}", dest=what, required=True, metavar="ISO", help=told)
 
 
 def add_client(commands: Commands, name: str, what: str, do: Do) -> Parser:
     """Add a command that speaks to voters."""
-    command = commands.add_parser(name, help=what, description=what)
+    command = add_command(commands, name, what)
     command.set_defaults(do=do)
     command.add_argument(
         "--config",
         type=Path,
         metavar="FILE",
-        help="operator.toml or recovery.toml (default: the environment's FENCEPOST_CONFIG, else"
-        " .fencepost/operator.toml, else /etc/fencepost/operator.toml)",
+        help=f"client configuration: operator.toml or recovery.toml ({DEFAULT_CONFIG})",
     )
     return command
 

@@ -45,9 +45,9 @@ class Picture:
 
 def add_top(commands: Commands) -> None:
     """Add the command."""
-    what = "what the cluster does, live: what needs a human, what runs, what comes next, what has ended"
+    what = "Watch problems and running, upcoming and finished jobs."
     top = add_client(commands, "top", what, _top)
-    top.add_argument("--local", action="store_true", help="times in this machine's time zone, not in UTC")
+    top.add_argument("--local", action="store_true", help="show times in the local time zone instead of UTC")
 
 
 def _top(arguments: Namespace, shell: Shell) -> Exit:

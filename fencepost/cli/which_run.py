@@ -8,7 +8,7 @@ from fencepost.cli.client import Answer
 from fencepost.cli.shell import OTHER_FORM, Shell
 from fencepost.errors import Failure, Mistake
 
-WHAT: Final = "its id or the last 8 digits of it, or NS/NAME for the latest run of a schedule"
+WHAT: Final = "run ID, its last 8 digits, or NS/NAME for a schedule's latest run"
 _SHORT: Final = re.compile(r"[0-9A-Fa-f-]{8,35}|.*/.*")
 
 

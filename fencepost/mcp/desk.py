@@ -17,8 +17,8 @@ from fencepost.process.line_commands import LineCommands
 from fencepost.process.line_splitter import Line
 
 MAKE_SURE: Final = (
-    "A person has to make sure on the worker's host that nothing of this attempt is alive, as the resource "
-    "recovery.md says, and then runs the command with their own name, statement and evidence."
+    "A person must verify on the worker's host that this attempt has stopped, following the recovery.md "
+    "resource, and then run the command with their own name, statement and evidence."
 )
 
 

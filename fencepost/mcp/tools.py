@@ -11,7 +11,7 @@ from fencepost.cli.parser import Parser
 from fencepost.mcp.long_answers import REST
 
 PROPOSE: Final = "propose_attestation"
-RUN: Final = "the id of a run"
+RUN: Final = "run ID"
 
 _FOR_PEOPLE: Final = frozenset({"help", "config", "json", "local", "follow", "wait"})
 """Arguments that choose a credential, or say how a shell shows something."""
@@ -43,7 +43,7 @@ class Tool:
 
     name: str
     command: str
-    words: str = "{}."
+    words: str = "{}"
     takes: Mapping[str, str | None] | None = None
     changes: bool = False
     repeatable: bool = True
@@ -58,7 +58,7 @@ class Tool:
         if self.takes is not None:
             demanded = list(self.takes)
             known = {name: {**known[name], **_described(told)} for name, told in self.takes.items()}
-        rest = {"type": "string", "description": "what `more` of a long answer says"}
+        rest = {"type": "string", "description": "continuation token from `more` in a truncated result"}
         known |= {"key": schema["properties"]["key"]} if self.changes else {REST: rest}
         return Definition(
             name=self.name,
@@ -83,24 +83,27 @@ def _described(told: str | None) -> dict[str, str]:
 
 
 READING: Final = (
-    Tool(name="status", command="status", words="{}. Look here first."),
+    Tool(name="status", command="status", words="{} Call this first."),
     Tool(
         name="unknown",
         command="unknown",
-        words="{}. Each of them may have been launched, and nothing launches it again. `show` tells what is known of its run.",
+        words="{} Each may have been launched and is never relaunched automatically. Use `show` for the evidence.",
     ),
     Tool(name="runs", command="runs"),
     Tool(
         name="show",
         command="show",
         takes={"run": RUN},
-        words="one run, its attempts and events. Its `unknown_because` says what is known of a run of unknown outcome and what is not.",
+        words=(
+            "Show a run with its attempts and events. For an Unknown run, `unknown_because` explains what is and is "
+            "not known."
+        ),
     ),
-    Tool(name="logs", command="logs", words="{}. The end of the output of a run that failed stands in `show` too."),
-    Tool(name="why", command="why", words="{}. Ask this if something did not run."),
+    Tool(name="logs", command="logs", words="{} `show` also includes the last output of a failed run."),
+    Tool(name="why", command="why", words="{} Use this when a job did not run."),
     Tool(name="next", command="next"),
     Tool(name="schedules", command="schedules"),
-    Tool(name="events", command="events", words="{}. It names who did what, and when."),
+    Tool(name="events", command="events", words="{} Events record who did what, and when."),
 )
 
 CHANGING: Final = (
@@ -109,16 +112,16 @@ CHANGING: Final = (
         command="trigger",
         changes=True,
         repeatable=False,
-        words="{}. It makes a new run each time. Never do this in the place of a run that is Unknown: its work may be done.",
+        words="{} Each call creates a new run. Never use it to replace an Unknown run: that work may already be done.",
     ),
     Tool(
         name="cancel",
         command="cancel",
         changes=True,
-        words="{}. `done` says that the cancel is on record, not that the work has stopped: look at `show` for that.",
+        words="{} `done` means that the request is recorded, not that the work has stopped; check with `show`.",
     ),
-    Tool(name="disable", command="disable", changes=True, words="{}. Only a person can enable it again."),
-    Tool(name="freeze", command="freeze", changes=True, words="{}. For incidents. Only a person can end it."),
+    Tool(name="disable", command="disable", changes=True, words="{} Only a person can enable it again."),
+    Tool(name="freeze", command="freeze", changes=True, words="{} Intended for incidents. Only a person can unfreeze."),
 )
 
 PROPOSING: Final = Tool(
@@ -126,9 +129,9 @@ PROPOSING: Final = Tool(
     command="attest",
     takes={"run": RUN, "attempt": None},
     words=(
-        "Put an attempt of unknown outcome before a person. It changes nothing: it returns the evidence on record, and "
-        "the command with which a person states that nothing of the attempt is alive. Show them both. The statement is "
-        "theirs: do not write it for them, and do not run the command."
+        "Prepare an attestation for a person to review. Changes nothing: returns the recorded evidence and the "
+        "command with which a person confirms that the attempt has stopped. Show them both. Do not write their "
+        "statement and do not run the command."
     ),
 )
 
@@ -138,17 +141,17 @@ ATTESTING: Final = Tool(
     takes={
         "run": RUN,
         "attempt": None,
-        "row_revision": "of the attempt as the person read it",
+        "row_revision": "revision of the attempt that the person checked",
         "attester": "the person's name",
-        "statement": "what the person states",
-        "evidence": "what the person saw, and where",
+        "statement": "the person's statement, verbatim",
+        "evidence": "what the person observed and where, verbatim",
     },
     changes=True,
     words=(
-        "{}. Only for a person who has made sure of it on the worker's host, and has told you so in this conversation: their "
-        "name, their statement and their evidence, in their words, and the row revision that they read. Do not infer any "
-        "of it from logs, silence or states, and do not approve this call by yourself or let it be approved "
-        "automatically. It cannot be taken back. It frees the schedule, and work that is still alive may then run twice."
+        "{} Call it only for a person who has checked the worker's host and has given you, in this conversation "
+        "and in their own words, their name, statement, evidence and the row revision that they checked. Do not "
+        "infer any of these from logs, silence or states. Do not approve this call yourself or let it be "
+        "approved automatically. It unblocks the schedule, so work that is still running may then run twice."
     ),
 )
 

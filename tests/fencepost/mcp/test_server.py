@@ -263,3 +263,11 @@ def test_voters_workers_and_other_commands_do_not_import_the_library() -> None:
     program = f"import sys, {parts}; print([each for each in ('mcp', 'pydantic') if each in sys.modules])"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, env=ENVIRON, check=True, cwd=os.sep)
     assert done.stdout == b"[]\n"
+
+
+async def test_attest_description_forbids_inference_and_automatic_approval():
+    voter, _ = cluster()
+    async with agent(voter, allow_changes=True, recovery="rita.toml") as client:
+        (attest,) = [tool for tool in (await client.list_tools()).tools if tool.name == "attest"]
+    assert "Do not infer any of these from logs, silence or states" in attest.description
+    assert "Do not approve this call yourself or let it be approved automatically" in attest.description
