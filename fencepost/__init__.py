@@ -1,16 +1,16 @@
 """The command line, the configuration files and the composition roots; the only package that imports all three others.
 
-A program names its functions with `task`, and calls them for schedules within `serving`; nothing else is for import.
+Applications register functions with `task` and run them with `serving`. Only the names in `__all__` are public.
 """
 
 from typing import TYPE_CHECKING
 
-from fencepost.worker.task import Run, task
+from fencepost.worker.task import Run, around_task, detached, process_setup, task
 
 if TYPE_CHECKING:
     from fencepost.process.embedded import serving
 
-__all__ = ["Run", "serving", "task"]
+__all__ = ["Run", "around_task", "detached", "process_setup", "serving", "task"]
 
 
 def __getattr__(name: str) -> object:

@@ -1,16 +1,17 @@
-"""Python functions that schedules call by name. Light on purpose: a program that only names its tasks loads nothing more."""
+"""The API for task authors. Importing it loads nothing else of Fencepost."""
 
+import inspect
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
 from threading import Event
 from types import MappingProxyType
-from typing import Concatenate, Final, ParamSpec, TypeVar
+from typing import Any, Concatenate, Final, Literal, ParamSpec, TypeVar
 
 _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
-
-_TAKES_ANY: Final = 0x04  # inspect.CO_VARARGS, without the import
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -18,15 +19,16 @@ R = TypeVar("R")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Run:
-    """The attempt that a task is called for: its first argument.
+    """The current attempt, passed to a task as its first argument.
 
     Attributes:
-        id: of the run, the same on every attempt.
-        instant: when it was planned for, or triggered, UTC.
-        idempotency_key: the same text on every attempt: a receiver knows a repetition by it.
-        fencing_token: grows with every attempt: a resource that keeps the highest one can refuse a late one.
-        attempt: which launch of the run this is; the numbers grow from 1, and a restore of the cluster skips a million.
-        deadline: when its time is up, UTC; None for no limit.
+        id: the run ID, the same on every attempt.
+        instant: when the run was scheduled or triggered, UTC.
+        idempotency_key: the same on every attempt, so that a receiver can drop duplicates.
+        fencing_token: increases with every attempt; a resource that stores the highest one can reject a stale attempt.
+        attempt: the attempt number, from 1. Restoring the cluster from a backup skips a million.
+        deadline: when the timeout expires, UTC; None without a timeout.
+        task: the name given to `@task`.
     """
 
     id: str
@@ -35,59 +37,143 @@ class Run:
     fencing_token: int
     attempt: int = 1
     deadline: datetime | None = None
-    _told: Event = field(default_factory=Event, repr=False)
+    task: str = ""
+    _cancelled: Event = field(default_factory=Event, repr=False)
 
     @property
     def cancelled(self) -> bool:
-        """Whether the task is to end: it was cancelled, its time is up, or its program is ending.
+        """Whether the task should stop: the run was cancelled, it timed out, or the worker is shutting down.
 
-        An `async def` gets an `asyncio.CancelledError` besides. A blocking function has to look here now and then.
+        An `async def` also receives `asyncio.CancelledError`. A blocking function must check this regularly.
         """
-        return self._told.is_set()
+        return self._cancelled.is_set()
 
     def cancel(self) -> None:
-        """Tell the task to end. Idempotent; for tests of a task, and for the worker that called it."""
-        self._told.set()
+        """Set `cancelled`. For the worker, and for tests of a task."""
+        self._cancelled.set()
 
 
 Function = Callable[..., object]
+Hook = Callable[[Run], Any]
+H = TypeVar("H", bound=Hook)
+S = TypeVar("S", bound=Callable[[], object])
+
+CURRENT_TRACKER: Final[ContextVar[Any]] = ContextVar("fencepost_tracker", default=None)
+"""The `engine.tracking.Tracker` of the in-process attempt that the running code belongs to, or None."""
+
 _tasks: Final[dict[str, Function]] = {}
+_isolated: Final[dict[str, str]] = {}
+_hooks: Final[dict[Hook, None]] = {}
+_setups: Final[dict[Function, None]] = {}
 
 
-def task(name: str) -> Callable[[Callable[Concatenate[Run, P], R]], Callable[Concatenate[Run, P], R]]:
-    """Let schedules call a function, by a name that stays when the function moves.
+def task(
+    name: str, *, isolation: Literal["process"] | None = None
+) -> Callable[[Callable[Concatenate[Run, P], R]], Callable[Concatenate[Run, P], R]]:
+    """Register a function under the name that schedules call it by, and return it unchanged.
 
-    The function is returned as it is. An `async def` runs on the worker's event loop, any other in a thread.
+    By default an `async def` runs on the worker's event loop and any other function in its own thread. With
+    `isolation="process"` each attempt runs in a new process, which can be killed and survives a worker restart.
 
     Raises:
-        ValueError: this is no name, or another function has it.
-        TypeError: the function has no parameter for the run.
+        ValueError: the name or `isolation` is invalid, or another function has the name.
+        TypeError: the function has no parameter for the run, or is a generator.
     """
     if _NAME.fullmatch(name) is None:
-        raise ValueError(
-            f"{name!r} is no name for a task: write lower-case letters, digits, '.', '_' and '-', 64 at most"
-        )
+        raise ValueError(f"invalid task name {name!r}: use up to 64 lower-case letters, digits, '.', '_' and '-'")
+    if isolation not in {None, "process"}:
+        raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
 
     def register(function: Callable[Concatenate[Run, P], R]) -> Callable[Concatenate[Run, P], R]:
         code = getattr(function, "__code__", None)
-        if code is not None and code.co_argcount == 0 and not code.co_flags & _TAKES_ANY:
+        if code is not None and code.co_argcount == 0 and not code.co_flags & inspect.CO_VARARGS:
             raise TypeError(f"task {name}: {code.co_name}() has no parameter for the run; write {code.co_name}(run)")
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"task {name} is a generator, so calling it would run none of its code; remove `yield`")
         other = _tasks.setdefault(name, function)
-        if _place_of(other) != _place_of(function):
-            raise ValueError(f"two tasks are named {name}: {_place_of(other)} and {_place_of(function)}; rename one")
+        if _location(other) != _location(function):
+            raise ValueError(f"two tasks are named {name}: {_location(other)} and {_location(function)}; rename one")
         _tasks[name] = function
+        _isolated.pop(name, None)
+        if isolation is not None:
+            _isolated[name] = _importing_module()
         return function
 
     return register
 
 
+def around_task(hook: H) -> H:
+    """Register a hook that wraps every task. Hooks nest in registration order, the first outermost.
+
+    `hook(run)` returns a context manager, which is entered in the task's own thread or asyncio task. An `async def`
+    task prefers `async with`; other tasks skip a hook that is only asynchronous. If entering fails, the attempt fails
+    and the task is not called. A hook sees the task's exception but cannot change its result.
+
+    Raises:
+        TypeError: the hook is a bare generator or coroutine function.
+    """
+    kinds = (inspect.isgeneratorfunction, inspect.isasyncgenfunction, inspect.iscoroutinefunction)
+    if any(is_kind(hook) for is_kind in kinds):
+        raise TypeError(
+            f"hook {_location(hook)} must return a context manager;"
+            " add @contextmanager or @asynccontextmanager below @around_task"
+        )
+    _hooks[hook] = None
+    return hook
+
+
+def process_setup(setup: S) -> S:
+    """Register a module-level function that each isolated process calls before it imports the task's module.
+
+    Raises:
+        TypeError: the function is an `async def`.
+    """
+    if inspect.iscoroutinefunction(setup):
+        raise TypeError(f"process setup {_location(setup)} runs before any event loop exists; remove `async`")
+    _setups[setup] = None
+    return setup
+
+
+@contextmanager
+def detached() -> Iterator[None]:
+    """Exclude work started in this block from the current attempt, such as a helper process that tasks share."""
+    token = CURRENT_TRACKER.set(None)
+    try:
+        yield
+    finally:
+        CURRENT_TRACKER.reset(token)
+
+
 def registered() -> Mapping[str, Function]:
-    """Return the tasks of all modules that were imported so far, by name."""
+    """Return the tasks of all modules imported so far, by name."""
     return MappingProxyType(_tasks)
 
 
-def _place_of(function: Function) -> str:
-    """Return where a function stands; a module that is loaded twice, as `__main__` or anew, holds the same ones."""
+def isolated_modules() -> Mapping[str, str]:
+    """Return, by task name, the module whose import registers each isolated task."""
+    return MappingProxyType(_isolated)
+
+
+def registered_hooks() -> Collection[Hook]:
+    """Return the `around_task` hooks, outermost first."""
+    return tuple(_hooks)
+
+
+def registered_setups() -> Collection[Function]:
+    """Return the `process_setup` functions in registration order."""
+    return tuple(_setups)
+
+
+def _importing_module() -> str:
+    """Return the module whose top-level code is running; a wrapped function's `__module__` may name another one."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_name != "<module>":
+        frame = frame.f_back
+    return "__main__" if frame is None else str(frame.f_globals.get("__name__", "__main__"))
+
+
+def _location(function: Function) -> str:
+    """Return where a function is defined. A module loaded twice, as `__main__` or by a reload, gives the same result."""
     code = getattr(function, "__code__", None)
     file = getattr(code, "co_filename", getattr(function, "__module__", "?"))
     return f"{getattr(function, '__qualname__', function)} in {file}"

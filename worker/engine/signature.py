@@ -1,13 +1,19 @@
-"""What a task takes: read off its signature once, told to the owner, and held against the arguments of each call."""
+"""Reads a task's parameters, describes them to the owner, and converts JSON arguments to their annotated types."""
 
 import inspect
-from collections.abc import Iterator, Mapping
+import logging
+import sys
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
-from types import MappingProxyType
-from typing import Any, Final, get_args
+from functools import partial
+from importlib import import_module
+from pathlib import PurePath
+from types import MappingProxyType, SimpleNamespace, UnionType
+from typing import Any, Final, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
+from fencepost.worker.engine.task_result import describe_exception
 from fencepost.worker.errors import Unfit
 from fencepost.worker.task import Function
 from fencepost.worker.task_form import MAX_PARAMETERS, Parameter, Shape, TaskForm
@@ -15,85 +21,168 @@ from fencepost.worker.task_form import MAX_PARAMETERS, Parameter, Shape, TaskFor
 _NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
 _FIRST: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}
 _SHAPES: Final = frozenset(get_args(Shape))
+_LAZY: Final[dict[str, Any]] = (
+    {"annotation_format": import_module("annotationlib").Format.FORWARDREF} if sys.version_info >= (3, 14) else {}
+)
+"""From Python 3.14, reading a signature evaluates unquoted annotations, which may name typing-only imports."""
+
+Converter = Callable[[object], object]
+
+_log = logging.getLogger("fencepost.tasks")
 
 
 class BadArguments(Exception):
-    """A function cannot be called with these arguments; the text names the first that does not fit."""
+    """The arguments do not match the function; the message names the first mismatch."""
 
 
 @dataclass(frozen=True, slots=True)
 class Signature:
-    """A task and what it takes beside the run.
+    """A task and its parameters after the run.
 
     Attributes:
-        is_async: it is awaited on the event loop; any other is called in a thread.
-        form: what the owner is told.
+        is_async: the function is awaited on an event loop.
+        form: the description sent to the owner.
+        package: the top-level package that defines the function.
     """
 
     function: Function
     is_async: bool
     form: TaskForm
-    _struct: type[msgspec.Struct]
+    package: str
+    _converters: Mapping[str, Converter]
 
     def arguments(self, args: Mapping[str, object]) -> dict[str, object]:
-        """Return arguments as the function's annotations want them.
+        """Convert JSON arguments to the annotated types.
 
         Raises:
-            BadArguments: one is missing, unknown, or of another type.
+            BadArguments: an argument is missing, unknown or invalid.
         """
-        try:
-            found = msgspec.convert(args, self._struct)
-        except (msgspec.ValidationError, ValueError, TypeError) as fault:
-            raise BadArguments(str(fault)) from fault
-        return {name: getattr(found, name) for name in self._struct.__struct_fields__ if name in args}
+        for each in self.form.parameters:
+            if each.required and each.name not in args:
+                raise BadArguments(f"missing argument `{each.name}`")
+        converted = {}
+        for name, value in args.items():
+            if name not in self._converters:
+                raise BadArguments(f"unknown argument `{name}`")
+            try:
+                converted[name] = self._converters[name](value)
+            except BaseException as fault:  # validators are user code, and may raise anything
+                raise BadArguments(f"argument `{name}`: {describe_exception(fault)}") from fault
+        return converted
 
 
 def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
-    """Return what each task takes.
+    """Return the signature of each task.
 
     Raises:
-        Unfit: one takes something that no schedule can write; nothing was started.
+        Unfit: a task requires a parameter that a schedule cannot supply.
     """
     return MappingProxyType({name: _signature(name, function) for name, function in sorted(tasks.items())})
 
 
 def _signature(name: str, function: Function) -> Signature:
+    inner = _innermost(function)
+    described, converters = [], {}
+    for each in _parameters(name, function):
+        kind = _annotation(name, each, getattr(inner, "__globals__", {}))
+        try:
+            converters[each.name], schema = _pydantic_type(kind) if _uses_pydantic(kind) else _plain_type(kind)
+        except Exception as fault:
+            if each.default is not each.empty:
+                continue  # schedules cannot set it, and the default applies
+            raise Unfit(
+                f"task {name}: parameter {each.name} has type {inspect.formatannotation(kind)}, which cannot be read"
+                f" from JSON ({describe_exception(fault)}); change the type or give it a default"
+            ) from fault
+        described.append(_parameter(each, schema, schema.get("$defs", {})))
     try:
-        run, *parameters = inspect.signature(function, eval_str=True).parameters.values()
-    except (ValueError, TypeError, NameError) as fault:
-        raise Unfit(f"task {name}: its signature cannot be read ({fault}); its first parameter is the run") from fault
-    if run.kind not in _FIRST:
-        raise Unfit(f"task {name}: its first parameter is the run, and is given without a name")
-    strange = next((each.name for each in (run, *parameters) if each.kind not in _NAMED and each is not run), None)
-    if strange is not None or len(parameters) > MAX_PARAMETERS:
-        raise Unfit(f"task {name}: {strange or 'it'} takes what has no name; give each of its parameters a name")
-    fields = [_field(each) for each in parameters]
-    try:
-        struct = msgspec.defstruct("arguments", fields, kw_only=True, forbid_unknown_fields=True)
-        schema = msgspec.json.schema_components([struct])[1]
-    except (TypeError, ValueError, NameError) as fault:
-        (*_, why) = str(fault).splitlines()
-        raise Unfit(f"task {name}: no schedule can write one of its parameters: {why.strip()}") from fault
-    properties = schema["arguments"]["properties"]
-    told = tuple(_parameter(each, properties[each.name], schema) for each in parameters)
-    try:
-        form = msgspec.convert(msgspec.to_builtins(TaskForm(name, told)), TaskForm)  # as the owner will read it
+        form = msgspec.convert(msgspec.to_builtins(TaskForm(name, tuple(described))), TaskForm)  # as the owner will
     except msgspec.ValidationError as fault:
-        raise Unfit(f"task {name}: its parameters are too many or too long to be told: {fault}") from fault
-    is_async = any(map(inspect.iscoroutinefunction, (function, inspect.unwrap(function))))
-    return Signature(function, is_async, form, struct)
+        raise Unfit(f"task {name}: too many parameters, or a name or choice is too long: {fault}") from fault
+    is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
+    if not is_async and inspect.iscoroutinefunction(inner):
+        from fencepost.worker.engine.task_wrappers import adapt_wrapper  # noqa: PLC0415 - asyncio is slow to import
+
+        function, is_async = adapt_wrapper(function), True
+    package = str(getattr(inner, "__module__", "")).partition(".")[0]
+    return Signature(function, is_async, form, package, converters)
 
 
-def _field(parameter: inspect.Parameter) -> tuple[str, Any] | tuple[str, Any, Any]:
-    """Return a parameter as a field; whatever its default is, the function itself puts it in."""
-    kind = Any if parameter.annotation is inspect.Parameter.empty else parameter.annotation
-    if parameter.default is inspect.Parameter.empty:
-        return parameter.name, kind
-    return parameter.name, kind, msgspec.field(default=None)
+def _innermost(function: Function) -> Function:
+    """Return the function behind decorators, partials and callable objects."""
+    function = inspect.unwrap(function)
+    if isinstance(function, partial):
+        return _innermost(function.func)
+    if inspect.isroutine(function):
+        return function
+    return function.__init__ if isinstance(function, type) else type(function).__call__  # type: ignore[misc]
+
+
+def _parameters(name: str, function: Function) -> list[inspect.Parameter]:
+    """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps."""
+    code = getattr(function, "__code__", None)
+    forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
+    try:
+        parameters = list(inspect.signature(function, follow_wrapped=forwards, **_LAZY).parameters.values())
+    except (ValueError, TypeError) as fault:
+        raise Unfit(f"task {name}: cannot read its signature: {fault}") from fault
+    if not parameters or parameters[0].kind not in _FIRST:
+        raise Unfit(
+            f"task {name}: the first parameter is the run, which is passed without a name; declare it, and use"
+            " functools.wraps in decorators"
+        )
+    for each in parameters[1:]:
+        if each.kind not in _NAMED:
+            raise Unfit(f"task {name}: parameter {each.name} is {each.kind.description}; use named parameters")
+    return parameters[1:]
+
+
+def _annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, Any]) -> object:
+    """Evaluate one annotation; Any if it is absent or exists only for type checkers."""
+    if parameter.annotation is parameter.empty:
+        return Any
+    holder = SimpleNamespace(__annotations__={"value": parameter.annotation})
+    try:
+        return get_type_hints(holder, namespace, include_extras=True)["value"]
+    except Exception as fault:  # noqa: BLE001 - an annotation is an arbitrary expression
+        _log.warning(
+            "task %s: cannot evaluate the type of %s (%s); it is passed as plain JSON", task, parameter.name, fault
+        )
+        return Any
+
+
+def _uses_pydantic(kind: object) -> bool:
+    return hasattr(kind, "__get_pydantic_core_schema__") or any(map(_uses_pydantic, get_args(kind)))
+
+
+def _pydantic_type(kind: object) -> tuple[Converter, dict[str, Any]]:
+    """Validate in JSON mode, in which strict models accept dates as strings.
+
+    The schema is left empty: pydantic coerces values, so the owner would reject arguments that the model accepts.
+    """
+    adapter = import_module("pydantic").TypeAdapter(kind)
+    return lambda value: adapter.validate_json(msgspec.json.encode(value)), {}
+
+
+def _plain_type(kind: object) -> tuple[Converter, dict[str, Any]]:
+    if get_origin(kind) in {Union, UnionType} and str in get_args(kind):  # msgspec rejects `str | Path`
+        kind = Union[tuple(each for each in get_args(kind) if not _is_path(each))]  # noqa: UP007 - built at run time
+    schema = msgspec.json.schema(kind, schema_hook=_path_schema)
+    return partial(msgspec.convert, type=kind, dec_hook=lambda path_type, value: path_type(value)), schema
+
+
+def _is_path(kind: object) -> bool:
+    return isinstance(kind, type) and issubclass(kind, PurePath)
+
+
+def _path_schema(kind: type) -> dict[str, Any]:
+    if not _is_path(kind):
+        raise TypeError(f"{inspect.formatannotation(kind)} is not supported")
+    return {"type": "string"}
 
 
 def _parameter(parameter: inspect.Parameter, schema: Mapping[str, Any], named: Mapping[str, Any]) -> Parameter:
-    """Return as much of a parameter's type as an owner can judge without the program; None for a part that it cannot."""
+    """Return the part of a parameter's type that the owner can check without importing the application."""
     parts = list(_parts(schema, named))
     shapes = {each for part in parts for each in _shapes_of(part)}
     choices = [each for part in parts for each in part.get("enum", ())]
@@ -118,11 +207,11 @@ def _parts(schema: Mapping[str, Any], named: Mapping[str, Any]) -> Iterator[Mapp
 
 
 def _shapes_of(schema: Mapping[str, Any]) -> set[Any]:
-    """Return what JSON a type is written as; a set that holds None if that is not known."""
+    """Return the JSON types of a schema; the set contains None if they are unknown."""
     if "enum" in schema:
         return {
             "string" if isinstance(each, str) else "integer" if isinstance(each, int) else None
             for each in schema["enum"]
         }
     kind = schema.get("type")
-    return {"integer", "number"} if kind == "number" else {kind}
+    return {"integer", "number"} if kind == "number" else {kind if isinstance(kind, str) else None}

@@ -92,7 +92,7 @@ async def test_an_exception_that_cannot_be_shown_is_a_result_too(tmp_path: Path)
     assert "Mute" in outcome.evidence
 
 
-@pytest.mark.parametrize("leaving", [SystemExit, KeyboardInterrupt, asyncio.CancelledError, GeneratorExit])
+@pytest.mark.parametrize("leaving", [SystemExit(3), KeyboardInterrupt, asyncio.CancelledError, GeneratorExit])
 @pytest.mark.parametrize("is_async", [True, False])
 async def test_no_function_ends_the_program_that_it_runs_in(
     tmp_path: Path, leaving: type[BaseException], *, is_async: bool
@@ -186,7 +186,7 @@ async def test_time_that_is_up_is_told_to_the_function_and_is_its_result(tmp_pat
 
     outcome = await called(tmp_path, work, timeout_ms=20)
     assert (outcome.reason, outcome.before_stop) == ("timeout", True)
-    assert "it was told to end" in outcome.evidence
+    assert "was asked to stop" in outcome.evidence
 
 
 async def test_a_coroutine_that_a_decorator_hides_is_a_failure_and_no_success(tmp_path: Path) -> None:
@@ -282,7 +282,7 @@ def test_a_name_belongs_to_one_function() -> None:
     task("test.name")(one)
     with pytest.raises(ValueError, match=r"two tasks are named test\.name"):
         task("test.name")(other)
-    with pytest.raises(ValueError, match="no name"):
+    with pytest.raises(ValueError, match="invalid task name"):
         task("Test Name")
     assert registered()["test.name"] is one
 

@@ -1,0 +1,61 @@
+"""Keeps a forked child, such as a `multiprocessing` worker, from acting as the worker process.
+
+A child inherits the signal wakeup descriptor, so a SIGTERM sent to it would shut down its parent. It also inherits the
+ledger lock and the keeper sockets, whose closing is how other processes learn that the worker has exited.
+"""
+
+import os
+import signal
+import threading
+from collections.abc import Callable
+from typing import Any, Final, TypeVar
+from weakref import WeakKeyDictionary
+
+from fencepost.worker.task import CURRENT_TRACKER
+
+T = TypeVar("T")
+
+_DEFAULT_HANDLERS: Final[dict[int, Any]] = {signal.SIGTERM: signal.SIG_DFL, signal.SIGINT: signal.default_int_handler}
+
+_resources: Final = WeakKeyDictionary[Any, Callable[[Any], object]]()
+_conditions: Final[list[Callable[[], bool]]] = []
+_forking: Final = threading.local()
+
+
+def close_in_children(resource: T, close: Callable[[T], object]) -> None:
+    """Call `close(resource)` in every child that is forked while the resource exists."""
+    _resources[resource] = close
+
+
+def reset_signals_in_children(when: Callable[[], bool] = lambda: True) -> None:
+    """Restore default SIGTERM and SIGINT handling in a child if `when()` is true in the thread that forks it."""
+    _conditions.append(when)
+
+
+def _before_fork() -> None:
+    """Block the signals: the parent may terminate the child before the child has reset its handlers."""
+    resets = any(when() for when in _conditions)
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _DEFAULT_HANDLERS) if resets else None
+
+
+def _unblock_signals() -> None:
+    mask = vars(_forking).pop("mask", None)
+    if mask is not None:
+        signal.pthread_sigmask(signal.SIG_SETMASK, mask)
+
+
+def _in_child() -> None:
+    CURRENT_TRACKER.set(None)  # another thread may have held the tracker's lock
+    if getattr(_forking, "mask", None) is not None:
+        _conditions.clear()  # handlers that the child installs are its own
+        signal.set_wakeup_fd(-1)
+        for number, default in _DEFAULT_HANDLERS.items():
+            if callable(signal.getsignal(number)):
+                signal.signal(number, default)
+    while _resources:
+        resource, close = _resources.popitem()
+        close(resource)
+    _unblock_signals()
+
+
+os.register_at_fork(before=_before_fork, after_in_parent=_unblock_signals, after_in_child=_in_child)

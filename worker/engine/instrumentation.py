@@ -1,0 +1,185 @@
+"""Wraps the calls through which a task hands off work, and reports that work to the attempt's `Tracker`.
+
+Python has no hook for this: cancelling an `await` abandons the thread or process behind it without a trace. Outside a
+task, each wrapper only reads a context variable and calls the original.
+"""
+# ruff: noqa: ANN401 - the wrappers forward arbitrary arguments
+
+import asyncio
+import inspect
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import suppress
+from functools import cache, partial, wraps
+from importlib import import_module
+from multiprocessing.process import BaseProcess
+from typing import Any, Final
+
+from fencepost.worker.engine import forks
+from fencepost.worker.engine.tracking import Tracker
+from fencepost.worker.task import CURRENT_TRACKER
+
+Original = Callable[..., Any]
+
+_MARK: Final = "_started_by_fencepost_task"  # `multiprocessing.Pool` forks replacement workers from such a thread
+_INSTALLED: Final = ("/site-packages/", "/dist-packages/")
+_FORWARDERS: Final = ("asyncio.", "sentry_sdk.", "opentelemetry.", "ddtrace.", __name__)
+"""Modules that start work on their caller's behalf. Tracing libraries wrap the same calls as this module."""
+
+
+class ChildTaskExit(BaseException):
+    """Replaces SystemExit or KeyboardInterrupt in a child asyncio task, where either would stop the event loop."""
+
+
+@cache
+def install() -> None:
+    """Install the wrappers, once per process."""
+    forks.reset_signals_in_children(
+        lambda: CURRENT_TRACKER.get() is not None or hasattr(threading.current_thread(), _MARK)
+    )
+    _wrap(ThreadPoolExecutor, "submit", _submit_to_thread)
+    _wrap(ProcessPoolExecutor, "submit", _submit_to_process)
+    _wrap(threading.Thread, "start", _start_thread)
+    _wrap(subprocess.Popen, "__init__", _start_process)
+    _wrap(BaseProcess, "start", _start_process)
+    _wrap(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
+    with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
+        backend = import_module("anyio._backends._asyncio")
+        owner = getattr(backend, "AsyncIOBackend", backend)  # anyio 3 has module-level functions
+        _wrap(owner, "run_sync_in_worker_thread", _run_in_anyio_thread)
+
+
+def install_task_factory(loop: asyncio.AbstractEventLoop) -> None:
+    """Track child asyncio tasks on a loop. The application's own task factory still creates them."""
+    previous = loop.get_task_factory()
+    if getattr(previous, "func", None) is not _create_task:
+        loop.set_task_factory(partial(_create_task, previous))
+
+
+def _wrap(owner: object, name: str, tracked: Original) -> None:
+    original = getattr(owner, name)
+
+    @wraps(original)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        tracker = CURRENT_TRACKER.get()
+        if tracker is None or tracker.is_closed:
+            return original(*args, **kwargs)
+        return tracked(tracker, original, *args, **kwargs)
+
+    setattr(owner, name, staticmethod(wrapper) if inspect.ismethod(original) else wrapper)
+
+
+def _run_with(tracker: Tracker, function: Original, /, *args: Any, **kwargs: Any) -> Any:
+    """Run a function in another thread as part of the attempt, so that work it hands on is tracked too."""
+    token = CURRENT_TRACKER.set(tracker)
+    try:
+        return function(*args, **kwargs)
+    finally:
+        CURRENT_TRACKER.reset(token)
+
+
+def _submit_to_thread(tracker: Tracker, submit: Original, pool: Any, job: Any, /, *args: Any, **kwargs: Any) -> Any:
+    shares_memory = not any(each.__name__ == "InterpreterPoolExecutor" for each in type(pool).__mro__)
+    future = submit(pool, partial(_run_with, tracker, job) if shares_memory else job, *args, **kwargs)
+    tracker.add_future(future, "thread pool job")
+    return future
+
+
+def _submit_to_process(tracker: Tracker, submit: Original, /, *args: Any, **kwargs: Any) -> Any:
+    future = submit(*args, **kwargs)
+    tracker.add_future(future, "process pool job")
+    return future
+
+
+async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /, *args: Any, **kwargs: Any) -> Any:
+    future = Future[None]()
+    tracker.add_future(future, "anyio thread job")
+
+    def run(*given: Any) -> Any:
+        if not future.set_running_or_notify_cancel():
+            return None
+        try:
+            return job(*given)
+        finally:
+            future.set_result(None)
+
+    try:
+        return await run_sync(run, *args, **kwargs)
+    finally:
+        future.cancel()  # a job that has not started by now never will
+
+
+def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
+    setattr(thread, _MARK, True)
+    if not _called_by_application(tracker):
+        start(thread)
+        return
+    run = thread.run
+
+    def run_tracked() -> None:
+        vars(thread).pop("run", None)  # break the reference cycle
+        _run_with(tracker, run)
+
+    thread.run = run_tracked
+    start(thread)
+    tracker.add_thread(thread)
+
+
+def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
+    start(process, *args, **kwargs)
+    if _called_by_application(tracker):
+        tracker.add_process(process.pid, background=True)
+
+
+def _start_asyncio_process(tracker: Tracker, init: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
+    init(process, *args, **kwargs)
+    # anyio keeps its pool workers for reuse, and itself kills and awaits one whose job is cancelled.
+    if all(module != "anyio.to_process" for module, _ in _callers()):
+        tracker.add_process(process.pid, background=False)
+
+
+def _create_task(previous: Original | None, loop: asyncio.AbstractEventLoop, coro: Any, **options: Any) -> Any:
+    tracker = CURRENT_TRACKER.get()
+    if tracker is None or not asyncio.iscoroutine(coro):
+        return asyncio.Task(coro, loop=loop, **options) if previous is None else previous(loop, coro, **options)
+    guarded: Any = _contain_exit(coro)
+    guarded.__qualname__ = name = getattr(coro, "__qualname__", "coroutine")
+    task = asyncio.Task(guarded, loop=loop, **options) if previous is None else previous(loop, guarded, **options)
+    task.add_done_callback(lambda _: coro.close())  # never awaited if the task is cancelled before its first step
+    tracker.add_task(task, name, tracked=_called_by_application(tracker))
+    return task
+
+
+async def _contain_exit(coro: Any) -> Any:
+    try:
+        return await coro
+    except (SystemExit, KeyboardInterrupt) as fault:
+        raise ChildTaskExit(f"{type(fault).__name__} in a child asyncio task") from fault
+
+
+def _called_by_application(tracker: Tracker) -> bool:
+    """Return whether application code is starting the work.
+
+    Libraries start threads, processes and asyncio tasks that never finish, such as the workers of a connection pool.
+    """
+    for module, file in _callers():
+        if module in {
+            "asyncio.events",
+            "asyncio.runners",
+        }:  # a callback of the loop; the frames above it only started the loop
+            break
+        if not module.startswith(_FORWARDERS) and module != "subprocess":
+            package = module.partition(".")[0]
+            is_library = package in sys.stdlib_module_names or any(each in file for each in _INSTALLED)
+            return package == tracker.package or not is_library
+    return False
+
+
+def _callers() -> Iterator[tuple[str, str]]:
+    """Yield the module and file of each calling frame, innermost first."""
+    frame = inspect.currentframe()
+    while frame is not None and (frame := frame.f_back) is not None:
+        yield str(frame.f_globals.get("__name__")), frame.f_code.co_filename

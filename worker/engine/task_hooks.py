@@ -1,0 +1,91 @@
+"""Calls a task inside its hooks, in the worker or in an isolated process. No exception escapes.
+
+Hooks are exited by hand, because `ExitStack` would let a hook suppress or replace the task's exception.
+"""
+
+import os
+import sys
+from collections.abc import Callable, Iterable
+from types import TracebackType
+from typing import Any
+
+from fencepost.worker.engine import task_result
+from fencepost.worker.engine.task_result import Result
+from fencepost.worker.task import Hook, Run
+
+ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tuple[None, None, None]
+
+
+def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook]) -> Result:
+    """Call a blocking task in the current thread."""
+    pid, entered, called = os.getpid(), [], False
+    raised: ExcInfo = (None, None, None)
+    try:
+        for hook in hooks:
+            manager = hook(run)
+            if hasattr(manager, "__enter__") or not hasattr(manager, "__aenter__"):
+                manager.__enter__()
+                entered.append(manager)
+        called = True
+        result = task_result.from_value(function())
+    except BaseException as fault:  # noqa: BLE001 - even SystemExit stops only the task
+        result, raised = _handle_exception(fault, run, pid, called=called)
+    _exit_if_forked(pid, 0)
+    while entered:
+        try:
+            entered.pop().__exit__(*raised)
+        except BaseException as fault:  # noqa: BLE001 - failed cleanup must not cause finished work to be retried
+            result = _note_hook_failure(result, fault, raised, run)
+    del raised  # its traceback refers to this frame, and would keep the task's locals alive
+    return result
+
+
+async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook]) -> Result:
+    """Await an asynchronous task in the current asyncio task."""
+    pid, entered, called = os.getpid(), [], False
+    raised: ExcInfo = (None, None, None)
+    try:
+        for hook in hooks:
+            manager = hook(run)
+            if hasattr(manager, "__aenter__"):
+                await manager.__aenter__()
+            else:
+                manager.__enter__()
+            entered.append(manager)
+        called = True
+        result = task_result.from_value(await function())
+    except BaseException as fault:  # noqa: BLE001 - cancellation is a result too
+        result, raised = _handle_exception(fault, run, pid, called=called)
+    _exit_if_forked(pid, 0)
+    while entered:
+        manager = entered.pop()
+        try:
+            if hasattr(manager, "__aenter__"):
+                await manager.__aexit__(*raised)
+            else:
+                manager.__exit__(*raised)
+        except BaseException as fault:  # noqa: BLE001 - as in `call_blocking`
+            result = _note_hook_failure(result, fault, raised, run)
+    del raised
+    return result
+
+
+def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool) -> tuple[Result, ExcInfo]:
+    _exit_if_forked(pid, task_result.exit_status(fault))
+    result = task_result.from_exception(fault, run, exit_succeeds=called)
+    if not called:
+        result = result.with_note("a hook raised this before the task was called")
+    return result, (None, None, None) if result.succeeded else sys.exc_info()
+
+
+def _note_hook_failure(result: Result, fault: BaseException, raised: ExcInfo, run: Run) -> Result:
+    if fault is raised[1]:
+        return result
+    task_result.log_exception("a hook failed after the task", fault, run)
+    return result.with_note(f"a hook failed after the task: {task_result.describe_exception(fault)}")
+
+
+def _exit_if_forked(pid: int, status: int) -> None:
+    """Exit a child of `os.fork()` that leaves the task function: it would otherwise continue as a second worker."""
+    if os.getpid() != pid:
+        os._exit(status)

@@ -1,0 +1,112 @@
+"""Turns a task's return value or exception into text that is safe to store. Formatting never changes an outcome."""
+
+import inspect
+import logging
+import reprlib
+import traceback
+from contextlib import suppress
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Final, NamedTuple
+
+from fencepost.worker.task import Run
+
+_DEFERRED: Final = (CoroutineType, GeneratorType, AsyncGeneratorType)
+_MAX_LINE: Final = 400
+_MAX_TAIL_BYTES: Final = 1024  # `protocol.MAX_TAIL_BYTES`; importing that would slow every isolated start
+_CONTROLS: Final = {code: f"\\x{code:02x}" for code in (*range(32), *range(127, 160)) if chr(code) not in "\t\n"}
+
+_log = logging.getLogger("fencepost.tasks")  # the application's handlers and alerts receive this
+
+
+class Result(NamedTuple):
+    """How a function finished.
+
+    Attributes:
+        evidence: one line about the return value or exception.
+        tail: the end of the traceback.
+    """
+
+    succeeded: bool
+    evidence: str = ""
+    tail: str = ""
+
+    def with_note(self, note: str) -> "Result":
+        """Return the same outcome with more evidence."""
+        return self._replace(evidence="; ".join(filter(None, (self.evidence, _one_line(note)))))
+
+
+_RETURNED_NONE: Final = Result(succeeded=True)
+
+
+def from_value(value: object) -> Result:
+    """Return the result of a function that returned.
+
+    Raises:
+        TypeError: the value is a coroutine or generator, so the task's code has not run.
+    """
+    if value is None:
+        return _RETURNED_NONE
+    if issubclass(type(value), _DEFERRED):  # `isinstance` would evaluate a lazy proxy
+        _reject_unstarted(value)
+    text = "a value that cannot be printed"
+    with suppress(BaseException):
+        text = _one_line(reprlib.repr(value))
+    return Result(succeeded=True, evidence=f"returned {text}")
+
+
+def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True) -> Result:
+    """Return the result of a function that raised, and log the traceback. `sys.exit(0)` is a success."""
+    if exit_succeeds and exit_status(fault) == 0:
+        return Result(succeeded=True, evidence="called sys.exit(0)")
+    text = summary = describe_exception(fault)
+    with suppress(BaseException):
+        trace = fault.__traceback__ and fault.__traceback__.tb_next  # skip the caller's frame
+        text = "".join(traceback.format_exception(type(fault), fault, trace)).rstrip()
+    if not run.cancelled:
+        log_exception("its task raised", fault, run)
+    tail = _escape(text[-_MAX_TAIL_BYTES:]).encode()[-_MAX_TAIL_BYTES:].decode(errors="ignore")
+    prefix = "was asked to stop, and " if run.cancelled else ""
+    return Result(succeeded=False, evidence=f"{prefix}raised {summary}", tail=tail)
+
+
+def exit_status(fault: BaseException) -> int:
+    """Return the exit status of a script that raised this exception; never 0 for a failure."""
+    with suppress(BaseException):
+        if isinstance(fault, SystemExit) and isinstance(fault.code, int | None):
+            return (fault.code % 256 or 1) if fault.code else 0
+    return 1
+
+
+def describe_exception(fault: BaseException) -> str:
+    """Return an exception's type and message as one line."""
+    text = "an exception that cannot be printed"
+    with suppress(BaseException):
+        kind = type(fault)
+        text = f"{kind.__module__}.{kind.__qualname__}".removeprefix("builtins.")
+        text = f"{text}: {fault!s}".removesuffix(": ")
+    return _one_line(text)
+
+
+def log_exception(event: str, fault: BaseException, run: Run) -> None:
+    """Log a traceback. The application's handlers and filters may themselves raise."""
+    with suppress(BaseException):
+        info = (type(fault), fault, fault.__traceback__)
+        _log.error("run %s, attempt %s: %s", run.id, run.attempt, event, exc_info=info)
+
+
+def _reject_unstarted(value: object) -> None:
+    if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
+        value.close()
+        raise TypeError("the task returned a coroutine that was never awaited; await it in an `async def`")
+    unstarted = inspect.isgenerator(value) and inspect.getgeneratorstate(value) == inspect.GEN_CREATED
+    if (unstarted or inspect.isasyncgen(value)) and getattr(value, "__name__", "") != "<genexpr>":
+        raise TypeError("the task returned a generator whose code has not run; iterate over it, or remove `yield`")
+
+
+def _one_line(text: str) -> str:
+    return _escape(" ".join(text[: 10 * _MAX_LINE].split()))[:_MAX_LINE]
+
+
+def _escape(text: str) -> str:
+    """Escape control characters, and lone surrogates such as those in an undecodable file name."""
+    return text.encode(errors="backslashreplace").decode().translate(_CONTROLS)

@@ -1,0 +1,63 @@
+"""Adapts a synchronous decorator around an `async def` task.
+
+Such a wrapper either returns the coroutine or runs it to completion, as with `asyncio.run`. Only calling it shows
+which, so it is called in a thread, where both work.
+"""
+
+import asyncio
+import contextvars
+import inspect
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from fencepost.worker.task import Function
+
+_NEEDS_LOOP: Final = frozenset(
+    {"create_task", "current_task", "ensure_future", "gather", "get_event_loop", "get_running_loop", "shield"}
+)
+_RUNS_LOOP: Final = frozenset({"run", "run_until_complete"})
+
+
+def adapt_wrapper(wrapper: Function) -> Function:
+    """Return an `async def` that calls the wrapper and awaits its result if that is awaitable."""
+    on_loop = _needs_loop(inspect.unwrap(wrapper, stop=_needs_loop))
+
+    async def adapted(*args: object, **kwargs: object) -> object:
+        call = partial(wrapper, *args, **kwargs)
+        value = call() if on_loop else await _call_in_thread(call)
+        return await value if inspect.isawaitable(value) else value
+
+    return adapted
+
+
+def _needs_loop(function: Function) -> bool:
+    """Return whether a synchronous wrapper uses the running loop, which a thread does not have."""
+    names = set(getattr(getattr(function, "__code__", None), "co_names", ()))
+    return not inspect.iscoroutinefunction(function) and bool(names & _NEEDS_LOOP) and not names & _RUNS_LOOP
+
+
+async def _call_in_thread(call: Callable[[], object]) -> object:
+    """Wait for the call even when cancelled: it may complete the work, and its result must then count."""
+    context = contextvars.copy_context()
+
+    def run() -> object:
+        try:
+            return context.run(call)
+        except StopIteration as fault:  # an asyncio future cannot hold it
+            raise RuntimeError("the task raised StopIteration") from fault
+
+    future = asyncio.get_running_loop().run_in_executor(None, run)
+    cancelled = False
+    while not future.done():
+        try:
+            await asyncio.wait([future])
+        except asyncio.CancelledError:
+            cancelled = True
+    value = future.result()
+    if cancelled and inspect.iscoroutine(value):
+        value.close()
+        raise asyncio.CancelledError
+    for variable, content in context.items():
+        variable.set(content)
+    return value
