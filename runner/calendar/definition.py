@@ -6,16 +6,20 @@ from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.exclusions import NONE, Dates, Exclusions, entry, exclusions_of
 from fencepost.runner.calendar.faults import BadExpression
 from fencepost.runner.calendar.jitter import start_ms
+from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.timing import Timing, next_occurrence
 from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
 
 
-def timing_of(spec: ScheduleSpec, anchor_ms: int, defined_ms: int | None = None) -> Timing:
+def timing_of(
+    spec: ScheduleSpec, anchor_ms: int, defined_ms: int | None = None, *, offsets: str | None = None
+) -> Timing:
     """Return when a schedule is due.
 
     Args:
         anchor_ms: what its `every` counts from, milliseconds since the epoch, UTC.
         defined_ms: when this definition took effect; None where nothing before it is asked for.
+        offsets: `Schedule.zone_offsets`. Always pass it for a stored schedule.
 
     Raises:
         BadExpression: an exclusion is not valid.
@@ -29,6 +33,7 @@ def timing_of(spec: ScheduleSpec, anchor_ms: int, defined_ms: int | None = None)
         spec.start_ms,
         spec.end_ms,
         defined_ms,
+        decode_pin(spec.timezone, offsets),
     )
 
 

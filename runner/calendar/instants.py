@@ -7,9 +7,8 @@ time asks of a schedule is decided by comparing a stretch's first reading with t
 
 from collections.abc import Iterator
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import datetime, tzinfo
 from typing import Final, Literal
-from zoneinfo import ZoneInfo
 
 from fencepost.runner.calendar.dst import DEFAULT, DstPolicy
 from fencepost.runner.calendar.expression import Expression
@@ -46,7 +45,7 @@ class Instant:
     skipped: Literal["dst_gap"] | None = None
 
 
-def instants(expression: Expression, zone: ZoneInfo, after_s: int, policy: DstPolicy = DEFAULT) -> Iterator[Instant]:
+def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPolicy = DEFAULT) -> Iterator[Instant]:
     """Yield the planned instants strictly after `after_s`, ascending, each once.
 
     Ends where none comes within 48 years of the last one, or near the year 9996. The work per instant is bounded: days
@@ -79,14 +78,14 @@ def instants(expression: Expression, zone: ZoneInfo, after_s: int, policy: DstPo
         cursor_s += DAY_S
 
 
-def offset_s(zone: ZoneInfo, at_s: int) -> int:
+def offset_s(zone: tzinfo, at_s: int) -> int:
     """Return local minus UTC at an instant, seconds."""
     offset = datetime.fromtimestamp(at_s, zone).utcoffset()
     assert offset is not None, "a zone with rules always has an offset"
     return offset.days * DAY_S + offset.seconds
 
 
-def stretches(zone: ZoneInfo, from_s: int) -> tuple[Stretch, ...]:
+def stretches(zone: tzinfo, from_s: int) -> tuple[Stretch, ...]:
     """Cut the day that begins at an instant where the zone's offset changes, if it does; no zone changes it twice in one."""
     to_s = from_s + DAY_S
     before_s, after_s = offset_s(zone, from_s), offset_s(zone, to_s)

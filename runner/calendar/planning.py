@@ -117,8 +117,9 @@ def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: Unrun) -> Pla
     if until_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
     found, reached_ms = _counted(timing, watermark_ms, until_ms)
-    if not found:
-        return Plan(reached_ms, (), (), next_ms=reached_ms)
+    if reason == "frozen" or not found:
+        # Frozen occurrences can be backfilled, so excluded ones keep their own reason.
+        return Plan(reached_ms, _missed(found, runs="frozen"), (), next_ms=reached_ms)
     count = sum(each.count for each in found)
     missed = Missed(found[0].first_ms, found[-1].last_ms, count, reason)
     return Plan(reached_ms, (missed,), (), next_ms=reached_ms)
@@ -227,7 +228,9 @@ def _last(timing: Timing, within: Tally, count: int) -> list[int]:
 
 
 def _missed(
-    ranges: Iterable[Tally], due: Sequence[int] = (), runs: Literal["missed_window", "shadow"] = "missed_window"
+    ranges: Iterable[Tally],
+    due: Sequence[int] = (),
+    runs: Literal["missed_window", "shadow", "frozen"] = "missed_window",
 ) -> tuple[Missed, ...]:
     """Return ranges with their reasons, neighbours joined unless something between them runs.
 

@@ -2,15 +2,14 @@
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
+from datetime import tzinfo
 from itertools import pairwise, takewhile
-from zoneinfo import ZoneInfo
 
 from fencepost.runner.calendar.exclusions import NONE, Exclusions
 from fencepost.runner.calendar.expression import Expression, parse
 from fencepost.runner.calendar.instants import FIRST_S, LAST_S, Stretch, stretches
 from fencepost.runner.calendar.timing import Skip, Timing, is_quiet, occurrences
 from fencepost.runner.calendar.wall import DAY_S, counted
-from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import Cron, Every
 
 
@@ -53,7 +52,7 @@ def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
     Raises:
         BadExpression: as `occurrences`.
     """
-    where, trigger = zone(timing.timezone), timing.trigger
+    where, trigger = timing.zone, timing.trigger
     after_ms = after_ms if timing.start_ms is None else max(after_ms, timing.start_ms - 1)
     until_ms = until_ms if timing.end_ms is None else min(until_ms, timing.end_ms)
     match trigger:
@@ -77,7 +76,7 @@ def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
             yield from _walked(timing, after_ms, until_ms)
 
 
-def _days(where: ZoneInfo, after_ms: int, until_ms: int) -> Iterator[Stretch]:
+def _days(where: tzinfo, after_ms: int, until_ms: int) -> Iterator[Stretch]:
     """Cut `(after_ms, until_ms]` into parts of at most a day in which the clock is not changed."""
     from_s, to_s = max(after_ms // 1000 + 1, FIRST_S), min(until_ms // 1000 + 1, LAST_S)
     while from_s < to_s:
@@ -87,7 +86,7 @@ def _days(where: ZoneInfo, after_ms: int, until_ms: int) -> Iterator[Stretch]:
             from_s = each.to_s
 
 
-def _about_changes(where: ZoneInfo, stretch: Stretch) -> Iterator[tuple[Stretch, bool]]:
+def _about_changes(where: tzinfo, stretch: Stretch) -> Iterator[tuple[Stretch, bool]]:
     """Cut a stretch of at most a day, and say of each part whether a change of the clock is near enough to decide there.
 
     It decides what is read again after it or was read before it, and what stands in for lost readings at its instant:

@@ -3,10 +3,10 @@
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
+from datetime import tzinfo
 from heapq import merge
 from itertools import groupby, takewhile
 from typing import Final, Literal
-from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
@@ -16,9 +16,9 @@ from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.faults import BadExpression, Key
 from fencepost.runner.calendar.instants import LAST_S, REACH_S, instants, offset_s, stretches
 from fencepost.runner.calendar.local_clock import comes_twice, is_second_pass, local_text, reading_text
+from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
 from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS
-from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, TriggerSpec
 
 MAX_SKIPS: Final = 150
@@ -39,6 +39,7 @@ class Timing:
         start_ms: nothing is planned before this instant; None for no such bound.
         end_ms: nothing is planned after this instant.
         defined_ms: in a union only what `at` names is planned up to this instant; None for no such bound.
+        pin: the UTC offsets stored with the schedule; None to use the installed tzdata.
     """
 
     trigger: TriggerSpec
@@ -49,6 +50,12 @@ class Timing:
     start_ms: int | None = None
     end_ms: int | None = None
     defined_ms: int | None = None
+    pin: Pin | None = None
+
+    @property
+    def zone(self) -> tzinfo:
+        """The time zone to plan in. Raises `BadExpression` if it is unknown."""
+        return planning_zone(self.timezone, self.pin)
 
     def reaches(self, at_ms: int) -> bool:
         """Return whether an instant is not after the end."""
@@ -78,7 +85,7 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
     Raises:
         BadExpression: as `check_timing`; for a stored schedule that means other time zone data than at its apply.
     """
-    where = zone(timing.timezone)
+    where = timing.zone
     excluding = timing.exclusions != NONE
     if timing.start_ms is not None:
         after_ms = max(after_ms, timing.start_ms - 1)
@@ -106,7 +113,7 @@ def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
     Raises:
         BadExpression: as `occurrences`.
     """
-    where, left, sure_ms = zone(timing.timezone), MAX_SKIPS, after_ms
+    where, left, sure_ms = timing.zone, MAX_SKIPS, after_ms
     while left > 0:
         for found in occurrences(timing, max(after_ms, sure_ms)):
             if found.skipped is None:
@@ -135,7 +142,7 @@ def check_timing(timing: Timing, now_ms: int) -> None:
     if first is None and next_occurrence(replace(timing, start_ms=None, end_ms=None), now_ms) is not None:
         key: Key = "start" if timing.end_ms is None else "end"
         told = " and ".join(
-            f"{name} {local_text(at_ms, zone(timing.timezone))}"
+            f"{name} {local_text(at_ms, timing.zone)}"
             for name, at_ms in (("start", timing.start_ms), ("end", timing.end_ms))
             if at_ms is not None
         )
@@ -147,7 +154,7 @@ def check_timing(timing: Timing, now_ms: int) -> None:
             raise BadExpression("cron", f"cron {cron!r} never comes: {why}; name another time of day")
         return
     key = "exclude" if first.skipped == "excluded" else "dst_gap"
-    at = local_text(first.at_ms, zone(timing.timezone))
+    at = local_text(first.at_ms, timing.zone)
     raise BadExpression(key, f"nothing would run: all is skipped from {at} on, as far as one looks; loosen {key}")
 
 
@@ -160,13 +167,13 @@ def _check_bounds(timing: Timing) -> None:
         if at_ms is not None and not 0 <= at_ms < LAST_S * 1000:
             raise BadExpression(key, f"{key} {at_ms} ms lies outside the years 1970 to 9995")
     if timing.start_ms is not None and timing.end_ms is not None and timing.end_ms < timing.start_ms:
-        start, end = (local_text(at_ms, zone(timing.timezone)) for at_ms in (timing.start_ms, timing.end_ms))
+        start, end = (local_text(at_ms, timing.zone) for at_ms in (timing.start_ms, timing.end_ms))
         raise BadExpression("end", f"end {end} is before start {start}; swap them, or leave one out")
 
 
 def because(timing: Timing, occurrence: Occurrence) -> str | None:
     """Return in words which rule decided and how; None if none did."""
-    where, at_ms = zone(timing.timezone), occurrence.at_ms
+    where, at_ms = timing.zone, occurrence.at_ms
     match occurrence.rule:
         case "gap":
             before_s = at_ms // 1000 + offset_s(where, at_ms // 1000 - 1)
@@ -183,7 +190,7 @@ def because(timing: Timing, occurrence: Occurrence) -> str | None:
             return None
 
 
-def _planned(timing: Timing, trigger: TriggerSpec, where: ZoneInfo, after_ms: int) -> Iterator[Occurrence]:
+def _planned(timing: Timing, trigger: TriggerSpec, where: tzinfo, after_ms: int) -> Iterator[Occurrence]:
     """Yield what a trigger plans, before exclusions and without bounds."""
     if isinstance(trigger, AnyOf):
         later_ms = after_ms if timing.defined_ms is None else max(after_ms, timing.defined_ms)
@@ -223,12 +230,12 @@ def _at_ms(occurrence: Occurrence) -> int:
     return occurrence.at_ms
 
 
-def is_quiet(where: ZoneInfo, at_s: int) -> bool:
+def is_quiet(where: tzinfo, at_s: int) -> bool:
     """Return whether a clock does not change from a day before an instant (UTC seconds) to two days after it."""
     return all(len(stretches(where, at_s + days * DAY_S)) == 1 for days in (-1, 0, 1))
 
 
-def _end_ms(exclusions: Exclusions, where: ZoneInfo, at_ms: int) -> int:
+def _end_ms(exclusions: Exclusions, where: tzinfo, at_ms: int) -> int:
     """Return an instant from an excluded one up to which all are surely excluded, as near to the last one as is cheap."""
     at_s = at_ms // 1000
     offset, piece = offset_s(where, at_s), exclusions.covering(_reading_s(at_ms, where))
@@ -247,5 +254,5 @@ def _end_ms(exclusions: Exclusions, where: ZoneInfo, at_ms: int) -> int:
     return min(until_s, to_s - offset) * 1000 - 1
 
 
-def _reading_s(at_ms: int, where: ZoneInfo) -> int:
+def _reading_s(at_ms: int, where: tzinfo) -> int:
     return at_ms // 1000 + offset_s(where, at_ms // 1000)

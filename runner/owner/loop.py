@@ -185,6 +185,9 @@ class Loop:
     async def _plan(self, owned: OwnedEpoch, entries: Sequence[QueuedOp]) -> TurnBatch:
         """Look at the clocks, read the checkpoint, and decide."""
         reckoning = self._reckon(owned)
+        if owned.cluster_version != self._node.cluster_version:
+            # Revisit every schedule: the new version may store more about it.
+            owned.cluster_version, owned.fire_times.listed = self._node.cluster_version, False
         wants = wants_of(owned, entries, reckoning.now_ms, self._timing)
         view = await self._node.read(lambda db: read(db, wants, self._memory))
         if (view.head.epoch, view.head.revision) != (owned.epoch, owned.revision):

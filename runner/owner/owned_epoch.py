@@ -17,6 +17,7 @@ from fencepost.runner.checkpoint.ops import (
     ForgetOperations,
     Materialise,
     Op,
+    PinZone,
     RevokeCredential,
     SetEnabled,
 )
@@ -70,6 +71,7 @@ class OwnedEpoch:
         fire_times: next planned instant of each enabled schedule, as far as known yet.
         quarantine: own operations that cannot be applied.
         most: how many operations of callers the next command may hold, and how many of the owner's own.
+        cluster_version: as of the current turn.
         untold: runs of which this owner has not heard yet whether they go on; kept for its first seconds.
         walks: where the next looks at what is claimable go on.
         sent_after: likewise for deliveries.
@@ -95,6 +97,7 @@ class OwnedEpoch:
     reckoning: Reckoning | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
     most: int = LEAST_OPS
+    cluster_version: int = 1
     untold: set[str] = field(default_factory=set)
     walks: Mapping[Kind, Walk] = field(default_factory=dict)
     sent_after: Place | None = None
@@ -163,7 +166,7 @@ class OwnedEpoch:
                 self.workers.wake_all()
             case Materialise() if answer.kind == "done" and op.schedule_id in fire_times:
                 self.fire_times.reach(op.schedule_id, fire_times[op.schedule_id])
-            case Apply() | SetEnabled() | Delete() | Materialise():
+            case Apply() | SetEnabled() | Delete() | Materialise() | PinZone():
                 changed = (key for key in answer.changed if key.startswith(_SCHEDULE))
                 self.fire_times.forget(key.removeprefix(_SCHEDULE) for key in changed)
             case AcceptClock() if not answer.again and self.reckoning is not None:

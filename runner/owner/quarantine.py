@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.ops import (
     Materialise,
     Op,
     Overdue,
+    PinZone,
     Prune,
 )
 from fencepost.runner.checkpoint.tables.claimable import Claimable
@@ -25,7 +26,7 @@ def subject_of(op: Op) -> Subject:
     """Return what an operation is about, the same however often it is drafted anew: its kind and its row."""
     kind = type(op).__name__
     match op:
-        case Materialise() | Prune() | Overdue():
+        case Materialise() | Prune() | Overdue() | PinZone():
             return (kind, op.schedule_id)
         case ClaimOp() | FenceOp() | LoseOp():
             return (kind, op.run_id, str(op.attempt))

@@ -38,6 +38,7 @@ from fencepost.runner.owner.proposer import Slot
 from fencepost.runner.owner.quarantine import claim_of, plan_of, prune_of, subject_of
 from fencepost.runner.owner.retention import ScanResult, look
 from fencepost.runner.owner.troubles import Trouble, troubles
+from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, bars, bars_of_edit, catch_up, due, walked
 from fencepost.runner.ports import Memory
 from fencepost.runner.settings import Timing
@@ -444,9 +445,10 @@ def _own(
         # What a command makes is claimed in it, too, as far as there is room: no worker waits for a later one.
         places = sum(max(pool.limit - pool.held, 0) for pool in view.pools.values())
         most -= min(most // 2, places, sum(each.free for each in view.room))
-        for op, fire_time in due(
-            _not_caught(view.schedules, caught), owned.fire_times.known, now.now_ms, most, bars(view.head)
-        ):
+        pins = due_schedules.zone_pins(view.schedules, view.head, now.now_ms, owned.cluster_version)
+        yield from pins.values()
+        ready = [row for row in view.schedules if row.schedule_id not in caught and row.schedule_id not in pins]
+        for op, fire_time in due(ready, owned.fire_times.known, now.now_ms, most, bars(view.head)):
             planned.append(op)
             if fire_time is not None:
                 found.fire_times[op.schedule_id] = fire_time
@@ -485,7 +487,3 @@ def _leaves_alone(op: Op, row: Schedule) -> bool:
             return enabled is row.enabled
         case _:
             return False
-
-
-def _not_caught(schedules: Sequence[Schedule], caught: set[str]) -> list[Schedule]:
-    return [row for row in schedules if row.schedule_id not in caught]

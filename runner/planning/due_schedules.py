@@ -19,7 +19,9 @@ from fencepost.runner.calendar import (
     starts_ms,
     timing_of,
 )
-from fencepost.runner.checkpoint.ops import Materialise
+from fencepost.runner.calendar.zone_cutover import updated_offsets
+from fencepost.runner.checkpoint.ops import Materialise, PinZone
+from fencepost.runner.checkpoint.ops.versions import SINCE
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.schedule_spec import AnyOf, Every, window_ms
 from fencepost.worker.protocol import WebhookTarget
@@ -76,7 +78,9 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
     if row.has_run_out:
         return NextFireTime(row.definition_revision, row.watermark_ms, None)
     try:
-        planned = next_occurrence(timing_of(row.spec, row.anchor_ms, row.defined_ms), row.watermark_ms)
+        planned = next_occurrence(
+            timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets), row.watermark_ms
+        )
     except BadExpression as fault:
         return NextFireTime(row.definition_revision, row.watermark_ms, None, str(fault))
     return NextFireTime(row.definition_revision, row.watermark_ms, planned.at_ms if planned else None)
@@ -85,6 +89,21 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
 def is_of(fire_time: NextFireTime, row: Schedule) -> bool:
     """Return whether a fire time was reckoned from this definition and this watermark."""
     return fire_time.definition_revision == row.definition_revision and fire_time.watermark_ms == row.watermark_ms
+
+
+def zone_pins(schedules: Sequence[Schedule], head: Head, now_ms: int, version: int) -> dict[str, PinZone]:
+    """Return, by schedule ID, the updates of pinned UTC offsets that must commit before the schedule is planned."""
+    pins: dict[str, PinZone] = {}
+    for row in schedules if version >= SINCE[PinZone] else ():
+        restored_ms = head.restored_ms or 0
+        lost_ms = (row.watermark_ms, restored_ms) if row.watermark_ms < restored_ms else None
+        try:
+            offsets = updated_offsets(row.spec, row.zone_offsets, now_ms, lost_ms)
+        except BadExpression:
+            continue  # reported through its fire time
+        if offsets is not None:
+            pins[row.schedule_id] = PinZone(row.schedule_id, row.definition_revision, row.watermark_ms, offsets)
+    return pins
 
 
 def due(
@@ -151,7 +170,7 @@ def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Bar]) -> tup
     watermark_ms = row.watermark_ms
     for _ in range(links):
         try:
-            timing = timing_of(row.spec, row.anchor_ms, row.defined_ms)
+            timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
             look = _look(row, timing, watermark_ms, now_ms, barred)
             delayed = starts_ms(row.spec, row.schedule_id, timing, window_ms(row.spec), look.due)
         except BadExpression:

@@ -53,6 +53,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     EnableEndpoint,
     Materialise,
     Overdue,
+    PinZone,
     Prune,
     SetEnabled,
     Trigger,
@@ -92,6 +93,7 @@ __all__ = [
     "Op",
     "Operation",
     "Overdue",
+    "PinZone",
     "Prune",
     "Redeliver",
     "ReportOp",
@@ -147,6 +149,7 @@ Op = (
     | Materialise
     | Prune
     | Overdue
+    | PinZone
     | ClusterTrouble
     | ClaimOp
     | AdmitOp

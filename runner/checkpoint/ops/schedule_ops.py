@@ -130,6 +130,21 @@ class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
     starts_ms: tuple[int, ...] = ()
 
 
+class PinZone(Struct, frozen=True, tag="pin_zone"):
+    """Store the UTC offsets that a cron schedule is planned with.
+
+    Refused (`stale_plan`) unless `schedule_revision` and `after_ms` match the row's definition and watermark.
+
+    Attributes:
+        offsets: opaque to the state machine; see `calendar.pinned_zone`.
+    """
+
+    schedule_id: str
+    schedule_revision: int
+    after_ms: int
+    offsets: str
+
+
 class Prune(Struct, frozen=True, tag="prune"):
     """Forget terminal runs and skips of one schedule up to an explicit bound; nothing up to it materialises again.
 

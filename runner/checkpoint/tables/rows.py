@@ -33,7 +33,8 @@ RUN_COLUMNS: Final = ", ".join(
 )
 SCHEDULE_COLUMNS: Final = (
     "spec, schedule_id, enabled, definition_revision, watermark_ms, anchor_ms, slot_run_id, revision,"
-    " digest, tail_skip_ms, pruned_before_ms, deleted_ms, planned_runs, defined_ms, kept_runs, troubled_by, well_ms, overdue_ms"
+    " digest, tail_skip_ms, pruned_before_ms, deleted_ms, planned_runs, defined_ms, kept_runs, troubled_by, well_ms, overdue_ms,"
+    " zone_offsets"
 )
 
 _spec_decoder = msgspec.json.Decoder(ScheduleSpec)
@@ -168,7 +169,7 @@ change_runs: Final[Change[Run]] = Change(
 """All columns of a run that can change after it was made."""
 insert_attempts: Final[Write[Attempt]] = _insert("attempts", *Attempt.__struct_fields__)
 change_attempts: Final[Change[Attempt]] = Change("attempts", ("run_id", "n"), often=_OTHERS, seldom=_INDEXED)
-_MOVES_SELDOM: Final = ("pruned_before_ms", "troubled_by", "overdue_ms")
+_MOVES_SELDOM: Final = ("pruned_before_ms", "troubled_by", "overdue_ms", "zone_offsets")
 move_schedules: Final[Change[Schedule]] = Change(
     "schedules",
     ("schedule_id",),

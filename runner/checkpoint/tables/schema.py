@@ -40,6 +40,7 @@ CREATE TABLE schedules (
     defined_ms INTEGER, beside_limit INTEGER NOT NULL DEFAULT 1,
     listens INTEGER NOT NULL DEFAULT 0, troubled_by TEXT, well_ms INTEGER, overdue_ms INTEGER,
     revision INTEGER NOT NULL,
+    zone_offsets TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 

@@ -206,7 +206,8 @@ def _chosen(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> S
 
 def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
     """Return the first instants of a stretch, or None if the definition does not plan the range as it is on record."""
-    timing, skip = timing_of(each.schedule.spec, each.schedule.anchor_ms), each.skip
+    row, skip = each.schedule, each.skip
+    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     try:
         whole = yield from _range(timing, skip.first_ms - 1, skip.last_ms)
         if whole != [Missed(skip.first_ms, skip.last_ms, skip.count, "missed_window")]:
@@ -223,7 +224,8 @@ def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
 
 def _parted(each: _Stretch, instants: Sequence[int]) -> Steps[MissedInstants]:
     """Return the part of an op that takes these instants out of their range."""
-    timing, skip = timing_of(each.schedule.spec, each.schedule.anchor_ms), each.skip
+    row, skip = each.schedule, each.skip
+    timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     before = yield from _range(timing, skip.first_ms - 1, instants[0] - 1)
     after = yield from _range(timing, instants[-1], skip.last_ms)
     left = tuple(before + after)

@@ -93,7 +93,7 @@ def dated(
     Raises:
         BadExpression: as `occurrences`.
     """
-    when = timing_of(row.spec, row.anchor_ms)
+    when = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     start_ms = partial(_start_ms, row, when) if row.spec.jitter_ms else None
     left = _left(row, when, planned_ms, after_ms)
     explain = explain or blocked is not None
@@ -200,7 +200,7 @@ def _start_ms(row: Schedule, when: Timing, at_ms: int) -> int:
 
 
 def _local(when: Timing, found: Occurrence) -> str:
-    return local_text(found.at_ms, zone(when.timezone))
+    return local_text(found.at_ms, when.zone)
 
 
 def _rule(found: Occurrence, start_ms: StartMs | None) -> str | None:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, timedelta
+from zoneinfo import ZoneInfo
 
 import pytest
 from hypothesis import given, settings
@@ -57,7 +58,7 @@ def _walk(text: Text, from_day: int) -> Iterator[int]:
 )
 def test_leap_days_are_found_across_the_year_that_has_none(text: str, after: str, expected: list[str]) -> None:
     after_s = int(datetime.fromisoformat(after).replace(tzinfo=UTC).timestamp())
-    found = instants.instants(parse(text), instants.ZoneInfo("UTC"), after_s)
+    found = instants.instants(parse(text), ZoneInfo("UTC"), after_s)
     assert [datetime.fromtimestamp(next(found).at_s, UTC).date().isoformat() for _ in expected] == expected
 
 
@@ -86,7 +87,7 @@ def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
     """The last Sunday of March has no 02:xx in Berlin, and a wildcard job is not made up for: it never comes."""
     stretches: list[int] = []
 
-    def cut(zone: instants.ZoneInfo, from_s: int) -> tuple[instants.Stretch, ...]:
+    def cut(zone: ZoneInfo, from_s: int) -> tuple[instants.Stretch, ...]:
         stretches.append(from_s)
         return original(zone, from_s)
 
@@ -99,7 +100,7 @@ def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
 
 
 def test_reach_is_counted_from_the_last_instant_not_from_the_question() -> None:
-    leap = instants.instants(parse("0 0 29 2 */7"), instants.ZoneInfo("UTC"), 0)
+    leap = instants.instants(parse("0 0 29 2 */7"), ZoneInfo("UTC"), 0)
     found = [datetime.fromtimestamp(next(leap).at_s, UTC) for _ in range(10)]
     assert found[-1] - found[0] > timedelta(days=SEARCH_DAYS), "one walk goes on past 48 years"
     assert all((at.month, at.day, at.isoweekday()) == (2, 29, 7) for at in found)

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.calendar import local_clock, tally, timing
+from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
@@ -73,13 +73,11 @@ def test_c17b_other_zone_data_moves_what_is_to_come_and_repeats_nothing(monkeypa
             await asyncio.sleep(65)
             assert planned(one) == ["2026-03-29T12:01:00Z"]
             assert next_fire_time_of(stored(one)).next_ms == NOON_MS + DAY_MS + MINUTE_MS
-        for module in (timing, tally, local_clock):
-            if hasattr(module, "zone"):
-                monkeypatch.setattr(module, "zone", lambda _: ZoneInfo("Etc/GMT-1"))
+        monkeypatch.setattr(zones, "zone", lambda _: ZoneInfo("Etc/GMT-1"))
         two = later(log, NOON_MS + HOUR_MS + 2 * MINUTE_MS)
         async with running(two):
             await asyncio.sleep(5)
-            assert planned(two) == ["2026-03-29T12:01:00Z", "2026-03-29T13:01:00Z"]
+            assert planned(two) == ["2026-03-29T12:01:00Z"]
             assert next_fire_time_of(stored(two)).next_ms == NOON_MS + DAY_MS + HOUR_MS + MINUTE_MS
 
     simulate(story)
@@ -100,8 +98,7 @@ def test_c17c_what_is_committed_is_never_worked_out_again(monkeypatch: pytest.Mo
     def unknown(name: str) -> ZoneInfo:
         raise AssertionError(f"a follower looked up {name}")
 
-    for module in (timing, tally):
-        monkeypatch.setattr(module, "zone", unknown)
+    monkeypatch.setattr(zones, "zone", unknown)
     follower = InMemory()
     machine = Checkpoint(CLUSTER_ID)
     machine.create(follower)

@@ -1,0 +1,112 @@
+"""The UTC offsets a cron schedule is planned with, stored with the schedule so that they do not depend on the voter."""
+
+from bisect import bisect_right
+from datetime import datetime, timedelta, tzinfo
+from functools import lru_cache
+from itertools import pairwise
+from typing import Final, NamedTuple
+
+import msgspec
+
+from fencepost.runner.calendar import zones
+from fencepost.runner.calendar.instants import stretches
+from fencepost.runner.calendar.wall import DAY_S
+
+_EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- subtracted from local and UTC times alike
+
+
+class Period(NamedTuple):
+    """Local time is UTC plus `offset_s` from `from_s` (Unix seconds) until the next period."""
+
+    from_s: int
+    offset_s: int
+
+
+class Pin(msgspec.Struct, frozen=True, array_like=True):
+    """A zone's offsets from the first period to `until_s`, exclusive. Its JSON is `Schedule.zone_offsets`."""
+
+    zone: str
+    periods: tuple[Period, ...]
+    until_s: int
+
+
+@lru_cache(maxsize=1024)
+def decode_pin(zone: str, stored: str | None) -> Pin | None:
+    """Return a schedule's pin, or None if it has none for its current zone."""
+    pin = None if stored is None else msgspec.json.decode(stored, type=Pin)
+    return pin if pin is not None and pin.zone == zone else None
+
+
+@lru_cache(maxsize=2048)
+def periods_of(rules: tzinfo, from_s: int, until_s: int) -> tuple[Period, ...]:
+    """Return a zone's periods over a whole number of days."""
+    periods: list[Period] = []
+    for day_s in range(from_s, until_s, DAY_S):
+        for stretch in stretches(rules, day_s):
+            if stretch.from_s < until_s and (not periods or periods[-1].offset_s != stretch.offset_s):
+                periods.append(Period(stretch.from_s, stretch.offset_s))
+    return tuple(periods)
+
+
+def offset_at(periods: tuple[Period, ...], at_s: int) -> int:
+    """Return the offset in seconds at a time that the periods cover."""
+    return periods[_index(periods, at_s)].offset_s
+
+
+def planning_zone(name: str, pin: Pin | None) -> tzinfo:
+    """Return the pinned offsets as a time zone. Installed tzdata applies outside the pinned range.
+
+    Raises:
+        BadExpression: the installed tzdata has no such zone.
+    """
+    installed = zones.zone(name)
+    return installed if pin is None else _overlay(installed, pin)
+
+
+@lru_cache(maxsize=1024)
+def _overlay(installed: tzinfo, pin: Pin) -> tzinfo:
+    if periods_of(installed, pin.periods[0].from_s, pin.until_s) == pin.periods:
+        return installed  # the usual case, and implemented in C
+    return _PinnedZone(installed, pin)
+
+
+class _PinnedZone(tzinfo):
+    """A time zone defined by a pin. Gaps and folds follow PEP 495."""
+
+    def __init__(self, installed: tzinfo, pin: Pin) -> None:
+        self._installed, self._periods = installed, pin.periods
+        self._covered = range(pin.periods[0].from_s, pin.until_s)
+        # The local time at which each later period starts, indexed by `fold`.
+        self._local_starts = [
+            [new.from_s + pick(old.offset_s, new.offset_s) for old, new in pairwise(pin.periods)] for pick in (max, min)
+        ]
+
+    def fromutc(self, dt: datetime, /) -> datetime:
+        at_s = _seconds(dt)
+        if at_s not in self._covered:
+            return self._installed.fromutc(dt.replace(tzinfo=self._installed)).replace(tzinfo=self)
+        index = _index(self._periods, at_s)
+        offset_s = self._periods[index].offset_s
+        repeated = index > 0 and at_s + offset_s < self._local_starts[0][index - 1]
+        return (dt + timedelta(seconds=offset_s)).replace(fold=int(repeated))
+
+    def utcoffset(self, dt: datetime | None, /) -> timedelta | None:
+        if dt is None:
+            return None
+        local_s = _seconds(dt)
+        offset_s = self._periods[bisect_right(self._local_starts[dt.fold], local_s)].offset_s
+        return timedelta(seconds=offset_s) if local_s - offset_s in self._covered else self._installed.utcoffset(dt)
+
+    def dst(self, _: datetime | None, /) -> None:
+        return None
+
+    def tzname(self, _: datetime | None, /) -> None:
+        return None
+
+
+def _index(periods: tuple[Period, ...], at_s: int) -> int:
+    return bisect_right(periods, at_s, lo=1, key=lambda period: period.from_s) - 1
+
+
+def _seconds(dt: datetime) -> int:
+    return (dt.replace(tzinfo=None) - _EPOCH) // timedelta(seconds=1)

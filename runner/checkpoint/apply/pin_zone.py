@@ -1,0 +1,17 @@
+"""Stores the UTC offsets a schedule is planned with. Voters never consult their own tzdata while applying."""
+
+from fencepost.runner.checkpoint.ops import PinZone
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables.transaction import Commit
+
+
+def pin_zone(commit: Commit, op: PinZone) -> OpResult:
+    """Replace a schedule's offsets, unless the schedule was edited or planned since they were computed."""
+    schedule = commit.cache.schedule(op.schedule_id)
+    if schedule is None:
+        return OpResult("refused", "no_such_schedule")
+    if (op.schedule_revision, op.after_ms) != (schedule.definition_revision, schedule.watermark_ms):
+        return OpResult("refused", "stale_plan")
+    commit.cache.move_schedule(op.schedule_id, zone_offsets=op.offsets, revision=commit.revision)
+    commit.note(f"schedule:{op.schedule_id}")
+    return OpResult("done")
