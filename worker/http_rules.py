@@ -62,6 +62,6 @@ def check_header(name: str, value: str) -> None:
     if _TOKEN.fullmatch(name) is None:
         raise Unsendable(f"invalid header name {name[:60]!r}")
     if _VALUE.fullmatch(value) is None:
-        raise Unsendable(f"header {name} contains a line break or another control character")
+        raise Unsendable(f"header {name!r} contains a line break or another control character")
     if name.lower() in _CONNECTION_HEADERS or name.lower().startswith("proxy-"):
         raise Unsendable(f"header {name} belongs to the connection and is set by the worker; remove it")

@@ -149,7 +149,9 @@ class Invocation:
             try:
                 work = await self._context.engine.submit(capability, self._claim)
             except Refused as refusal:
-                await self._refused(str(refusal), by_work=not isinstance(refusal, NotNow))
+                await self._refused(
+                    str(refusal), by_work=not isinstance(refusal, NotNow), retry_after_ms=refusal.retry_after_ms
+                )
                 return None
             except (SubmissionUnknown, OSError) as fault:  # whatever the host refuses costs this attempt alone
                 await self._lost(str(fault))
@@ -183,9 +185,9 @@ class Invocation:
             _log.info("fenced", run_id=self.key[0], attempt=self.key[1], why=why)
             self._context.changed()
 
-    async def _refused(self, why: str, *, by_work: bool) -> None:
-        now_ms = self._context.clock.wall_ms()
-        await self._context.ledger.step(*self.key, End(refusal(why, now_ms, by_work=by_work)))
+    async def _refused(self, why: str, *, by_work: bool, retry_after_ms: int | None = None) -> None:
+        outcome = refusal(why, self._context.clock.wall_ms(), by_work=by_work, retry_after_ms=retry_after_ms)
+        await self._context.ledger.step(*self.key, End(outcome))
         self._context.changed()
 
     async def _lost(self, why: str) -> None:

@@ -41,7 +41,7 @@ class Outcome(Struct, frozen=True):
     retry_after_ms: int | None = None
 
 
-def refusal(why: str, now_ms: int, *, by_work: bool = True) -> Outcome:
+def refusal(why: str, now_ms: int, *, by_work: bool = True, retry_after_ms: int | None = None) -> Outcome:
     """Return the outcome of work that was not started, for certain: for what it asks for, or for no fault of it."""
     return Outcome(
         succeeded=False,
@@ -50,4 +50,5 @@ def refusal(why: str, now_ms: int, *, by_work: bool = True) -> Outcome:
         ended_ms=now_ms,
         tail=why.encode(errors="replace")[:MAX_TAIL_BYTES].decode(errors="ignore"),
         evidence="the engine refused it: nothing was started",
+        retry_after_ms=retry_after_ms,
     )

@@ -5,9 +5,9 @@ extensions they support in every poll, and the owner assigns a run only to a wor
 """
 
 from collections.abc import Mapping
-from typing import Annotated, Any, Final, cast, get_args
+from typing import Annotated, Any, Final, Literal, cast, get_args
 
-from msgspec import UNSET, Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 from msgspec.structs import fields
 
 from fencepost.worker.places import Kind
@@ -59,15 +59,22 @@ class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
 
 
 class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="webhook"):
-    """A body to POST to an endpoint.
+    """An HTTP request to an endpoint.
 
     Attributes:
         endpoint: the name of an endpoint of the schedule's namespace.
         body: sent byte for byte as UTF-8, the same on every try.
+        method: the HTTP method; POST if omitted. A GET is sent without a body.
     """
 
     endpoint: Name
     body: str = "{}"
+    method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"] | UnsetType = UNSET
+
+
+def method_of(target: WebhookTarget) -> str:
+    """Return the HTTP method of a webhook."""
+    return "POST" if target.method is UNSET else target.method
 
 
 class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):

@@ -1651,7 +1651,7 @@ components:
             - type: "null"
           default: null
     WebhookTarget:
-      description: "A body to POST to an endpoint."
+      description: "An HTTP request to an endpoint."
       type: object
       required:
         - kind
@@ -1670,6 +1670,14 @@ components:
           description: "sent byte for byte as UTF-8, the same on every try."
           type: string
           default: "{}"
+        method:
+          description: "the HTTP method; POST if omitted. A GET is sent without a body."
+          enum:
+            - DELETE
+            - GET
+            - PATCH
+            - POST
+            - PUT
     Problem:
       description: "RFC 9457."
       type: object

@@ -2020,7 +2020,7 @@ components:
     CommandTarget:
       description: "A command to run on the worker's host; argv is never passed through a shell."
       type: object
-      required: ["argv"]
+      required: ["argv", "env", "cwd", "timeout_ms", "user", "umask", "nofile", "memory_mib", "cpu_s"]
       additionalProperties: false
       properties:
         kind: {"enum": ["command"]}
@@ -2033,46 +2033,36 @@ components:
           description: "variables added to PATH, HOME, LANG, TZ and FENCEPOST_*."
           type: object
           additionalProperties: {"anyOf": [{"type": "string"}, {"$ref": "#/components/schemas/SecretName"}]}
-          default: {}
-        cwd:
-          description: "working directory, or null for the worker's own."
-          type: ["string", "null"]
-          default: null
+        cwd: {"description": "working directory, or null for the worker's own.", "type": ["string", "null"]}
         timeout_ms:
           description: "how long it may run, milliseconds, or null for no limit."
           type: ["integer", "null"]
           minimum: 1
           maximum: 9007199254740991
-          default: null
         user:
           description: "whom it runs as, or null for the worker's own user; the worker allows those that its file names."
           type: ["string", "null"]
           maxLength: 64
           minLength: 1
-          default: null
         umask:
           description: "what its files are not open to, octal, or null for the worker's own."
           type: ["string", "null"]
           pattern: "^[0-7]{3}$"
-          default: null
         nofile:
           description: "how many files one of its processes may have open, or null for as many as the worker was given."
           type: ["integer", "null"]
           minimum: 1
           maximum: 9007199254740991
-          default: null
         memory_mib:
           description: "how much address space one of its processes may have, or null for no limit."
           type: ["integer", "null"]
           minimum: 1
           maximum: 1073741824
-          default: null
         cpu_s:
           description: "how many seconds of CPU one of its processes may use, or null for no limit."
           type: ["integer", "null"]
           minimum: 1
           maximum: 1073741824
-          default: null
     CountForm:
       description: >-
         How many schedules there are, and of them those that are disabled, and those that no success has
@@ -2786,7 +2776,7 @@ components:
     RemoteTarget:
       description: "A job to submit to a service that runs it and says when it is over: a remote engine."
       type: object
-      required: ["endpoint"]
+      required: ["endpoint", "body", "timeout_ms"]
       additionalProperties: false
       properties:
         kind: {"enum": ["remote"]}
@@ -2795,13 +2785,12 @@ components:
           type: string
           maxLength: 64
           pattern: "^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$"
-        body: {"description": "what it is told, byte for byte as UTF-8.", "type": "string", "default": "{}"}
+        body: {"description": "what it is told, byte for byte as UTF-8.", "type": "string"}
         timeout_ms:
           description: "how long the job may run before it is told to stop, milliseconds, or null for no limit."
           type: ["integer", "null"]
           minimum: 1
           maximum: 9007199254740991
-          default: null
     ReplaceBody:
       description: "Body of POST /v1/voters/replace."
       type: object
@@ -3408,7 +3397,7 @@ components:
     TaskTarget:
       description: "A Python function to call, in a worker whose program has it."
       type: object
-      required: ["task"]
+      required: ["task", "args", "timeout_ms"]
       additionalProperties: false
       properties:
         kind: {"enum": ["task"]}
@@ -3417,13 +3406,12 @@ components:
           type: string
           maxLength: 64
           pattern: "^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$"
-        args: {"description": "its arguments by name, as JSON.", "type": "object", "default": {}}
+        args: {"description": "its arguments by name, as JSON.", "type": "object"}
         timeout_ms:
           description: "how long it may run, milliseconds, or null for no limit."
           type: ["integer", "null"]
           minimum: 1
           maximum: 9007199254740991
-          default: null
     TriggerBody:
       description: "One trigger; exactly one member is given."
       type: object
@@ -3580,9 +3568,9 @@ components:
             heard for a while.
           type: ["number", "null"]
     WebhookTarget:
-      description: "A body to POST to an endpoint."
+      description: "An HTTP request to an endpoint."
       type: object
-      required: ["endpoint"]
+      required: ["endpoint", "body"]
       additionalProperties: false
       properties:
         kind: {"enum": ["webhook"]}
@@ -3591,10 +3579,10 @@ components:
           type: string
           maxLength: 64
           pattern: "^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$"
-        body:
-          description: "sent byte for byte as UTF-8, the same on every try."
-          type: string
-          default: "{}"
+        body: {"description": "sent byte for byte as UTF-8, the same on every try.", "type": "string"}
+        method:
+          description: "the HTTP method; POST if omitted. A GET is sent without a body."
+          enum: ["DELETE", "GET", "PATCH", "POST", "PUT"]
     WhyForm:
       description: "One planned instant."
       type: object

@@ -109,7 +109,7 @@ def _answer(request: Request) -> str:
     form = http.client.HTTPSConnection if request.url.scheme == "https" else http.client.HTTPConnection
     connection = form(request.url.raw_host or "", request.url.port, timeout=ANSWER_S)
     try:
-        connection.request("POST", request.url.raw_path_qs, request.body, dict(request.headers))
+        connection.request(request.method, request.url.raw_path_qs, request.body, dict(request.headers))
         answer = connection.getresponse()
     except (OSError, http.client.HTTPException) as fault:
         return f"no answer ({fault})"

@@ -19,6 +19,7 @@ from fencepost.cluster.http.auth import Principal, load_token, load_tokens
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.address import Address, BadAddress, calling, is_host, is_loopback, listening
 from fencepost.config.nearest import quoted
+from fencepost.config.proxy import ProxyForm, load_proxy
 from fencepost.config.timing import seconds_of
 from fencepost.config.tls import (
     InsecureNetwork,
@@ -36,6 +37,7 @@ from fencepost.config.toml_lines import Keys
 from fencepost.config.worker_places import SlotsForm, places_of
 from fencepost.runner.ids import NAME
 from fencepost.runner.settings import Timing as RunnerTiming
+from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.places import MAX_POOLS, Kind, Places
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
 from fencepost.worker.timing import Timing as WorkerTiming
@@ -116,6 +118,7 @@ class WorkerConfig:
     serves: tuple[Kind, ...] | None = None
     copies: bool = False
     networks: tuple[Network, ...] = ()
+    proxy: Proxy | None = None
     tls: WorkerTls | None = None
     credential: Path
 
@@ -185,6 +188,7 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     copies: bool = False
     secrets: str = "secrets"
     networks: list[str] = []
+    proxy: ProxyForm | None = None
     timing: dict[str, float] = {}
     tls: WorkerTlsForm | None = None
 
@@ -273,6 +277,7 @@ def load_worker(path: Path) -> WorkerConfig:
         copies=form.copies,
         secrets=beside(file, ("secrets",), form.secrets),
         networks=tuple(_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
+        proxy=None if form.proxy is None else load_proxy(file, form.proxy),
         tls=_worker_tls(file, form, urls),
     )
 

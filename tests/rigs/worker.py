@@ -377,7 +377,7 @@ class World:
         await asyncio.sleep(self.submit_takes_s)
         self.fuse.pass_by("inside submit")
         if self.refuses is not None:
-            raise Refused(self.refuses)
+            raise Refused(self.refuses, retry_after_ms=1_000)
         self.submitted[key] += 1
         assert self.submitted[key] == 1, f"{key} was submitted twice"
         self.alive.add(key)

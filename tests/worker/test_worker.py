@@ -254,7 +254,7 @@ def test_a_refusal_of_the_engine_is_a_definite_failure(loop: VirtualLoop, world:
     assert (attempt.state, attempt.reason) == ("Failed", "refused")
     (finish,) = attempt.heard
     assert isinstance(finish, Finish)
-    assert finish.tail == "nosuch: No such file or directory"
+    assert (finish.tail, finish.retry_after_ms) == ("nosuch: No such file or directory", 1_000)
 
 
 def test_an_end_that_cannot_be_proved_is_unknown_and_is_not_tried_again(loop: VirtualLoop, world: World) -> None:

@@ -28,6 +28,10 @@ def kept_of(claim: Claim) -> Claim | None:
 class Refused(Exception):
     """The engine did not start the work, for certain; the text says why, for a person."""
 
+    def __init__(self, why: str = "", *, retry_after_ms: int | None = None) -> None:
+        super().__init__(why)
+        self.retry_after_ms = retry_after_ms
+
 
 class NotNow(Refused):
     """It could not be started now, for no fault of the work: the host has nothing left for it, or it came too late."""

@@ -37,6 +37,16 @@ def connector(allowed: Sequence[Network]) -> TCPConnector:
     return TCPConnector(limit=0, force_close=True, resolver=_Resolver(allowed), socket_factory=judged_socket)
 
 
+def proxy_connector() -> TCPConnector:
+    """Return a connector for the configured proxy, which may have any address. The caller checks destinations."""
+    return TCPConnector(limit=0, resolver=_Resolver((ip_network("0.0.0.0/0"), ip_network("::/0"))), force_close=True)
+
+
+async def resolve_allowed(host: str, allowed: Sequence[Network]) -> list[ResolveResult]:
+    """Return the addresses of a host. Raises Forbidden if any is not allowed, and OSError if the lookup fails."""
+    return await _Resolver(allowed).resolve(host)
+
+
 def judge(text: str, allowed: Sequence[Network]) -> None:
     """Return if an address may be dialled.
 

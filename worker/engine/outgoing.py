@@ -1,56 +1,144 @@
-"""What every engine that sends over HTTP has in common: its session, and what a fault of a connection means for people."""
+"""The HTTP client of the webhook and remote engines: one request per call, to allowed destinations only."""
 
+import asyncio
+import socket
 import ssl
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from functools import partial
+from ipaddress import ip_address
 from typing import Final
 
 import aiohttp
+from yarl import URL
 
-from fencepost.worker.engine.dialling import Forbidden, Network, connector
+from fencepost.worker.engine.dialling import Forbidden, Network, connector, proxy_connector, resolve_allowed
+from fencepost.worker.engine.proxy import Proxy, matches
+from fencepost.worker.engine.webhook_request import Request
 
 MOST_READ_BYTES: Final = 16 * 1024
-_NO_LIMIT: Final = aiohttp.ClientTimeout()  # an engine holds one limit for the whole of a request
+MAX_HEADER_BYTES: Final = 64 * 1024
 
 
-def session(networks: Sequence[Network]) -> aiohttp.ClientSession:
-    """Return a session that reaches public addresses and the `networks`, and repeats nothing; the caller closes it."""
+class _LookupFailed(OSError):
+    """The destination of a proxied request could not be resolved on this host."""
+
+
+class HttpClient:
+    """Reaches public addresses and the allowed networks, directly or by proxy. Never retries or follows redirects."""
+
+    def __init__(self, networks: Sequence[Network], proxy: Proxy | None) -> None:
+        self._networks = networks
+        self._proxy = proxy
+        self._direct = _session(connector(networks))
+        self._proxied = _session(proxy_connector(), None if proxy is None else URL(proxy.url))
+        self.secrets = frozenset[str]() if proxy is None else proxy.secrets
+
+    async def close(self) -> None:
+        """Close all connections."""
+        await self._direct.close()
+        await self._proxied.close()
+
+    async def send(self, method: str, request: Request, *, connect_s: float | None = None) -> aiohttp.ClientResponse:
+        """Send a request and return once the response headers have arrived. The caller sets the overall timeout."""
+        proxy, url, host = self._proxy, request.url, request.url.raw_host or ""
+        is_direct = proxy is None or matches(host, proxy.bypass)
+        send = partial((self._direct if is_direct else self._proxied).request, method, allow_redirects=False)
+        send = partial(send, data=request.body or None, timeout=aiohttp.ClientTimeout(connect=connect_s))
+        if proxy is None or is_direct or matches(host, proxy.hosts):
+            return await send(url, headers=request.headers)
+        # The proxy gets the address that was checked. Given the name, it might resolve it to another one.
+        *others, last = await self._checked_urls(url, connect_s)
+        headers = {**request.headers, "Host": request.host}
+        send = partial(send, headers=headers, server_hostname=host.rstrip(".") if url.scheme == "https" else None)
+        for each in others:
+            with suppress(aiohttp.ClientHttpProxyError):  # CONNECT failed, so nothing was sent
+                return await send(each)
+        return await send(last)
+
+    async def _checked_urls(self, url: URL, limit_s: float | None) -> list[URL]:
+        """Return the URL once for each address of its host, IPv4 first. Raises Forbidden or _LookupFailed."""
+        host = url.raw_host or ""
+        if (
+            url.scheme == "http"
+        ):  # a proxy replaces Host with the URL's host (RFC 9112, 3.2.2), so a name cannot be pinned
+            try:
+                ip_address(host)
+            except ValueError:
+                raise Forbidden("use https, or add the host to `proxy.hosts` or `proxy.bypass`") from None
+        try:
+            async with asyncio.timeout(limit_s):
+                found = await resolve_allowed(host, self._networks)
+        except Forbidden:
+            raise
+        except OSError as fault:
+            raise _LookupFailed from fault
+        return [url.with_host(each["host"]) for each in sorted(found, key=lambda one: one["family"] != socket.AF_INET)]
+
+
+def _session(connections: aiohttp.TCPConnector, proxy: URL | None = None) -> aiohttp.ClientSession:
     return aiohttp.ClientSession(
-        connector=connector(networks),
+        connector=connections,
+        proxy=proxy,
         cookie_jar=aiohttp.DummyCookieJar(),
-        timeout=_NO_LIMIT,
         auto_decompress=False,
         read_bufsize=MOST_READ_BYTES,
+        max_line_size=MAX_HEADER_BYTES,
+        max_field_size=MAX_HEADER_BYTES,
+        middlewares=(_send_once,),
     )
 
 
-async def start_of(content: aiohttp.StreamReader) -> bytes:
-    """Return an answer's body, or its first `MOST_READ_BYTES`."""
-    read = b""
-    while piece := await content.read(MOST_READ_BYTES - len(read)):  # of 0 bytes it returns nothing
+async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
+    """Replace the errors on which aiohttp silently repeats a GET, PUT or DELETE: a permit covers one request."""
+    try:
+        return await send(request)
+    except aiohttp.ClientConnectorError:
+        raise
+    except (aiohttp.ClientOSError, aiohttp.ServerDisconnectedError) as fault:
+        raise aiohttp.ClientConnectionError from fault
+
+
+async def start_of(content: aiohttp.StreamReader, max_bytes: int = MOST_READ_BYTES) -> bytes:
+    """Return a response body, truncated to `max_bytes`."""
+    read = bytearray()
+    while piece := await content.read(max_bytes - len(read)):  # reading 0 bytes returns nothing
         read += piece
-    return read
+    return bytes(read)
 
 
 def forbidden(fault: BaseException) -> str | None:
-    """Return why nothing may ever be sent to such an address; None if a fault is another one."""
+    """Return why the destination is not allowed; None for any other error."""
     refused = next((each for each in _causes(fault) if isinstance(each, Forbidden)), None)
     if refused is not None:
-        return f"it leads where none may be sent: {refused}"
-    return "this is no address" if isinstance(fault, aiohttp.InvalidURL) else None
+        return f"destination not allowed: {refused}"
+    return "invalid address" if isinstance(fault, aiohttp.InvalidURL) else None
+
+
+def is_unsent(fault: Exception) -> bool:
+    """Return whether an error proves that the request never reached its destination."""
+    return isinstance(fault, aiohttp.ClientConnectorError | aiohttp.ClientHttpProxyError | _LookupFailed)
 
 
 def words_for(fault: Exception) -> str:
-    """Return for people what went wrong with a connection, in words that never hold what was sent."""
+    """Describe a connection error without quoting the request, which may contain secrets."""
     match fault:
         case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as refused):
             words = f"its certificate was not accepted ({refused.verify_message})"
+        case aiohttp.ClientProxyConnectionError():
+            words = f"cannot connect to the proxy ({fault.os_error.strerror or 'no reason given'})"
+        case aiohttp.ClientHttpProxyError():
+            words = f"the proxy rejected CONNECT with HTTP {fault.status}; check `proxy.credential` and `proxy.hosts`"
+        case _LookupFailed():
+            words = "DNS lookup failed; if only the proxy can resolve this name, add it to `proxy.hosts`"
         case aiohttp.ClientConnectorError():
-            what = "its name was not found" if isinstance(fault, aiohttp.ClientConnectorDNSError) else "no connection"
+            is_dns = isinstance(fault, aiohttp.ClientConnectorDNSError)
+            what = f"the name {fault.host} was not found" if is_dns else "no connection"
             words = f"{what} ({fault.os_error.strerror or 'no reason given'})"
         case aiohttp.ClientPayloadError():
             words = "its answer was cut off"
         case aiohttp.ClientResponseError():
-            words = "what it answered is no HTTP"
+            words = "invalid HTTP response, or response headers too large"
         case _:
             words = "it closed the connection without an answer"
     return words

@@ -13,9 +13,20 @@ from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import NotNow, OutcomeUnknown, Proof, Refused, Trace, kept_of
 from fencepost.worker.engine.dialling import Network
-from fencepost.worker.engine.outgoing import forbidden, session, start_of, words_for
-from fencepost.worker.engine.remote_answer import Answer, Job, Missing, NoAnswer, demand_accepted, job_of, place_of
+from fencepost.worker.engine.outgoing import HttpClient, forbidden, is_unsent, start_of, words_for
+from fencepost.worker.engine.proxy import Proxy
+from fencepost.worker.engine.remote_answer import (
+    MAX_BODY_BYTES,
+    Answer,
+    Job,
+    Missing,
+    NoAnswer,
+    demand_accepted,
+    job_of,
+    place_of,
+)
 from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.webhook_answer import retry_after_ms
 from fencepost.worker.engine.webhook_request import request_of
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
@@ -65,20 +76,27 @@ class RemoteEngine:
     """
 
     def __init__(
-        self, secrets: SecretFiles, *, networks: Sequence[Network], clock: Clock, pace: Pace | None = None
+        self,
+        secrets: SecretFiles,
+        *,
+        networks: Sequence[Network],
+        clock: Clock,
+        pace: Pace | None = None,
+        proxy: Proxy | None = None,
     ) -> None:
         """Reach public addresses, and the `networks`."""
         self.clock = clock
         self.pace = pace or Pace()
         self._secrets = secrets
         self._networks = networks
+        self._proxy = proxy
         self._asked: dict[tuple[str, int], tuple[float, asyncio.Task[Outcome | None]]] = {}
         self._asking = 0  # of these, how many have no answer yet
         self._taken_up = 0
         self.watched = 0
 
     async def __aenter__(self) -> Self:
-        self._session = session(self._networks)
+        self._client = HttpClient(self._networks, self._proxy)
         return self
 
     async def __aexit__(self, *_: object) -> None:
@@ -86,7 +104,7 @@ class RemoteEngine:
         for task in asking:
             task.cancel()
         await asyncio.gather(*asking, return_exceptions=True)
-        await self._session.close()
+        await self._client.close()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "RemoteJob":
         """Submit a job, once. If the answer is lost, `observe` asks what became of it (see `base.Engine`)."""
@@ -102,9 +120,10 @@ class RemoteEngine:
             raise NotNow(str(fault)) from None
         except NoAnswer as fault:
             _log.warning("acceptance_lost", run_id=claim.binding.run_id, attempt=claim.binding.attempt, why=str(fault))
+            pause_s = min(fault.pause_s, self.pace.silent_s)
         else:
             receipt = Receipt(location or _by_key(claim), began_ms)
-            pause_s = answer.pause_s(began_ms)
+            pause_s = answer.pause_s
         kept = kept_of(claim)
         assert kept is not None, "engines get targets of their kind"
         return RemoteJob(self, kept, receipt, began_ms, pause_s=pause_s or 0.0)
@@ -159,7 +178,7 @@ class RemoteEngine:
             NoAnswer: it says nothing about it.
         """
         answer, _ = await self._send("GET", claim, place)
-        return job_of(answer), answer.pause_s(self.clock.wall_ms())
+        return job_of(answer), answer.pause_s
 
     async def tell_to_stop(self, claim: Claim, place: str) -> None:
         """Have the engine stop a job. Its answer counts for nothing: only `ask` confirms a stop."""
@@ -194,16 +213,10 @@ class RemoteEngine:
         try:
             async with (
                 asyncio.timeout(limit_s),
-                self._session.request(
-                    method,
-                    request.url,
-                    data=request.body if method == "POST" else None,
-                    headers=request.headers,
-                    allow_redirects=False,
-                    timeout=aiohttp.ClientTimeout(connect=limit_s / 2),  # so that it shows whether anything was sent
-                ) as response,
+                # A separate connect timeout shows whether anything was sent.
+                await self._client.send(method, request, connect_s=limit_s / 2) as response,
             ):
-                body = await start_of(response.content)
+                body = await start_of(response.content, MAX_BODY_BYTES + 1)
                 response.close()  # whatever more it would send
         except aiohttp.ConnectionTimeoutError:
             raise _NotSent(f"{request.host}: no connection within {limit_s / 2:g} s") from None
@@ -212,11 +225,14 @@ class RemoteEngine:
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             if (why := forbidden(fault)) is not None:
                 raise Refused(f"{request.host}: {why}") from None
-            kind = _NotSent if isinstance(fault, aiohttp.ClientConnectorError) else NoAnswer
+            kind = _NotSent if is_unsent(fault) else NoAnswer
             raise kind(f"{request.host}: {words_for(fault)}") from None
         is_secret = isinstance(claim.endpoint.url, SecretName)  # then no part of an address there is kept or shown
         location = None if is_secret else place_of(response.headers.get("Location"), request.url)
-        return Answer(request.host, response.status, response.headers, body, request.hidden), location
+        wait_ms = retry_after_ms(
+            response.headers.get("Retry-After"), response.headers.get("Date"), now_ms=self.clock.wall_ms()
+        )
+        return Answer(request.host, response.status, body, request.hidden | self._client.secrets, wait_ms), location
 
 
 class Doubt:
@@ -294,6 +310,7 @@ class RemoteJob:
                 job, asked_s = await self._engine.ask(self._claim, self._place)
             except NoAnswer as fault:
                 doubt.grow(fault, self._now_s())
+                pause_s = max(pause_s, min(fault.pause_s, pace.silent_s))
             else:
                 if job.state != "running":
                     return self._outcome(job)

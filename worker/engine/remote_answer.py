@@ -1,6 +1,6 @@
 """What a remote engine's answers mean (`contracts/openapi/engine.yaml`). Pure."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
@@ -9,19 +9,25 @@ from msgspec import Struct
 from yarl import URL
 
 from fencepost.worker.engine.base import NotNow, Refused
-from fencepost.worker.engine.webhook_answer import retry_after_ms, shown
+from fencepost.worker.engine.webhook_answer import shown
 
 MOST_PLACE_CHARS: Final = 256
+MAX_BODY_BYTES: Final = 1 << 20
 _ACCEPTED: Final = 202
 _OK: Final = 200
 _REQUEST_TIMEOUT: Final = 408
 _TOO_MANY: Final = 429
 _GONE: Final = frozenset({404, 410})
-_NOT_STARTED: Final = range(300, 500)
+_NOT_STARTED: Final = frozenset({301, 307, 308, *range(400, 500)})
+"""Not 302 or 303, which servers send after processing a POST (RFC 9110, 15.4.3 and 15.4.4)."""
 
 
 class NoAnswer(Exception):
     """The engine gave no answer that says anything about a job; the text says what came instead."""
+
+    def __init__(self, message: str, pause_s: float | None = None) -> None:
+        super().__init__(message)
+        self.pause_s = pause_s or 0.0
 
 
 class Missing(NoAnswer):
@@ -54,18 +60,18 @@ class Answer:
 
     host: str
     status: int
-    headers: Mapping[str, str] = field(repr=False)
     body: bytes = field(repr=False)
     hidden: Collection[str] = field(repr=False)
+    retry_after_ms: int | None
 
     def __str__(self) -> str:
         said = shown(self.body.decode(errors="replace"), self.hidden)
         return f"{self.host} answered {self.status}: {said}".removesuffix(": ")
 
-    def pause_s(self, now_ms: int) -> float | None:
-        """Return how long it asks to wait before the next question; None if it does not say."""
-        asked_ms = retry_after_ms(self.headers.get("Retry-After"), self.headers.get("Date"), now_ms=now_ms)
-        return None if asked_ms is None else asked_ms / 1000
+    @property
+    def pause_s(self) -> float | None:
+        """`Retry-After` in seconds."""
+        return None if self.retry_after_ms is None else self.retry_after_ms / 1000
 
 
 def demand_accepted(answer: Answer) -> None:
@@ -77,11 +83,11 @@ def demand_accepted(answer: Answer) -> None:
         NoAnswer: nobody can tell: somebody between here and the engine may have given this answer.
     """
     if answer.status == _TOO_MANY:
-        raise NotNow(str(answer))
+        raise NotNow(str(answer), retry_after_ms=answer.retry_after_ms)
     if answer.status in _NOT_STARTED and answer.status != _REQUEST_TIMEOUT:
-        raise Refused(str(answer))
+        raise Refused(str(answer), retry_after_ms=answer.retry_after_ms)
     if answer.status != _ACCEPTED:
-        raise NoAnswer(str(answer))
+        raise NoAnswer(str(answer), answer.pause_s)
 
 
 def place_of(location: str | None, asked: URL) -> str | None:
@@ -110,9 +116,11 @@ def job_of(answer: Answer) -> Job:
     if answer.status in _GONE:
         raise Missing(str(answer))
     if answer.status != _OK:
-        raise NoAnswer(str(answer))
+        raise NoAnswer(str(answer), answer.pause_s)
+    if len(answer.body) > MAX_BODY_BYTES:
+        raise NoAnswer(f"{answer.host}: the status response is larger than {MAX_BODY_BYTES} bytes")
     try:
         job = _job.decode(answer.body)
-    except msgspec.MsgspecError:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         raise NoAnswer(f"{answer}, which is no state of a job") from None
     return Job(job.state, shown(job.message, answer.hidden))

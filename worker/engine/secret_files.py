@@ -35,19 +35,23 @@ class SecretFiles:
         """Return a secret, without the newline at its end (raises as `text_of`)."""
         if _NAME.fullmatch(namespace) is None or _NAME.fullmatch(name) is None:
             raise Refused("a secret's namespace and name are names, never a path")
-        path = self._folder / namespace / name
-        try:  # non-blocking: a named pipe without a writer must not block the worker
-            with os.fdopen(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
-                mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
-                content = file.read(MAX_SECRET_BYTES + 1)
-        except OSError as fault:
-            raise Refused(f"this worker cannot read the secret {path} ({fault.strerror}): put it there") from None
-        if mode & _OTHERS:
-            raise Refused(f"the secret {path} is open to other users (mode {mode:04o}): run chmod 600 {path}")
-        try:
-            text = content.removesuffix(b"\n").removesuffix(b"\r").decode()
-        except UnicodeDecodeError:
-            text = ""
-        if not text or "\0" in text or len(content) > MAX_SECRET_BYTES:
-            raise Refused(f"the secret {path} is empty, no text, or longer than {MAX_SECRET_BYTES} bytes")
-        return text
+        return read_secret(self._folder / namespace / name)
+
+
+def read_secret(path: Path) -> str:
+    """Return the text of a file that only its owner can read, without the final newline. Raises Refused."""
+    try:  # non-blocking: a named pipe without a writer must not block the worker
+        with os.fdopen(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
+            mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
+            content = file.read(MAX_SECRET_BYTES + 1)
+    except OSError as fault:
+        raise Refused(f"this worker cannot read the secret {path} ({fault.strerror}): put it there") from None
+    if mode & _OTHERS:
+        raise Refused(f"the secret {path} is open to other users (mode {mode:04o}): run chmod 600 {path}")
+    try:
+        text = content.removesuffix(b"\n").removesuffix(b"\r").decode()
+    except UnicodeDecodeError:
+        text = ""
+    if not text or "\0" in text or len(content) > MAX_SECRET_BYTES:
+        raise Refused(f"the secret {path} is empty, no text, or longer than {MAX_SECRET_BYTES} bytes")
+    return text

@@ -1,4 +1,4 @@
-"""The webhook engine: one POST for each permitted attempt, never a second one of its own."""
+"""The webhook engine: one request for each permitted attempt, never a second one of its own."""
 
 import asyncio
 from collections.abc import Sequence
@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Proof, Refused, Trace
 from fencepost.worker.engine.dialling import Network
-from fencepost.worker.engine.outgoing import forbidden, session, start_of, words_for
+from fencepost.worker.engine.outgoing import HttpClient, forbidden, start_of, words_for
+from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_answer import answered, failed
 from fencepost.worker.engine.webhook_request import Request, request_of
@@ -22,18 +23,21 @@ from fencepost.worker.protocol import Claim, FailureReason
 class WebhookEngine:
     """Sends deliveries: implements `base.Engine`. An asynchronous context manager within a running event loop."""
 
-    def __init__(self, secrets: SecretFiles, *, networks: Sequence[Network], clock: Clock) -> None:
+    def __init__(
+        self, secrets: SecretFiles, *, networks: Sequence[Network], clock: Clock, proxy: Proxy | None = None
+    ) -> None:
         """Send to public addresses, and to the `networks`."""
         self._secrets = secrets
         self._networks = networks
+        self._proxy = proxy
         self._clock = clock
 
     async def __aenter__(self) -> Self:
-        self._session = session(self._networks)
+        self._client = HttpClient(self._networks, self._proxy)
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self._session.close()
+        await self._client.close()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "Delivery":
         """Prepare the request of a claim, which `observe` sends; raises as `base.Engine.submit`."""
@@ -44,7 +48,7 @@ class WebhookEngine:
         request = request_of(claim, self._secrets, now_ms=now_ms)
         limit_s = claim.endpoint.timeout_ms / 1000
         return Delivery(
-            self._session, request, self._clock, limit_s=limit_s, void_from_s=capability.void_from_s, began_ms=now_ms
+            self._client, request, self._clock, limit_s=limit_s, void_from_s=capability.void_from_s, began_ms=now_ms
         )
 
     def reattach(self, _trace: Trace) -> None:
@@ -59,11 +63,11 @@ class WebhookEngine:
 
 
 class Delivery:
-    """One POST: implements `base.Work`."""
+    """One HTTP request: implements `base.Work`."""
 
     def __init__(
         self,
-        session: aiohttp.ClientSession,
+        client: HttpClient,
         request: Request,
         clock: Clock,
         *,
@@ -71,8 +75,8 @@ class Delivery:
         void_from_s: float,
         began_ms: int,
     ) -> None:
-        self.receipt = Receipt(f"POST {request.host}"[:256], began_ms)
-        self._session = session
+        self.receipt = Receipt(f"{request.method} {request.host}"[:256], began_ms)
+        self._client = client
         self._request = request
         self._clock = clock
         self._limit_s = limit_s
@@ -98,9 +102,7 @@ class Delivery:
         try:
             async with (
                 asyncio.timeout(self._limit_s) as self._sending,
-                self._session.post(
-                    self._request.url, data=self._request.body, headers=self._request.headers, allow_redirects=False
-                ) as response,
+                await self._client.send(self._request.method, self._request) as response,
             ):
                 status = response.status
                 body = await start_of(response.content)
@@ -113,8 +115,8 @@ class Delivery:
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             outcome = self._judged(fault, status)
         else:
-            now_ms = self._clock.wall_ms()
-            outcome = answered(status, response.headers, body, hidden=self._request.hidden, now_ms=now_ms)
+            hidden = self._request.hidden | self._client.secrets
+            outcome = answered(status, response.headers, body, hidden=hidden, now_ms=self._clock.wall_ms())
         self._sending = None
         return replace(outcome, before_stop=not self._is_stopped)
 

@@ -15,7 +15,9 @@ from yarl import URL
 
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.http_rules import Unsendable, check_header, split_url
 from fencepost.worker.protocol import Claim, Endpoint, RemoteTarget, WebhookTarget
+from fencepost.worker.targets import method_of
 
 SIGNATURES: Final = ("webhook-signature", "X-Signature")
 OURS: Final = (
@@ -24,15 +26,7 @@ OURS: Final = (
 )
 """The headers of the contract (`contracts/openapi/scheduler.yaml`): an endpoint's own never stand in their place."""
 
-_OF_THE_CONNECTION: Final = frozenset(
-    {"host", "content-length", "transfer-encoding", "connection", "keep-alive", "expect", "te", "trailer", "upgrade"}
-    | {"accept-encoding"}
-)
 _HARMLESS: Final = frozenset({"content-type", "accept", "user-agent"})
-_URL: Final = re.compile(r"(https?)://(?:([^/?#@]*)@)?([^/?#@]+)([^#]*)(?:#.*)?", re.IGNORECASE)
-_WRITTEN: Final = re.compile(r"[!-~]+")
-_TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
-_VALUE: Final = re.compile(r"[^\x00-\x08\x0a-\x1f\x7f]*")
 _PIECES: Final = re.compile(r"[/?&=;:,\s]+")
 _PLAIN_WORD: Final = re.compile(r"[a-z]{1,15}")
 _LEAST_HIDDEN: Final = 6
@@ -48,6 +42,7 @@ class Request:
         hidden: what must not be shown of an answer that repeats it.
     """
 
+    method: str
     host: str
     url: URL = field(repr=False)
     headers: CIMultiDict[str] = field(repr=False)
@@ -68,18 +63,22 @@ def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, place: str = 
     if not isinstance(target, WebhookTarget | RemoteTarget) or endpoint is None:
         raise Refused(f"endpoint {getattr(target, 'endpoint', '')} is not there any more")
     namespace = claim.binding.namespace
-    url, credentials = _address(secrets.text_of(namespace, endpoint.url), place)
-    own = {name: secrets.text_of(namespace, value) for name, value in endpoint.headers.items()}
-    if credentials is not None and "authorization" not in {name.lower() for name in own}:
-        own["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
-    body = target.body.encode(errors="surrogatepass")
-    headers = _own_headers(own)
+    method = method_of(target) if isinstance(target, WebhookTarget) else "POST"
+    try:
+        url, credentials = _address(secrets.text_of(namespace, endpoint.url), place)
+        own = {name: secrets.text_of(namespace, value) for name, value in endpoint.headers.items()}
+        if credentials is not None and "authorization" not in {name.lower() for name in own}:
+            own["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
+        headers = _own_headers(own, method)
+    except Unsendable as fault:
+        raise Refused(f"endpoint {target.endpoint}: {fault}") from None
+    body = b"" if method == "GET" else target.body.encode(errors="surrogatepass")
     headers.update(_contract_headers(claim, now_ms))
     if endpoint.sign_with:
         signature = _signature(claim.idempotency_key, body, endpoint, secrets, namespace, now_ms)
         headers.update(dict.fromkeys(SIGNATURES, signature))
     secret = [credentials or "", *(value for name, value in own.items() if name.lower() not in _HARMLESS)]
-    return Request(url.host_port_subcomponent or "", url, headers, body, _hidden(secret, url.raw_path))
+    return Request(method, url.host_port_subcomponent or "", url, headers, body, _hidden(secret, url.raw_path))
 
 
 def _address(text: str, place: str) -> tuple[URL, str | None]:
@@ -87,31 +86,25 @@ def _address(text: str, place: str) -> tuple[URL, str | None]:
 
     The whole request target is handed over as a path: yarl would drop the `?` of an empty query.
     """
-    match = _URL.fullmatch(text) if _WRITTEN.fullmatch(text) else None
-    if match is None:
-        raise Refused("its endpoint's url is none to POST to: http(s)://…, in ASCII and without blanks")
-    scheme, credentials, authority, target = match.groups()
-    try:
-        path = target if target.startswith("/") else f"/{target}"
-        if place.startswith("?"):
-            path += place if "?" not in path else f"&{place[1:]}"
-        elif place:
-            path = place
-        url = URL.build(scheme=scheme.lower(), authority=authority, path=path, encoded=True)
-        url.host_port_subcomponent  # noqa: B018 - yarl judges it when it is asked
-    except ValueError:
-        raise Refused("the host or port in its endpoint's url is none") from None
-    return url, None if credentials is None else unquote(credentials)
+    scheme, userinfo, authority, target = split_url(text)
+    path = target if target.startswith("/") else f"/{target}"
+    if place.startswith("?"):
+        path += place if "?" not in path else f"&{place[1:]}"
+    elif place:
+        path = place
+    url = URL.build(scheme=scheme, authority=authority, path=path, encoded=True)
+    if not userinfo:
+        return url, None
+    return url, unquote(userinfo if ":" in userinfo else f"{userinfo}:")  # RFC 7617 requires the colon
 
 
-def _own_headers(own: Mapping[str, str]) -> CIMultiDict[str]:
-    """Return what the endpoint states, over what a body of JSON needs."""
-    headers = CIMultiDict({"Content-Type": "application/json; charset=utf-8", "User-Agent": "Fencepost"})
+def _own_headers(own: Mapping[str, str], method: str) -> CIMultiDict[str]:
+    """Return the endpoint's headers on top of the defaults. Raises Unsendable."""
+    # A GET that is answered from a cache would succeed without running the job.
+    default = {"Cache-Control": "no-cache"} if method == "GET" else {"Content-Type": "application/json; charset=utf-8"}
+    headers = CIMultiDict({**default, "User-Agent": "Fencepost"})
     for name, value in own.items():
-        if _TOKEN.fullmatch(name) is None or _VALUE.fullmatch(value) is None:
-            raise Refused(f"its endpoint's header {name[:60]!r} holds a line break or another character of control")
-        if name.lower() in _OF_THE_CONNECTION or name.lower().startswith("proxy-"):
-            raise Refused(f"its endpoint sets the header {name}, which belongs to the connection: leave it out")
+        check_header(name, value)
         headers[name] = value
     for name in OURS:
         headers.popall(name, None)

@@ -6,6 +6,7 @@ from fencepost.runner.checkpoint.apply import endpoints
 from fencepost.runner.checkpoint.apply.write_run import carry, put_attempt, run_with_history
 from fencepost.runner.checkpoint.ops import LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import FIRST
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempts_of
 from fencepost.runner.checkpoint.states import run as runs_of
@@ -101,9 +102,11 @@ def _write(
         return
     after, status = runs_of.step(history, runs_of.Settle(reported), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
-    answered = report if isinstance(report, Finish) and run.endpoint is not None else None
-    carry(commit, run, history, after, cause, least_pause_ms=(answered and answered.retry_after_ms) or 0)
-    if answered is not None:
+    is_delivery = run.endpoint is not None
+    honours_retry_after = is_delivery or commit.version > FIRST  # version 1 ignores it for remote jobs
+    retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
+    carry(commit, run, history, after, cause, least_pause_ms=retry_after_ms or 0)
+    if is_delivery and isinstance(report, Finish):
         endpoints.record_end(commit, run, reported)
 
 

@@ -6,11 +6,13 @@ from typing import Final
 from msgspec import UNSET, Struct
 
 from fencepost.runner.checkpoint.ops.schedule_ops import PinZone
+from fencepost.worker.targets import WebhookTarget
 
 FIRST: Final = 1
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     PinZone: 2,
+    (WebhookTarget, "method"): 2,
 }
 """Which version brought an operation, or a field of what stands in one; a field counts where it is set."""
 

@@ -1,22 +1,18 @@
 """One endpoint, from a body to its definition in the op; the same checks wherever it was written."""
 
-import re
 from typing import Final
-from urllib.parse import urlsplit
 
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.forms.requests import EndpointBody
 from fencepost.runner.schedule_spec import EndpointSpec
+from fencepost.worker.http_rules import Unsendable, check_header, split_url
 from fencepost.worker.protocol import Endpoint, Value
 
 MAX_URL_CHARS: Final = 2_048
 MAX_HEADERS: Final = 50
 MAX_VALUE_CHARS: Final = 4_096
 LONGEST_TIMEOUT_MS: Final = 600_000
-
-_TOKEN: Final = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]{1,128}")
-"""A header's name. Source: RFC 9110, 5.6.2."""
 
 
 def endpoint_of(body: EndpointBody) -> EndpointSpec:
@@ -29,8 +25,10 @@ def endpoint_of(body: EndpointBody) -> EndpointSpec:
     if len(body.headers) > MAX_HEADERS:
         raise BadPolicy(("headers",), f"more than {MAX_HEADERS} headers")
     for name, value in body.headers.items():
-        if _TOKEN.fullmatch(name) is None:
-            raise BadPolicy(("headers", name), f"{name[:60]!r} is no name of a header")
+        try:
+            check_header(name, value if isinstance(value, str) else "")
+        except Unsendable as fault:
+            raise BadPolicy(("headers", name), str(fault)) from None
         if isinstance(value, str) and (len(value) > MAX_VALUE_CHARS or not value.isprintable()):
             raise BadPolicy(("headers", name), f"its value is no one line of at most {MAX_VALUE_CHARS} characters")
     if len(set(body.sign_with)) < len(body.sign_with):
@@ -47,14 +45,11 @@ def _check_url(url: Value) -> None:
     """Return if a URL can be meant; one that is a secret is judged where it is read, at each try."""
     if not isinstance(url, str):
         return
+    if len(url) > MAX_URL_CHARS:
+        raise BadPolicy(("url",), f"longer than {MAX_URL_CHARS} characters")
     try:
-        parts = urlsplit(url)
-        is_right = parts.scheme in {"http", "https"} and bool(parts.hostname) and (parts.port is None or parts.port > 0)
-    except ValueError:
-        is_right = False
-    # What is wrong with it is not quoted: it may hold a password.
-    if not is_right or not url.isprintable() or " " in url or len(url) > MAX_URL_CHARS:
-        words = f"it is no http or https address of at most {MAX_URL_CHARS} characters"
-        raise BadPolicy(("url",), words)
-    if "@" in parts.netloc:
+        parts = split_url(url)
+    except Unsendable as fault:
+        raise BadPolicy(("url",), str(fault)) from None
+    if parts.userinfo is not None:
         raise BadPolicy(("url",), 'it holds a password, which everybody could read; write url = { secret = "NAME" }')

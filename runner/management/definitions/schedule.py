@@ -103,7 +103,10 @@ def _target_of(body: ScheduleBody) -> Target:
             words = "it goes with a command, a call or a remote job; each delivery of a webhook is made beside all others, until its deadline"
             raise BadPolicy((key,), f"{words}; leave it out")
     _check_body("webhook", target.body)
-    return target
+    if target.method == "GET" and target.body not in {"", "{}"}:
+        raise BadPolicy(("webhook", "body"), "a GET request has no body; put parameters in the endpoint's url")
+    # An explicit POST is stored like the default, which older voters and workers understand.
+    return msgspec.structs.replace(target, method=msgspec.UNSET) if target.method == "POST" else target
 
 
 def _check_body(kind: str, body: str) -> None:

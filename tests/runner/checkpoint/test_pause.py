@@ -124,3 +124,10 @@ def test_a_host_that_has_no_room_for_the_command_uses_up_no_retry() -> None:
     assert book.claimable() == []
     book.now_ms += 1
     assert book.claimable() == [run_id]
+
+
+def test_a_throttled_submission_waits_for_retry_after():
+    book = owned_book(spec())
+    run_id = book.admitted(1_000)
+    book.finish(run_id, succeeded=False, reason="not_started", exit_code=None, retry_after_ms=120_000)
+    assert book.run(run_id).not_before_ms == book.now_ms + 120_000

@@ -83,10 +83,10 @@ async def test_a_delivery_is_sent_once_more() -> None:
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"url": "ftp://a.example"}, "url: it is no http or https address"),
+        ({"url": "ftp://a.example"}, "url: invalid url"),
         ({"url": "https://user:pw@a.example"}, "url: it holds a password"),
-        ({"headers": {"a b": "c"}}, "is no name of a header"),
-        ({"headers": {"a": "c\r\nd: e"}}, "its value is no one line"),
+        ({"headers": {"a b": "c"}}, "invalid header name"),
+        ({"headers": {"a": "c\r\nd: e"}}, "contains a line break"),
         ({"sign_with": ["a", "a"]}, "a secret is named twice"),
         ({"timeout_ms": 600_001}, "timeout_ms: it is out of range"),
         ({"places": 0}, "places: 0 is out of range"),

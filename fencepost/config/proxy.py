@@ -1,0 +1,66 @@
+"""The `[proxy]` table of worker.toml."""
+
+import re
+from contextlib import suppress
+from ipaddress import ip_address
+from pathlib import Path
+from urllib.parse import quote
+
+from msgspec import Struct
+
+from fencepost.config.nearest import quoted
+from fencepost.config.toml_file import TomlFile
+from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.proxy import Proxy
+from fencepost.worker.engine.secret_files import read_secret
+from fencepost.worker.http_rules import HOSTNAME, Unsendable, split_url
+
+
+class ProxyForm(Struct, forbid_unknown_fields=True):
+    """The table as written; `credential` names a file that contains `USER:PASSWORD`."""
+
+    url: str
+    credential: str | None = None
+    hosts: list[str] = []
+    bypass: list[str] = []
+
+
+def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
+    """Validate the table and read its credential. Raises Mistake."""
+    try:
+        url = split_url(form.url)
+    except Unsendable as fault:
+        raise file.mistake(("proxy", "url"), f"proxy.url: {fault}") from None
+    if url.userinfo is not None or url.target not in {"", "/"}:
+        problem = "proxy.url must be http://HOST:PORT; put USER:PASSWORD in the file named by proxy.credential"
+        raise file.mistake(("proxy", "url"), problem)
+    userinfo = "" if form.credential is None else _userinfo(file, file.path.parent / form.credential)
+    return Proxy(
+        f"{url.scheme}://{userinfo}{url.authority}",
+        hosts=tuple(_pattern(file, "hosts", i, text) for i, text in enumerate(form.hosts)),
+        bypass=tuple(_pattern(file, "bypass", i, text) for i, text in enumerate(form.bypass)),
+    )
+
+
+def _userinfo(file: TomlFile, path: Path) -> str:
+    try:
+        text = read_secret(path)
+    except (Refused, ValueError) as fault:
+        raise file.mistake(("proxy", "credential"), f"proxy.credential: {fault}") from None
+    if re.fullmatch(r"[!-~]+:[ -~]*", text) is None:
+        problem = f"proxy.credential: {path} must contain one line, USER:PASSWORD, in ASCII without a byte order mark"
+        raise file.mistake(("proxy", "credential"), problem)
+    user, _, password = text.partition(":")
+    return f"{quote(user, safe='')}:{quote(password, safe='')}@"
+
+
+def _pattern(file: TomlFile, key: str, index: int, text: str) -> str:
+    with suppress(ValueError):
+        if key == "bypass":
+            return str(ip_address(text))
+    pattern = text.lower().removesuffix(".")
+    # A last label that starts with a digit could match an IP address, which only `networks` may allow.
+    if HOSTNAME.fullmatch(pattern.removeprefix("*.")) and pattern.rpartition(".")[2][:1].isalpha():
+        return pattern
+    problem = f'proxy.{key}: invalid host name {quoted(text)}; expected "api.example.com" or "*.example.com"'
+    raise file.mistake(("proxy", key, index), problem)

@@ -1,0 +1,150 @@
+"""Webhooks and remote jobs against the behaviour of ordinary HTTP servers."""
+
+import asyncio
+import hmac
+from base64 import b64encode
+
+import pytest
+from msgspec.structs import replace
+
+from fencepost.errors import Mistake
+from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.management.definitions.endpoint import endpoint_of
+from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.schedule import spec_of
+from fencepost.runner.management.definitions.triggers import Calendars
+from fencepost.runner.management.forms.requests import EndpointBody
+from fencepost.schedules.schedule_file import load_schedules
+from fencepost.worker.capability import MINT, LaunchCapability
+from fencepost.worker.engine.base import NotNow, Refused
+from fencepost.worker.engine.remote import RemoteEngine, RemoteJob
+from fencepost.worker.engine.remote_answer import Answer, job_of
+from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.webhook_request import request_of
+from fencepost.worker.targets import extensions_of
+from tests.rigs.clock import VirtualClock, simulate
+from tests.rigs.receiver import delivery, keep_secret, receiver, sent, webhooks
+from tests.rigs.remote_engines import job, remote
+
+METHODS = pytest.mark.parametrize("method", ["GET", "POST", "PUT", "PATCH", "DELETE"])
+
+
+def response(status, headers="", body=""):
+    return f"HTTP/1.1 {status} X\r\n{headers}Content-Length: {len(body)}\r\n\r\n{body}".encode()
+
+
+def with_method(claim, method):
+    return replace(claim, target=replace(claim.target, method=method))
+
+
+@METHODS
+async def test_every_method_carries_the_idempotency_key_and_a_signature(tmp_path, method):
+    key = bytes(range(32))
+    keep_secret(tmp_path, "signing", f"whsec_{b64encode(key).decode()}")
+    async with receiver() as server, webhooks(tmp_path) as engine:
+        claim = with_method(delivery(f"{server.url}/cron?a=1", sign_with=("signing",)), method)
+        assert (await sent(engine, claim)).succeeded
+    (request,) = server.received
+    assert (request.line, request.body) == (f"{method} /cron?a=1 HTTP/1.1", b"" if method == "GET" else b"{}")
+    assert ("content-type" in request.names()) == (method != "GET")
+    assert request["X-Idempotency-Key"] == claim.idempotency_key
+    signed = f"{claim.idempotency_key}.{request['webhook-timestamp']}.".encode() + request.body
+    assert request["webhook-signature"] == f"v1,{b64encode(hmac.digest(key, signed, 'sha256')).decode()}"
+
+
+@METHODS
+async def test_a_dropped_connection_is_not_retried_within_an_attempt(tmp_path, method):
+    async with receiver(b"") as server, webhooks(tmp_path) as engine:
+        outcome = await sent(engine, with_method(delivery(server.url), method))
+    assert (outcome.reason, len(server.received)) == ("no_answer", 1)
+
+
+def webhook_spec(folder, keys):
+    file = folder / "schedules.toml"
+    file.write_text(f'[[schedule]]\nnamespace = "a"\nname = "b"\nevery = "1h"\nwebhook = {{ endpoint = "c", {keys} }}')
+    return spec_of(load_schedules(file).schedules[0], Calendars.of([]), "")
+
+
+@pytest.mark.parametrize(("method", "needs"), [("POST", (1, set())), ("GET", (2, {"webhook.method"}))])
+def test_only_a_method_other_than_post_needs_upgraded_voters_and_workers(tmp_path, method, needs):
+    spec = webhook_spec(tmp_path, f'method = "{method}"')
+    assert (version_of(spec), extensions_of(spec.target)) == needs
+
+
+@pytest.mark.parametrize(("keys", "error"), [('method = "GET", body = "x"', "no body"), ('method = "get"', "GET")])
+def test_an_invalid_method_or_a_get_with_a_body_is_rejected(tmp_path, keys, error):
+    with pytest.raises(Mistake, match=error):
+        webhook_spec(tmp_path, keys)
+
+
+async def test_large_response_headers_are_accepted(tmp_path):
+    answer = response(200, f"Content-Security-Policy: {'a' * 60_000}\r\n")
+    async with receiver(answer) as server, webhooks(tmp_path) as engine:
+        assert (await sent(engine, delivery(server.url))).succeeded
+
+
+def test_a_user_without_a_password_is_followed_by_a_colon(tmp_path):
+    request = request_of(delivery("http://apikey@127.0.0.1/"), SecretFiles(tmp_path), now_ms=0)
+    assert request.headers["Authorization"] == "Basic YXBpa2V5Og=="
+
+
+@pytest.mark.parametrize(
+    ("url", "header"),
+    [
+        *(("http://localhost", name) for name in ("Host", "content-length", "Proxy-Authorization", "TE", "a b")),
+        *(
+            (f"http://{rest}", "Accept")
+            for rest in ("localhost/café", "a..test", "127.1", "localhost:0", "[x]", "a\\b")
+        ),
+    ],
+)
+def test_apply_rejects_whatever_sending_rejects(tmp_path, url, header):
+    with pytest.raises(Refused) as sending:
+        request_of(delivery(url, headers={header: "x"}), SecretFiles(tmp_path), now_ms=0)
+    with pytest.raises(BadPolicy) as applying:
+        endpoint_of(EndpointBody(namespace="a", name="hook", sign_with=(), url=url, headers={header: "x"}))
+    assert str(sending.value) == f"endpoint hook: {applying.value}"
+
+
+async def remote_outcome(folder, submission, status=b""):
+    async with receiver(submission) as server, remote(folder) as engine, asyncio.timeout(20):
+        work = await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), job(server.url))
+        server.answer = status
+        return await work.observe(), [each.line.split()[:2] for each in server.received]
+
+
+@pytest.mark.parametrize("status", [302, 303])
+async def test_a_redirect_to_a_result_does_not_prove_that_nothing_started(folder, status):
+    done = response(200, body='{"state": "succeeded"}')
+    outcome, requests = await remote_outcome(folder, response(status, "Location: /result\r\n"), done)
+    assert outcome.succeeded
+    assert requests == [["POST", "/"], ["GET", "/?submission=c/r1/1"]]
+
+
+async def test_a_long_status_message_is_truncated_after_parsing(folder):
+    failed = response(200, body=f'{{"message": "{"x" * 500_000}", "state": "failed"}}')
+    outcome, _ = await remote_outcome(folder, response(202), failed)
+    assert (outcome.reason, outcome.tail) == ("remote", "x" * 1024)
+
+
+async def test_a_throttled_submission_reports_retry_after(folder):
+    with pytest.raises(NotNow) as throttled:
+        await remote_outcome(folder, response(429, "Retry-After: 120\r\n"))
+    assert throttled.value.retry_after_ms == 120_000
+
+
+def test_a_throttled_status_poll_waits_for_retry_after(folder):
+    answers = [Answer("engine", 503, b"", (), 120_000), Answer("engine", 200, b'{"state": "failed"}', (), None)]
+    polled_s = []
+
+    class Throttling(RemoteEngine):
+        async def ask(self, *_):
+            polled_s.append(self.clock.mono_s())
+            return job_of(answers.pop(0)), None
+
+    async def observe():
+        engine = Throttling(SecretFiles(folder), networks=(), clock=VirtualClock(0))
+        await RemoteJob(engine, job("http://127.0.0.1"), None, 0).observe()
+
+    simulate(observe)
+    assert polled_s[1] - polled_s[0] == pytest.approx(120)
