@@ -1,4 +1,4 @@
-# Three voters and a worker on one host. README.md has the commands, and what changes on hosts of their own.
+# Three voters and a worker on one host. See docs/how-to/containers.md.
 name: fencepost
 
 x-part: &part

@@ -156,6 +156,8 @@ def test_from_their_volumes_voters_become_healthy_and_the_worker_works(volumes: 
     with running(commands, tmp_path):
         wait_for("healthy voters", lambda: all(map(is_healthy, VOTERS)))
         assert "3 of 3 voters" in told("status")
-        (schedules,) = re.findall(r"^```toml\n(.*?)^```$", (FOLDER / "README.md").read_text(), re.MULTILINE | re.DOTALL)
+        (schedules,) = re.findall(
+            r"^```toml\n(.*?)^```$", (ROOT / "docs" / "how-to" / "containers.md").read_text(), re.MULTILINE | re.DOTALL
+        )
         told("apply", "-f", "/dev/stdin", given=schedules)
         wait_for("a run", lambda: "Succeeded" in told("runs"))

@@ -97,7 +97,7 @@ def test_a_restart_of_one_users_schedules_ends_no_command(host: Host) -> None:
 
 
 def test_the_page_of_backups_to_the_letter(host: Host) -> None:
-    page = (ROOT / "docs" / "how-to" / "backup.md").read_text().partition("\n## Restore")[0]
+    page = (ROOT / "docs" / "how-to" / "backup.md").read_text()
     (schedule,), (script,) = (
         re.findall(rf"^```{kind}\n(.*?)^```$", page, re.MULTILINE | re.DOTALL) for kind in ("toml", "python")
     )

@@ -1,6 +1,6 @@
-"""`deploy/README.md` to the letter, on three hosts with systemd and a network between them.
+"""Follow the cluster tutorial on three hosts with systemd and a network between them.
 
-Then all voters are lost, and `docs/how-to/backup.md` brings the cluster back; then one host dies.
+Then all voters are lost, and `docs/how-to/disaster-recovery.md` brings the cluster back; then one host dies.
 """
 
 import json
@@ -21,13 +21,13 @@ pytestmark = [
     pytest.mark.skipif(bool(MISSING), reason=f"for hosts with systemd this machine lacks {MISSING}"),
 ]
 
-PAGE = (ROOT / "deploy" / "README.md").read_text()
+PAGE = (ROOT / "docs" / "tutorial" / "high-availability-cluster.md").read_text()
 
 
 def restore(first: Host) -> None:
     """Bring the cluster back out of a backup, with the lines of the page as one script."""
-    page = (ROOT / "docs" / "how-to" / "backup.md").read_text()
-    lines = page.partition("\n### On three hosts\n")[2].partition("\n### ")[0].splitlines()
+    page = (ROOT / "docs" / "how-to" / "disaster-recovery.md").read_text()
+    lines = page.partition("\n## Restore on three hosts\n")[2].partition("\n## ")[0].splitlines()
     first.run("\n".join(["set -e", *(line.removeprefix("$ ") for line in lines if line.startswith("$ "))]))
 
 

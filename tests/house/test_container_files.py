@@ -32,7 +32,9 @@ def test_each_part_has_the_time_to_end_that_the_units_give_it() -> None:
 
 def test_fencepost_knows_each_command_that_the_page_and_the_script_have() -> None:
     (script,) = SERVICES["init"]["command"]
-    typed = re.findall(r"^\$ (.*)$", (FOLDER / "README.md").read_text(), re.MULTILINE)
+    typed = re.findall(
+        r"^\$ (.*)$", (FOLDER.parents[1] / "docs" / "how-to" / "containers.md").read_text(), re.MULTILINE
+    )
     lines = [*script.splitlines(), *typed]
     found = [words for line in lines for words in re.findall(r"(?:^| )fencepost ([a-z][^|<>]*)", line)]
     commands = [parser().understood(shlex.split(words)).command for words in found]

@@ -45,13 +45,13 @@ def test_every_package_has_its_page() -> None:
     )
 
 
-def test_an_administrator_reads_what_is_not_promised_before_the_first_command() -> None:
-    section = (ROOT / "README.md").read_text().partition("\n## A cluster of your own\n")[2].partition("\n## ")[0]
-    assert re.findall(r"^- \*\*(.*?)\*\*", section.partition("```")[0], re.MULTILINE) == [
-        "A bearer encrypts nothing, and stops no malicious voter.",
+def test_the_readme_states_the_production_warnings() -> None:
+    section = (ROOT / "README.md").read_text().partition("\n## Limits\n")[2].partition("\n## ")[0]
+    assert re.findall(r"^- \*\*(.*?)\*\*", section, re.MULTILINE) == [
+        "Bearer tokens neither encrypt traffic nor stop a malicious voter.",
         "A retry may repeat effects.",
         "Effects are not exactly once.",
-        "This alone makes no system ready for production.",
+        "Fencepost alone does not make a system production-ready.",
     ]
 
 

@@ -1,6 +1,6 @@
-"""What pages and comments point to is there.
+"""Links, anchors and cited documentation paths must exist.
 
-A comment cites a heading of a page as (docs/design/architecture.md, Invariants): as far as its first comma, and to the letter.
+Source files cite a heading as (docs/reference/run-states.md, Run ids): verbatim, up to its first comma.
 """
 
 import re
@@ -9,43 +9,73 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-FOLDERS = ("bench", "cluster", "contracts", "deploy", "docs", "fencepost", "runner", "tests", "worker")
-PAGES = [
-    ROOT / "README.md",
-    ROOT / "deploy" / "README.md",
-    *sorted((ROOT / "docs").rglob("*.md")),
-    *sorted(ROOT.glob("*/DESIGN.md")),
+FOLDERS = (
+    "bench",
+    "cluster",
+    "contracts",
+    "deploy",
+    "docs",
+    "examples",
+    "fencepost",
+    "runner",
+    "sdk",
+    "tests",
+    "worker",
+)
+FILES = [
+    path
+    for path in sorted([*ROOT.glob("*"), *(path for folder in FOLDERS for path in (ROOT / folder).rglob("*"))])
+    if path.is_file()
+    and not path.is_symlink()
+    and not {"__pycache__", "node_modules", "build", "saved"} & set(path.relative_to(ROOT).parts)
 ]
-CITED = re.compile(r"\b(docs/[\w/-]+\.md), ([A-Z][^,.:;()\n]*)")
+PAGES = [path for path in FILES if path.suffix == ".md"]
+CITATION = re.compile(r"(?:docs|/usr/share/doc/fencepost)/([\w/-]+\.md)(?:, ([A-Z][^,.:;()\n]*))?")
+URL = re.compile(r"https?://\S+")
 LINK = re.compile(r"\]\((?!https?:)([^)#]*)#?([^)]*)\)")
 PATH = re.compile(rf"`((?:{'|'.join(FOLDERS)})/[^`\s:]*)(?:::[\w.]+)?`")
 
 
-def headings(page: Path) -> list[str]:
-    """Return the headings of a page, without their markup."""
-    return [each.replace("`", "") for each in re.findall(r"^#+ (.+)$", page.read_text(), re.MULTILINE)]
+def prose(page):
+    return re.sub(r"(?ms)^ *```.*?^ *```$", "", page.read_text())
 
 
-def test_a_cited_heading_exists() -> None:
-    files = [
-        path for folder in FOLDERS for path in (ROOT / folder).rglob("*") if path.suffix in {".md", ".py", ".toml"}
+def headings(page):
+    return [each.replace("`", "") for each in re.findall(r"^#+ (.+)$", prose(page), re.MULTILINE)]
+
+
+def anchors(page):
+    return {re.sub(r"[^\w -]", "", each.lower()).replace(" ", "-") for each in headings(page)}
+
+
+def test_cited_pages_and_headings_exist():
+    citations = [
+        (path, ROOT / "docs" / page, heading)
+        for path in FILES
+        for page, heading in CITATION.findall(URL.sub("", path.read_text(errors="replace")))
     ]
-    cited = {found for path in files for found in CITED.findall(path.read_text())}
-    assert cited
-    assert not [
-        (page, name) for page, name in cited if name not in {each.partition(",")[0] for each in headings(ROOT / page)}
+    assert {".py", ".html", ".service", ".yml"} <= {path.suffix for path, _, _ in citations}
+    broken = [
+        f"{path.relative_to(ROOT)}: {page.name} {heading}"
+        for path, page, heading in citations
+        if not page.exists() or (heading and heading not in {each.partition(",")[0] for each in headings(page)})
     ]
+    assert not broken, "\n".join(broken)
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_a_page_leads_to_what_is_there(page: Path) -> None:
-    text = page.read_text()
-    below = (ROOT, ROOT / "tests")  # the status page leaves out `tests/`
-    assert not [path for path in PATH.findall(text) if not any((folder / path).exists() for folder in below)]
+def test_links_and_paths_resolve(page):
+    text = prose(page)
+    bases = (ROOT, ROOT / "tests", page.parent)
+    broken = [path for path in PATH.findall(text) if not any(any(base.glob(path)) for base in bases)]
     for path, anchor in LINK.findall(text):
         target = page.parent / path if path else page
-        assert target.exists(), path
-        anchors = (
-            {re.sub(r"[^\w -]", "", each.lower()).replace(" ", "-") for each in headings(target)} if anchor else {""}
-        )
-        assert anchor in anchors, f"{path}#{anchor}"
+        if not target.exists() or (anchor and anchor not in anchors(target)):
+            broken.append(f"{path}#{anchor}")
+    assert not broken, "\n".join(broken)
+
+
+def test_the_index_lists_every_page():
+    docs = ROOT / "docs"
+    listed = {docs / path for path, _ in LINK.findall(prose(docs / "README.md"))} | {docs / "README.md"}
+    assert not [page.name for page in docs.rglob("*.md") if not {page, page.parent} & listed]

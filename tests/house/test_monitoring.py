@@ -16,7 +16,7 @@ from tests.rigs.management import cluster
 
 ROOT = Path(__file__).parents[2]
 FOLDER = ROOT / "deploy" / "monitoring"
-PAGE = (ROOT / "docs" / "how-to" / "monitoring.md").read_text()
+PAGE = (ROOT / "docs" / "reference" / "metrics-and-health-checks.md").read_text()
 RULES = [rule for group in yaml.safe_load((FOLDER / "alerts.yml").read_text())["groups"] for rule in group["rules"]]
 PANELS = json.loads((FOLDER / "dashboard.json").read_text())["panels"]
 QUERIES = [target["expr"] for panel in PANELS for target in panel["targets"]]

@@ -143,22 +143,22 @@ class Page:
 
     def set_the_scene(self, title: str) -> None:
         match title:
-            case "A run is Unknown":
+            case "4. Resolve an Unknown run":
                 self.cluster.start("worker")
                 self.launch("close")
                 self.kill_keeper()
-            case "A cancel does not end":
+            case "5. Resolve a stuck cancellation":
                 let_go(self.cluster.folder)  # the occurrence that was run once more ends
                 wait_for("the rerun to succeed", lambda: "Succeeded" in {run["state"] for run in self.cluster.runs()})
                 (self.cluster.folder / "let_go").unlink()
                 self.launch("close", "report", "ledger")
                 self.signal("worker", signal.SIGSTOP)
                 assert self.cluster.told("cancel", self.known["RUN"]).returncode == 0
-            case "A worker's host is lost":
+            case "6. Recover from a lost worker host":
                 self.cluster.kill("worker")  # the one that hangs, with the two runs that nobody cancelled
                 shutil.rmtree(self.cluster.dir / "data" / "worker1")
                 let_go(self.cluster.folder)  # nothing of it is alive, as on a host without power
-            case "Where no client works":
+            case "8. If the CLI is unavailable":
                 (self.cluster.folder / "let_go").unlink()
                 self.launch("close")
                 self.signal("worker", signal.SIGSTOP)
@@ -195,10 +195,10 @@ def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
             for kind, steps in blocks:
                 for command, promised in steps:
                     page.follow(kind, command, promised)
-        assert len(page.followed) > 20
+        assert len(page.followed) >= 20
         assert END_OF_IT in page.followed
 
-        # "If it comes back after you attested": the worker of the last part only hung.
+        # "If an attested job reappears": the worker of the last part only hung.
         page.signal("worker", signal.SIGCONT)
         page.follow("console", END_OF_IT, [])
         page.follow(

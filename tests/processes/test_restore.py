@@ -1,4 +1,4 @@
-"""A backup is taken under load, all voters are lost for good, and docs/how-to/backup.md is followed: workers go on, and nothing runs twice."""
+"""A backup is taken under load, all voters are lost for good, and docs/how-to/disaster-recovery.md is followed: workers go on, and nothing runs twice."""
 
 import os
 import re
@@ -16,7 +16,7 @@ from tests.rigs.side_effects import LINE, UNTIL_LET_GO, command_schedule, launch
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(300)]
 
-PAGE = (ROOT / "docs" / "how-to" / "backup.md").read_text()
+PAGE = (ROOT / "docs" / "how-to" / "disaster-recovery.md").read_text()
 SCHEDULES = "".join(
     (
         *(command_schedule(f"tick{n}", f"cd {{folder}} && {LINE}") for n in range(4)),
@@ -29,7 +29,7 @@ NAMES = (*(f"tick{n}" for n in range(4)), "long", "asked")
 
 def lines_of(heading: str) -> list[str]:
     """Return the commands of a part of the page."""
-    part = PAGE.partition(f"\n### {heading}\n")[2].partition("\n### ")[0]
+    part = PAGE.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
     return [line.removeprefix("$ ") for line in part.splitlines() if line.startswith("$ ")]
 
 
@@ -55,7 +55,7 @@ def answer_for_all(cluster: Cluster) -> None:
     program.parent.mkdir()
     program.write_text(f'#!/bin/sh\nexec {sys.executable} -m fencepost "$@"\n')
     program.chmod(0o755)
-    lines = [f"set +e; {line}; set -e" if "test $? = 1" in line else line for line in lines_of("Much waits for you")]
+    lines = [f"set +e; {line}; set -e" if "test $? = 1" in line else line for line in lines_of("Attest in bulk")]
     script = "\n".join(["set -e", *lines]).replace("/etc/fencepost", str(cluster.dir))  # to find nothing is no failure
     path = {"PATH": f"{program.parent}:{os.environ['PATH']}", "FENCEPOST_CONFIG": str(cluster.dir / "operator.toml")}
     assert cluster.json("unknown"), "something waits for a human"
@@ -108,7 +108,7 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
             cluster.log(name).unlink()
         shutil.rmtree(cluster.dir / "data" / "node2")
         at_loss = launched(tmp_path)
-        for line in lines_of("On one host"):
+        for line in lines_of("Restore on one host"):
             follow(cluster, line, backup)
         cluster.wait_for_owner()
 
@@ -116,7 +116,7 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
         assert (again.returncode, "before the cluster was restored" in again.stderr) == (1, True), again.stderr
         wait_for("work of the new generation", lambda: len(launched(tmp_path)) > len(at_loss) + 8)
         assert {name: process.pid for name, process in cluster.processes.items() if name in workers} == workers
-        for line in lines_of("What is yours to do then"):
+        for line in lines_of("After the restore"):
             follow(cluster, line, backup)
         shown = cluster.json("show", long)
         assert (shown["state"], shown["reason"]) == ("Unknown", "restored")
@@ -139,14 +139,14 @@ def test_a_cluster_whose_files_are_lost_too_comes_back_with_the_lines_of_the_pag
         cluster.kill("node1")
         cluster.log("node1").unlink()
         shutil.rmtree(cluster.dir)
-        (line,) = lines_of("The cluster's files are lost too")
+        (line,) = lines_of("Recreate lost configuration")
         words = line.replace("/etc/fencepost", str(cluster.dir)).replace("$CLUSTER_ID", cluster_id).split()
         assert cluster.call(*words[1:], "--base-port", str(cluster.base)).returncode == 0
         refused = cluster.call(
             "restore", str(backup), str(cluster.dir), *["--attester", "R", "--statement", "s", "--evidence", "e"]
         )
         assert "--generation 2" in refused.stderr
-        for line in lines_of("On one host"):
+        for line in lines_of("Restore on one host"):
             follow(cluster, line.replace("fencepost restore", "fencepost restore --generation 2"), backup)
         cluster.wait_for_owner()
         assert [row["name"] for row in cluster.json("schedules")] == ["kept"]

@@ -1,4 +1,4 @@
-"""Which crashes a scenario met, and whether each left what the table says (docs/reference/run-states.md, What a crash leaves)."""
+"""Which crashes a scenario met, and whether each left what the table says (docs/reference/run-states.md, Crash outcomes)."""
 
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final

@@ -1,4 +1,4 @@
-"""`docs/reference/configuration.md` has a row for each key that the files may hold, with its kind, its default and why one would change it."""
+"""`docs/reference/configuration.md` lists every configuration key with its type and default."""
 
 import dataclasses
 import re
@@ -23,21 +23,22 @@ FORMS = {
     "### `[listen]`": files._ListenForm,
     "### `[admission]`": files._AdmissionForm,
     "### `[credentials]`": files._CredentialsForm,
-    "### `[tls]` of a voter": files.NodeTlsForm,
+    "### Voter `[tls]`": files.NodeTlsForm,
     "### `[[principal]]`": files._PrincipalForm,
     "## `worker.toml`": files._WorkerForm,
-    "### `slots` of a worker": files.SlotsForm,
-    "### `tls` of a worker": files.WorkerTlsForm,
+    "### Worker `slots`": files.SlotsForm,
+    "### Worker `tls`": files.WorkerTlsForm,
+    "### Worker `[proxy]`": files.ProxyForm,
     "## `operator.toml`, `recovery.toml`": files._ClientForm,
     "## `console.toml`": console_file._ConsoleForm,
-    "### `tls` of the console": console_file._TlsForm,
+    "### Console `tls`": console_file._TlsForm,
 }
-TIMINGS = {"### `[timing]` of a voter": (RaftTiming, RunnerTiming), "### `[timing]` of a worker": (WorkerTiming,)}
-ROW = re.compile(r"^\| `(\w+)` \| ([^|]+) \| ([^|]+) \| ([^|]+) \| ([^|]+) \|$", re.MULTILINE)
+TIMINGS = {"### Voter `[timing]`": (RaftTiming, RunnerTiming), "### Worker `[timing]`": (WorkerTiming,)}
+ROW = re.compile(r"^\| `(\w+)` \| ([^|]+) \| ([^|]+) \| ([^|]+) \|$", re.MULTILINE)
 KINDS = {
-    inspect.StrType: ("text", "name", "path", "address"),
-    inspect.IntType: ("whole number",),
-    inspect.BoolType: ("`true` or `false`",),
+    inspect.StrType: ("string", "name", "path", "address"),
+    inspect.IntType: ("integer",),
+    inspect.BoolType: ("boolean",),
     inspect.ListType: ("list of",),
     inspect.DictType: ("table",),
     inspect.StructType: ("table",),
@@ -45,10 +46,10 @@ KINDS = {
 
 
 def rows(heading: str) -> dict[str, tuple[str, str]]:
-    """Return the kind and the default of each key of a table; a row without the other two cells is none."""
+    """Return the type and default of each key in a table."""
     section = re.split(r"^##", PAGE.partition(f"{heading}\n")[2], maxsplit=1, flags=re.MULTILINE)[0]
-    found = {key: (kind, default) for key, kind, default, _, _ in ROW.findall(section)}
-    assert len(found) == len(re.findall(r"^\| `", section, re.MULTILINE)), "a row has too few cells, or stands twice"
+    found = {key: (kind, default) for key, kind, default, _ in ROW.findall(section)}
+    assert len(found) == len(re.findall(r"^\| `", section, re.MULTILINE)), "a row has too few cells, or is duplicated"
     return found
 
 
@@ -83,7 +84,7 @@ def test_every_key_has_its_row_with_its_kind_and_its_default(heading: str) -> No
 
 
 @pytest.mark.parametrize("heading", TIMINGS)
-def test_every_length_of_time_has_its_row_and_its_default(heading: str) -> None:
+def test_every_timing_key_has_its_row_and_its_default(heading: str) -> None:
     usual = {field.name: field.default for record in TIMINGS[heading] for field in dataclasses.fields(record)}
     assert {key: written(default) for key, (_, default) in rows(heading).items()} == usual
 
@@ -93,7 +94,7 @@ def test_no_form_and_no_table_of_the_page_is_left_out() -> None:
     forms = {each for name, each in named.items() if name.endswith("Form") and issubclass(each, msgspec.Struct)}
     assert forms == set(FORMS.values())
     assert set(re.findall(r"^##+ .*$", PAGE, re.MULTILINE)) == FORMS.keys() | TIMINGS.keys()
-    assert f"whole number, 1 to {MAX_PLACES:,}" in PAGE
+    assert f"integer, 1 to {MAX_PLACES:,}" in PAGE
 
 
 def test_what_init_writes_is_on_the_page() -> None:

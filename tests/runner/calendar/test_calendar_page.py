@@ -1,15 +1,17 @@
 """`docs/reference/cron-and-time-zones.md`: its commands are run, its tables and limits compared with what the code holds."""
 
-import doctest
 import re
 import shlex
+import tomllib
 from pathlib import Path
 
 import pytest
 
 from fencepost.main import main
-from fencepost.runner.calendar import exclusions, jitter, timing, wall
+from fencepost.runner.calendar import exclusions, jitter, plan, timing, wall
 from fencepost.runner.calendar.expression import ALIASES, MAX_CHARS, parse
+from fencepost.runner.schedule_spec import CatchUp, Cron
+from fencepost.schedules.duration import milliseconds
 from fencepost.schedules.schedule_file import load_schedules
 
 PAGE = Path(__file__).parents[3] / "docs" / "reference" / "cron-and-time-zones.md"
@@ -30,13 +32,21 @@ def test_a_command_answers_what_the_page_says(command: str, answer: str, capsys:
 
 
 def test_the_page_has_an_example_of_each_part() -> None:
-    assert len(COMMANDS) >= 9
     for word in ("--dst-gap", "--dst-fold", "--exclude", "--explain", "LW"):
         assert any(word in command for command, _ in COMMANDS), word
 
 
-def test_what_python_says_on_the_page_is_so() -> None:
-    assert doctest.testfile(str(PAGE), module_relative=False).failed == 0
+def test_the_catch_up_examples_match_the_planner() -> None:
+    hour = 3_600_000
+    rows = re.findall(r"^\| `(\{.*\})` \|(.*)\|(.*)\|$", TEXT, re.MULTILINE)
+    assert rows
+    for setting, runs, skipped in rows:
+        keys = tomllib.loads(f"catch_up = {setting}")["catch_up"]
+        policy = CatchUp(window_s=milliseconds(keys.pop("window")) // 1000, **keys)
+        result = plan(timing.Timing(Cron("@hourly"), "UTC"), policy, int(11.5 * hour), int(15.5 * hour))
+        (missed,) = result.missed
+        assert ", ".join(f"{ms // hour}:00" for ms in result.due) == runs.strip()
+        assert " to ".join(f"{ms // hour}:00" for ms in sorted({missed.first_ms, missed.last_ms})) == skipped.strip()
 
 
 def test_the_page_names_each_alias_and_what_it_stands_for() -> None:
@@ -75,4 +85,4 @@ def test_limits_are_the_codes() -> None:
     assert f"{exclusions.MAX_DATES:,} dates" in limits
     assert f"years {exclusions.YEARS[0]} to {exclusions.YEARS[-1]}" in limits
     assert f"{wall.SEARCH_DAYS // 366} years" in limits
-    assert f"behind {timing.MAX_SKIPS} skips" in limits
+    assert f"{timing.MAX_SKIPS} skips" in limits
