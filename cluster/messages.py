@@ -107,12 +107,14 @@ class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
         version: the highest cluster version that the sender's program can apply.
         low: the sender's disk is nearly full.
         doubts: the sender does not believe its own tables, and needs a copy of the leader's.
+        tzdata: version of the sender's time zone data; informational.
     """
 
     last_index: Index
     version: Version = 1
     low: bool = False
     doubts: bool = False
+    tzdata: ShortText = ""
 
 
 class Append(Struct, frozen=True, array_like=True, tag=2):

@@ -76,6 +76,7 @@ class Node:
         timing: Timing,
         bounds: Bounds = DEFAULT_BOUNDS,
         free_bytes: FreeBytes | None = None,
+        tzdata: str = "",
     ) -> Self:
         """Open a voter's folder, checked and locked.
 
@@ -87,6 +88,7 @@ class Node:
             machine: applies commands.
             bounds: when to compact, what to keep, how fast to send a snapshot.
             free_bytes: how much may still be written; None asks the file system of the folder.
+            tzdata: time zone data version to announce to peers.
 
         Raises:
             Unfit: the folder, the configuration or the installed library cannot be used; nothing on disk was changed.
@@ -117,6 +119,7 @@ class Node:
                     executor=executor,
                     bounds=bounds,
                     free_bytes=free_bytes or free_bytes_of(data_dir),
+                    tzdata=tzdata,
                 )
             undo.pop_all()
         return cls(replica, lock, executor, clock)

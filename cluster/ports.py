@@ -187,6 +187,7 @@ class PeerStatus:
         full: its disk is full; of another voter, its last answer refused entries for that.
         low: its disk is full or nearly so.
         version: the highest cluster version that its program knows; 0 while it is not linked.
+        tzdata: version of its time zone data; "" if it is not linked or does not report one.
     """
 
     name: str
@@ -197,6 +198,7 @@ class PeerStatus:
     full: bool = False
     low: bool = False
     version: int = 0
+    tzdata: str = ""
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,6 +27,7 @@ class _PeerState:
     full: bool = False  # over the current link: its last answer was `Full`
     low: bool = False  # over the current link: its disk is nearly full
     doubts: bool = False  # over the current link: it does not believe its own tables
+    tzdata: str = ""  # over the current link: the version of its time zone data
 
 
 class Peers:
@@ -34,9 +35,11 @@ class Peers:
 
     Attributes:
         links: the current link of each linked peer.
+        own_tzdata: the time zone data version that this voter announces.
     """
 
-    def __init__(self, peers: Collection[str]) -> None:
+    def __init__(self, peers: Collection[str], own_tzdata: str = "") -> None:
+        self.own_tzdata = own_tzdata
         self._states = {peer: _PeerState() for peer in sorted(peers)}
         self.links: dict[str, Link] = {}
 
@@ -57,6 +60,7 @@ class Peers:
         del self.links[link.peer]
         state = self._states[link.peer]
         state.genesis, state.version, state.full, state.low, state.doubts = 0, 0, False, False, False
+        state.tzdata = ""
 
     def note_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
         """Note what a peer's frame says of the peer itself."""
@@ -64,8 +68,8 @@ class Peers:
         state.clock = PeerClock(peer, frame.wall_ms, seen_mono_s)
         state.applied_index = frame.applied_index
         match frame.message:
-            case VoterStatus(last_index=last_index, version=version, low=low, doubts=doubts):
-                state.version, state.low, state.doubts = version, low, doubts
+            case VoterStatus(last_index=last_index, version=version, low=low, doubts=doubts, tzdata=tzdata):
+                state.version, state.low, state.doubts, state.tzdata = version, low, doubts, tzdata
                 state.genesis = last_index if frame.term == 0 and last_index <= TABLES_INDEX else 0
             case Full():
                 state.full = True
@@ -123,6 +127,7 @@ class Peers:
                 full=self._states[peer].full,
                 low=self._states[peer].low or self._states[peer].full,
                 version=self._states[peer].version,
+                tzdata=self._states[peer].tzdata,
             )
             for peer, disk in disks.items()
         )

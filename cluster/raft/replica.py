@@ -75,6 +75,7 @@ class Replica:
         executor: Executor,
         bounds: Bounds = DEFAULT_BOUNDS,
         free_bytes: FreeBytes = boundless,
+        tzdata: str = "",
     ) -> None:
         """Continue from the stores, which `close()` closes; the caller ends the executor after that.
 
@@ -87,10 +88,9 @@ class Replica:
         self._log, self._checkpoint, self._clock, self._randomness = log, checkpoint, clock, randomness
         self._inbox: deque[Callable[[], None]] = deque()
         self._voting_rights = VotingRights(identity, log, checkpoint)
-        self._peers = Peers([member for member in identity.members if member != identity.name])
+        self._peers = Peers([member for member in identity.members if member != identity.name], tzdata)
         self._outbox = Outbox(self._peers.links, clock)
-        self._proposals = Proposals()
-        self._disk_space = DiskSpace(free_bytes, checkpoint.reusable_bytes)
+        self._proposals, self._disk_space = Proposals(), DiskSpace(free_bytes, checkpoint.reusable_bytes)
         self._trust = Trust(identity, log, checkpoint, clock, executor)
         self._status_due_mono_s = clock.mono_s()
         self._cut_short = self._flushing = self._closed = False
@@ -359,8 +359,8 @@ class Replica:
 
     def _send_status(self, peer: str) -> None:
         """Send a peer the end of this voter's log, the highest version that it can apply, and its state digests."""
-        version, low, doubts = self._checkpoint.supported_version, self._disk_space.low, self._trust.in_doubt
-        self._outbox.post(peer, self._voter.term, VoterStatus(self._log.last_index, version, low, doubts))
+        about = self._checkpoint.supported_version, self._disk_space.low, self._trust.in_doubt, self._peers.own_tzdata
+        self._outbox.post(peer, self._voter.term, VoterStatus(self._log.last_index, *about))
         self._outbox.post(peer, self._voter.term, self._trust.digests())
 
     @property

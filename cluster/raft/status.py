@@ -32,6 +32,7 @@ def status_of(
         full=full,
         low=low,
         version=checkpoint.supported_version,
+        tzdata=peers.own_tzdata,
     )
     return Status(
         name=name,

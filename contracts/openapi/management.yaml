@@ -3540,6 +3540,7 @@ components:
         - disk_full
         - version
         - clock_ahead_s
+        - tzdata
       properties:
         name: {"type": "string"}
         connected: {"type": "boolean"}
@@ -3567,6 +3568,9 @@ components:
             by how much its clock is ahead of the asked voter's; null for that one, and for one that was not
             heard for a while.
           type: ["number", "null"]
+        tzdata:
+          description: "version of its time zone data; null if it is disconnected or does not report one."
+          type: ["string", "null"]
     WebhookTarget:
       description: "An HTTP request to an endpoint."
       type: object

@@ -51,6 +51,7 @@ def status(answer: Row) -> Page:
     return [
         *headline(answer),
         *_upgrading(answer),
+        *_mixed_tzdata(answer),
         "",
         Table(("VOTER", "CONNECTED", "COUNTS", "APPLIED INDEX", "DISK"), voters, spare=("DISK",)),
         "",
@@ -260,6 +261,16 @@ def _upgrading(answer: Row) -> Iterator[str]:
         yield Waits(
             f"An upgrade is under way: {', '.join(newer)} can do more than the others. What is new has to wait until all voters"
             " run the new program; then none can go back: docs/how-to/upgrade.md."
+        )
+
+
+def _mixed_tzdata(answer: Row) -> Iterator[str]:
+    versions = {each["name"]: each["tzdata"] for each in answer["voters"] if each.get("tzdata")}
+    if len(set(versions.values())) > 1:
+        listed = ", ".join(f"{cell(name)} {cell(version)}" for name, version in versions.items())
+        yield Waits(
+            f"Voters have different tzdata versions ({listed}), so a failover can move run times."
+            " Install the same version on every voter and restart them one at a time."
         )
 
 

@@ -158,6 +158,7 @@ def _others(facts: NodeFacts) -> Iterator[Said]:
     if heard:
         yield from _clocks(heard, facts.config.timing.clock_step_s)
         yield _versions(facts.program, heard)
+        yield from _mixed_tzdata(facts.voters)
 
 
 def _way(name: str, url: str, answer: Answer, *, starting: bool) -> tuple[Verdict, str]:
@@ -215,6 +216,19 @@ def _off_s(answer: Answer) -> float:
     """Return by how much a clock is ahead for certain, seconds; negative if it is behind."""
     least, most = answer.ahead_s or (0.0, 0.0)
     return least if least > 0 else min(most, 0.0)
+
+
+def _mixed_tzdata(answers: Mapping[str, Answer]) -> Iterator[Said]:
+    versions = {
+        name: str(voter["tzdata"])
+        for name, answer in answers.items()
+        for voter in answer.body.get("voters", ())
+        if voter.get("name") == name and voter.get("tzdata")
+    }
+    if len(set(versions.values())) > 1:
+        listed = ", ".join(f"{name} {version}" for name, version in versions.items())
+        fix = "install the same version on every voter and restart them one at a time"
+        yield "versions", "note", f"tzdata versions differ ({listed}), so a failover can move run times: {fix}"
 
 
 def _versions(own: str, heard: Mapping[str, Answer]) -> Said:

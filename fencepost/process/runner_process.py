@@ -35,6 +35,7 @@ from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
+from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
 from fencepost.runner.credentials import SharedCredentials
 from fencepost.runner.management.api.ports import Terms
@@ -96,6 +97,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends 
             clock=clock,
             randomness=randomness,
             timing=config.raft,
+            tzdata=zones.version(),
         )
         stack.push_async_callback(node.close)
         relay = RelayClient(urls=config.voters, token=config.cluster_tokens[0], tls=calling)

@@ -128,7 +128,7 @@ def test_no_bytes_do_anything_but_decode_or_be_malformed(noise: bytes, message: 
 
 
 def test_what_a_later_version_says_at_the_end_of_a_message_is_left_out() -> None:
-    said = ["s1", 4, 0, 1, [1, 7, 2, False, False, "fine"], "more"]
+    said = ["s1", 4, 0, 1, [1, 7, 2, False, False, "", "fine"], "more"]
     assert decode_frame(msgspec.msgpack.encode(said)) == Frame("s1", 4, 0, 1, VoterStatus(7, 2))
 
 

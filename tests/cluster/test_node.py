@@ -334,3 +334,14 @@ def test_what_cannot_be_opened_gives_the_folder_back(tmp_path: Path) -> None:
     for _ in range(2):
         with pytest.raises(Unfit, match=r"checkpoint\.db"):
             open_node(home)
+
+
+async def test_voters_announce_their_tzdata_version(tmp_path):
+    versions = {"node1": "2025.2", "node2": "2026.6", "node3": ""}
+    nodes = [open_node(disk(tmp_path, name, 3), name, 3, tzdata=each) for name, each in versions.items()]
+    async with asyncio.TaskGroup() as tasks:
+        run_joined(tasks, nodes)
+        status = (await leads(*nodes)).status()
+        for node in nodes:
+            await node.close()
+    assert {voter.name: voter.tzdata for voter in status.voters} == versions

@@ -72,6 +72,7 @@ def open_node(
     voters: int = 1,
     cluster_id: str = CLUSTER,
     free_bytes: FreeBytes | None = None,
+    tzdata: str = "",
 ) -> Node:
     return Node.open(
         home,
@@ -83,6 +84,7 @@ def open_node(
         randomness=Random(len(home.name) + voters),
         timing=Timing(),
         free_bytes=free_bytes,
+        tzdata=tzdata,
     )
 
 

@@ -38,6 +38,7 @@ class VoterForm(Struct, frozen=True):
         disk_low: its disk is nearly full; while that is so of most voters, nothing new begins.
         disk_full: its disk is full, as the leader hears: until there is space it neither leads, votes nor follows.
         version: the highest cluster version that its program knows; null while it is not connected.
+        tzdata: version of its time zone data; null if it is disconnected or does not report one.
         clock_ahead_s: by how much its clock is ahead of the asked voter's; null for that one, and for one that was not
             heard for a while.
     """
@@ -51,6 +52,7 @@ class VoterForm(Struct, frozen=True):
     disk_full: bool
     version: int | None
     clock_ahead_s: float | None
+    tzdata: str | None
 
 
 class PlacesForm(Struct, frozen=True):
@@ -293,6 +295,7 @@ def _voters(status: Status, ahead: Mapping[str, float]) -> list[VoterForm]:
             disk_full=each.full,
             version=each.version or None,
             clock_ahead_s=ahead.get(each.name),
+            tzdata=each.tzdata or None,
         )
         for each in status.voters
     ]

@@ -377,3 +377,13 @@ def test_status_counts_the_copies_of_a_program_that_are_too_many_to_list() -> No
         "web2",
     ]
     assert "280 more" in text
+
+
+def test_status_reports_mixed_tzdata():
+    def text(*versions):
+        voter = {"connected": True, "applied_index": 11}
+        voters = [voter | {"name": f"node{n}", "tzdata": each} for n, each in enumerate(versions, start=1)]
+        return plain(status_text.status(STATUS | {"owner": "node1", "voters": voters}))
+
+    assert "different tzdata versions (node1 2025.2, node3 2026.6)" in text("2025.2", None, "2026.6")
+    assert "different tzdata" not in text("2026.6", None, "2026.6")

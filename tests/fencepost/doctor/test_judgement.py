@@ -254,3 +254,12 @@ def test_a_worker_with_the_certificate_of_another_one() -> None:
     assert "good   worker.toml: the certificate of w1 lasts 300 days.\n" in told(
         worker(NOT_FOUND, NOT_FOUND, certificates={"w1": 300})
     )
+
+
+def test_mixed_tzdata_is_reported():
+    def report(*versions):
+        pairs = zip(ALL, versions, strict=True)
+        return told(node({name: runs(name, voters=[{"name": name, "tzdata": each}]) for name, each in pairs}))
+
+    assert "tzdata versions differ (node1 2025.2, node3 2026.6)" in report("2025.2", "", "2026.6")
+    assert "tzdata" not in report("2026.6", "", "2026.6")

@@ -344,7 +344,7 @@ async def test_status_is_always_the_asked_voters(monkeypatch: pytest.MonkeyPatch
         "unresolved", "troubled", "certificates",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
-    linked |= {"disk_low": False, "disk_full": False, "version": None, "clock_ahead_s": None}
+    linked |= {"disk_low": False, "disk_full": False, "version": None, "clock_ahead_s": None, "tzdata": None}
     assert other["voters"][1] == linked
     owner.node.linked_disk = ""
     gone = decoded(await owner.ask("GET", "/v1/status"))["voters"][1]
