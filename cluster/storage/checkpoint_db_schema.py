@@ -77,7 +77,7 @@ def read(path: Path, db: sqlite3.Connection, identity: Identity) -> tuple[int, i
     if row[1:3] != (identity.cluster_id, identity.generation):
         raise Unfit(
             f"{path}: it belongs to another cluster or restore generation than {identity.name}'s disk: this folder mixes two"
-            " voters. Remove all of it, and copy it again or repeat the restore (docs/how-to/backup.md)"
+            " voters. Remove all of it, and copy it again or repeat the restore (docs/how-to/disaster-recovery.md)"
         )
     return int(row[3]), int(row[4]), int(row[5]), bytes(row[6])
 

@@ -107,7 +107,7 @@ def trouble(floor: Floor, *, alone: bool) -> str:
     """Return why such a voter is not ready, in words for a person; `alone` = there is no other voter."""
     way = (
         "there is no other voter to give it that again, so it decides nothing any more; take a backup of what it still has,"
-        " and restore it (docs/how-to/backup.md)"
+        " and restore it (docs/how-to/disaster-recovery.md)"
         if alone
         else "this voter follows, and has no voting rights until a leader has given it all of that again; if no leader"
         " comes though all other voters run, replace this voter's disk"

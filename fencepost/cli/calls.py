@@ -193,7 +193,7 @@ def _offered(
 def _nobody(voters: Sequence[str]) -> str:
     hosts = [host for url in voters if (host := urlsplit(url).hostname)]
     here = "is this its machine" if all(map(is_loopback, hosts)) else "does this host reach it"
-    return f"no voter can be connected to at {', '.join(voters)}; is one running, and {here}? All disks lost? docs/how-to/backup.md"
+    return f"no voter can be connected to at {', '.join(voters)}; is one running, and {here}? All disks lost? docs/how-to/disaster-recovery.md"
 
 
 def _content(reply: Response, lost: Exception) -> Answer:

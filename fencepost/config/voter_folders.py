@@ -22,7 +22,7 @@ def voters_in(folder: Path) -> dict[str, NodeConfig]:
     if not nodes:
         raise Mistake(
             f"{folder}: no configuration of a voter; name the folder that `fencepost init` or `dev` made. If it is lost with"
-            " all voters, make it again with --cluster-id (docs/how-to/backup.md)"
+            " all voters, make it again with --cluster-id (docs/how-to/disaster-recovery.md)"
         )
     if len({(node.cluster_id, *sorted(node.voters)) for node in nodes.values()}) > 1:
         raise Mistake(f"{folder}: its files are of several clusters; name a folder of one")

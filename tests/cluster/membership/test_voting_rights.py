@@ -262,4 +262,4 @@ def test_a_disk_that_nobody_accepted_names_the_way_also_for_when_all_are_lost() 
     own = dataclasses.replace(identity("node3"), disk_id=NEW)
     trouble = str(VotingRights(own, *[Holding(genesis_configuration(identity()), 30)] * 2).trouble)
     assert f"`fencepost voter replace node3 --disk {NEW}` against another voter" in trouble
-    assert "if a majority has lost its disks, restore a backup (docs/how-to/backup.md)" in trouble
+    assert "if a majority has lost its disks, restore a backup (docs/how-to/disaster-recovery.md)" in trouble

@@ -76,7 +76,7 @@ async def test_one_that_does_not_start_any_more_says_the_same(tmp_path: Path) ->
         db.execute("DELETE FROM log WHERE idx <= 1")
         db.commit()
     for start in (handed_on, open_node):
-        with pytest.raises(Unfit, match=r"; restore a backup \(docs/how-to/backup\.md\)$"):
+        with pytest.raises(Unfit, match=r"; restore a backup \(docs/how-to/disaster-recovery\.md\)$"):
             start(left)
 
 

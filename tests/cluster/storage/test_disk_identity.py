@@ -92,7 +92,9 @@ def test_genesis_of_a_contradiction_is_refused(tmp_path: Path) -> None:
 
 def test_a_folder_without_a_disk_is_unfit_and_stays_as_it_was(tmp_path: Path) -> None:
     for folder in (tmp_path, tmp_path / "missing"):
-        with pytest.raises(Unfit, match=r"no raft\.db.*if a majority has, restore a backup \(docs/how-to/backup\.md\)"):
+        with pytest.raises(
+            Unfit, match=r"no raft\.db.*if a majority has, restore a backup \(docs/how-to/disaster-recovery\.md\)"
+        ):
             read_identity(folder)
     assert contents(tmp_path) == {}
 

@@ -67,7 +67,9 @@ def test_a_refused_connection_leads_to_the_next_address() -> None:
 
 
 def test_where_no_address_can_be_connected_to_a_change_was_certainly_not_done() -> None:
-    with pytest.raises(Failure, match=r"no voter can be connected to .* All disks lost\? docs/how-to/backup\.md"):
+    with pytest.raises(
+        Failure, match=r"no voter can be connected to .* All disks lost\? docs/how-to/disaster-recovery\.md"
+    ):
         client(closed_url(), closed_url()).change("/v1/cancel", BODY, KEY)
 
 
