@@ -71,7 +71,7 @@ def _dispatch(words: Sequence[str], environ: Mapping[str, str]) -> int:
         _say(str(wanted))
         return Exit.DONE
     match arguments.command:
-        case "init" | "join" | "completion" | "import" | "calendar" | "doctor" | "grow" | "restore" as alone:
+        case alone if alone in _ALONE:
             return _ALONE[alone](arguments)
         case "runner" | "worker" | "console" | "dev" | "up" if "do" not in arguments:
             return _serve(arguments)
@@ -207,6 +207,18 @@ def _grow(arguments: Namespace) -> Exit:
     return Exit.DONE
 
 
+def _migrate(arguments: Namespace) -> Exit:
+    from fencepost.admin.migrate import migrate  # noqa: PLC0415 - keeps other commands fast
+    from fencepost.process.one_machine import answers  # noqa: PLC0415 - the same
+
+    report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, answers)
+    try:
+        _say(report)
+    except Unwritten as fault:
+        _warn(f"{arguments.folder} is migrated; {fault}")
+    return Exit.DONE
+
+
 def _hosts(arguments: Namespace) -> dict[str, str]:
     known = {f"node{i}" for i in range(1, arguments.voters + 1)}
     hosts: dict[str, str] = {}
@@ -293,6 +305,7 @@ _ALONE = {
     "doctor": _doctor,
     "grow": _grow,
     "join": _join,
+    "migrate": _migrate,
     "restore": _restore,
 }
 

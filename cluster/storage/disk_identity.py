@@ -15,6 +15,7 @@ from fencepost.cluster.storage import checkpoint_db_schema, fsync, raft_db_schem
 from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unchanged, unusable
 
 LOCK_NAME: Final = "lock"
+RETIRED_RAFT: Final = "raft.db.retired"  # in the old folder that `fencepost migrate` keeps
 GROWN: Final = "grown"
 """In a lone voter's folder: it has become a larger cluster, whose parts stand in there until each is in its place."""
 
@@ -89,6 +90,12 @@ def replacement_identity(
     return Identity(cluster_id=cluster_id, generation=generation, name=name, disk_id=disk_id, members=disks)
 
 
+def migration_draft(data_dir: Path) -> Path:
+    """Return where `fencepost migrate` builds the replacement of a data folder."""
+    real = Path(os.path.realpath(data_dir))
+    return real.parent / f".{real.name}.migrating"
+
+
 def require_disk(data_dir: Path) -> None:
     """Check that this folder holds a voter's disk which may start.
 
@@ -101,6 +108,10 @@ def require_disk(data_dir: Path) -> None:
             " repeat `fencepost grow` if it was cut off"
         )
     if not (data_dir / raft_db_schema.FILE_NAME).is_file():
+        if (data_dir / RETIRED_RAFT).exists():
+            raise Unfit(f"{data_dir}: `fencepost migrate` has retired this folder; start the migrated one instead")
+        if migration_draft(data_dir).exists():
+            raise Unfit(f"{data_dir}: a migration was interrupted; run `fencepost migrate DIR` again")
         raise Unfit(
             f"{data_dir}: no raft.db here, so this is no voter's folder; a new cluster gets its folders from `fencepost init`."
             f" If this voter has lost its disk, use `fencepost voter prepare`; if a majority has, {RESTORE}"
@@ -118,6 +129,11 @@ def read_identity(data_dir: Path) -> Identity:
     try:
         with unchanged(path) as db:
             (found,) = db.execute("SELECT format FROM identity").fetchone() or (None,)
+            if found == raft_db_schema.LEGACY_FORMAT:
+                raise Unfit(
+                    f"{path}: written by release 052dd86; stop all voters and run `fencepost migrate DIR`"
+                    " (docs/how-to/upgrade-from-052dd86.md)"
+                )
             if found != raft_db_schema.FORMAT:
                 raise Unfit(
                     f"{path}: format {found}, this program knows {raft_db_schema.FORMAT}; start the version that wrote it"

@@ -57,6 +57,7 @@ def parser() -> Parser:
     _add_voter(commands)
     _add_restore(commands)
     _add_grow(commands)
+    _add_migrate(commands)
     _add_doctor(commands)
     _add_mcp(commands)
     add_examples(top)
@@ -249,6 +250,15 @@ def _add_grow(commands: Commands) -> None:
     grow.add_argument("folder", metavar="DIR", type=Path, nargs="?", default=Path(FOLDER), help=where)
     what = "address of a voter; enables TLS. Give all three, or none to keep them on this machine"
     grow.add_argument("--host", type=_host, action="append", default=[], metavar="NODE=ADDR", help=what)
+
+
+def _add_migrate(commands: Commands) -> None:
+    what = (
+        "Convert the data of a stopped cluster from release 052dd86. Needs the data directory of every voter and keeps"
+        " the old ones. Safe to repeat if interrupted. See docs/how-to/upgrade-from-052dd86.md."
+    )
+    where = "cluster directory, with the configuration of at least one voter"
+    add_command(commands, "migrate", what).add_argument("folder", metavar="DIR", type=Path, help=where)
 
 
 def _add_doctor(commands: Commands) -> None:

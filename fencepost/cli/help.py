@@ -13,7 +13,7 @@ GROUPS: Final = MappingProxyType(
         "Run and inspect jobs": ("trigger", "runs", "show", "logs", "why", "cancel", "rerun", "backfill"),
         "Webhooks and notifications": ("endpoints", "endpoint", "deliveries", "redeliver", "webhook", "notify"),
         "Monitor": ("status", "top", "events", "doctor", "console", "mcp"),
-        "Operate a cluster": ("init", "runner", "worker", "drain", "undrain", "grow", "backup"),
+        "Operate a cluster": ("init", "runner", "worker", "drain", "undrain", "grow", "migrate", "backup"),
         "Manage access": ("credentials", "credential", "join"),
         "Recover from incidents": ("freeze", "unfreeze", "unknown", "attest", "clock", "voter", "restore"),
     }

@@ -12,6 +12,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
 from fencepost.process.certificates import admission_of
 from fencepost.process.host_limits import make_room, may_run_as
+from fencepost.process.ledger_upgrade import await_migrated_voters
 from fencepost.process.shutdown import end_now, on_signal, or_end_now, report
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.process.task_modules import found_tasks
@@ -26,6 +27,7 @@ from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.copies import open_copy
+from fencepost.worker.ledger.file import legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.places import KINDS
@@ -58,6 +60,9 @@ def run(
     clock, randomness = SystemClock(), SystemRandom()
     try:
         tasks = found_tasks(modules) if config.serves is None or "task" in config.serves else {}
+        lineage = None if config.copies else legacy_lineage(config.data_dir)
+        if lineage is not None and not asyncio.run(await_migrated_voters(config, lineage, clock)):
+            return 0
         ledger, folder = _opened(config, clock, randomness)
     except errors.Unfit as unfit:
         raise Unfit(str(unfit)) from unfit

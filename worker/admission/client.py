@@ -11,11 +11,13 @@ class NotAnswered(Exception):
 
     Attributes:
         retry_after_s: how long the other side asked to wait, None if it did not.
+        status: the HTTP status of a rejection, otherwise None.
     """
 
-    def __init__(self, why: str, *, retry_after_s: float | None = None) -> None:
+    def __init__(self, why: str, *, retry_after_s: float | None = None, status: int | None = None) -> None:
         super().__init__(why)
         self.retry_after_s = retry_after_s
+        self.status = status
 
 
 class Unreachable(NotAnswered):

@@ -211,7 +211,7 @@ def _refusal(url: str, status: int, headers: Mapping[str, str], raw: bytes) -> N
     pause_s = _retry_after_s(headers)
     if status >= _SERVER_FAULT and problem.certainty != "not_done":
         return ReplyLost(said, retry_after_s=pause_s)
-    return Rejected(said, retry_after_s=pause_s)
+    return Rejected(said, retry_after_s=pause_s, status=status)
 
 
 def _problem(raw: bytes) -> _Problem:

@@ -9,8 +9,8 @@ written. A row that has changed is left out: the cluster hears nothing of its at
 import fcntl
 import os
 import sqlite3
-from collections.abc import Iterable, Sequence
-from contextlib import ExitStack, closing, suppress
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -21,6 +21,7 @@ import structlog
 
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.incarnation import draw_id
+from fencepost.worker.ledger.legacy import flag_live_attempts
 from fencepost.worker.ledger.lineage import Lineage
 from fencepost.worker.ledger.row import LedgerRow
 from fencepost.worker.ports import Randomness
@@ -99,6 +100,20 @@ def open_file(data_dir: Path, worker: str, randomness: Randomness) -> Opened:
     return opened
 
 
+def legacy_lineage(data_dir: Path) -> Lineage | None:
+    """Return the lineage of a ledger that `open_file` would convert, or None. Raises Unfit if the folder is in use."""
+    path = data_dir / "ledger.db"
+    # `open_file` reports a ledger that cannot be read.
+    with suppress(sqlite3.Error, OSError, ValueError), ExitStack() as held:
+        if path.exists():
+            held.callback(os.close, _lock(data_dir))
+            db = held.enter_context(_read_only(path))
+            if 0 < db.execute("PRAGMA user_version").fetchone()[0] < FORMAT:
+                values = dict(db.execute("SELECT name, value FROM ledger"))
+                return Lineage(values.get("cluster_id", ""), int(values.get("generation", 0)))
+    return None
+
+
 def _advice(fault: Exception) -> str:
     """Return what to do about a ledger that cannot be opened. On a full disk SQLite may speak of an I/O error alone."""
     if isinstance(fault, sqlite3.OperationalError | OSError):
@@ -168,18 +183,24 @@ def _make_private(path: Path) -> None:
             each.chmod(0o600)
 
 
-def _inspect(path: Path, worker: str) -> None:
-    """Look, through a connection that cannot write, before anything is changed.
+@contextmanager
+def _read_only(path: Path) -> Iterator[sqlite3.Connection]:
+    """Open a ledger without changing any file, even if a crash has left a WAL.
 
-    This process holds the lock of the folder, so that SQLite's own and its index of the WAL, a file too, can be left
-    away: a crash may have left a WAL, and who only looks must not fold it in.
+    The caller holds the folder's lock, so SQLite needs neither its own locks nor a WAL index on disk.
     """
-    if not path.exists() or path.stat().st_size == 0:
-        return
     wal = path.with_name(path.name + "-wal")
     how = "vfs=unix-none" if wal.exists() and wal.stat().st_size > 0 else "immutable=1"
     with closing(sqlite3.connect(f"{path.absolute().as_uri()}?mode=ro&{how}", uri=True)) as db:
         db.execute("PRAGMA locking_mode = EXCLUSIVE")
+        yield db
+
+
+def _inspect(path: Path, worker: str) -> None:
+    """Check format, owner and integrity before anything is changed."""
+    if not path.exists() or path.stat().st_size == 0:
+        return
+    with _read_only(path) as db:
         (version,) = db.execute("PRAGMA user_version").fetchone()
         if version > FORMAT:
             raise Unfit(f"{path} has format {version} and this program knows {FORMAT}: use the newer program")
@@ -220,6 +241,7 @@ def _prepare(db: sqlite3.Connection, lock: int, worker: str, randomness: Randomn
             db.execute(f"INSERT OR IGNORE INTO ledger {seen}", (name, "" if name == "cluster_id" else "0"))
         if not db.execute("SELECT 1 FROM pragma_table_info('attempt') WHERE name = 'sum'").fetchone():
             db.execute("ALTER TABLE attempt ADD COLUMN sum INTEGER")
+        flag_live_attempts(db)
         db.execute(f"PRAGMA user_version = {FORMAT}")
     db.execute("UPDATE ledger SET value = CAST(value AS INTEGER) + 1 WHERE name = 'life'")
     seal(db)

@@ -1,0 +1,255 @@
+"""`fencepost migrate`: converts the data folders of a stopped 052dd86 cluster.
+
+The cluster keeps its generation and all of its state. Each voter gets a new disk with the same tables and an empty log.
+The folder names record the progress, so an interrupted migration is resumed by running it again:
+
+1. Build a draft of every new folder.
+2. Rename every old folder to its archive name. The last rename is the commit point. Before it, old voters may have run
+   again, so a repeat starts at step 1.
+3. Rename raft.db in every archive, so that no release starts from it.
+4. Rename every draft to the voter's `data_dir`.
+
+Old and new folders are therefore never in place at the same time.
+"""
+
+import fcntl
+import os
+import shutil
+import sqlite3
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, closing, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from fencepost.admin.legacy_disks import REPAIR, LegacyDisk, is_legacy, read_disk, select_history
+from fencepost.admin.legacy_log import replay
+from fencepost.admin.legacy_tables import TargetDigests, convert_tables
+from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION
+from fencepost.cluster.storage.disk_identity import (
+    RETIRED_RAFT,
+    FolderLock,
+    Tables,
+    check_identity,
+    migration_draft,
+    read_identity,
+)
+from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
+from fencepost.cluster.storage.fsync import sync_folder
+from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
+from fencepost.cluster.storage.sqlite import unchanged
+from fencepost.config.files import NodeConfig
+from fencepost.config.voter_folders import create_disks, voters_in
+from fencepost.errors import Failure
+from fencepost.runner.checkpoint.apply.machine import Checkpoint
+
+GUIDE: Final = "docs/how-to/upgrade-from-052dd86.md"
+
+
+@dataclass(frozen=True, slots=True)
+class _Voter:
+    """The folders of one voter; `is_local` if its configuration is in the cluster folder."""
+
+    name: str
+    data_dir: Path
+    is_local: bool
+
+    @property
+    def archive(self) -> Path:
+        return self.data_dir.with_name(f"{self.data_dir.name}.052dd86")
+
+    @property
+    def draft(self) -> Path:
+        return migration_draft(self.data_dir)
+
+    @property
+    def is_vacant(self) -> bool:
+        return not self.data_dir.exists() or not any(self.data_dir.iterdir())
+
+
+def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], answers: Callable[[str], bool]) -> str:
+    """Migrate the cluster whose configuration is in a folder, and return a report for the operator. Idempotent.
+
+    Args:
+        now_ms: time of the audit event, milliseconds since the epoch.
+        token_hex: returns that many random bytes as hex.
+        answers: returns whether a base URL accepts connections.
+
+    Raises:
+        Failure, Mistake, Unfit: a voter is running, or a folder is missing or unusable. No data is lost.
+    """
+    nodes = voters_in(folder)
+    config = next(iter(nodes.values()))
+    paths = {name: config.data_dir.parent / name for name in config.voters}
+    paths |= {name: node.data_dir for name, node in nodes.items()}
+    voters = [_Voter(name, Path(os.path.realpath(path)), name in nodes) for name, path in sorted(paths.items())]
+    if len({voter.data_dir for voter in voters}) < len(voters):
+        raise Failure(f"{folder}: several voters have the same data_dir; give each its own for the migration ({GUIDE})")
+    try:
+        with _exclusive(folder), ExitStack() as locks:
+            if any(is_legacy(voter.data_dir) for voter in voters):
+                disks = _read_disks(voters, config, answers, locks)
+                summary = _build_drafts(voters, disks, now_ms, token_hex)
+                for voter in voters:
+                    if not voter.is_vacant:
+                        _rename(voter.data_dir, voter.archive)
+            elif any(voter.draft.exists() for voter in voters):
+                summary = "completed an interrupted migration"
+            else:
+                read_identity(next((voter.data_dir for voter in voters if not voter.is_vacant), config.data_dir))
+                return f"{folder}: already in the current format; nothing to migrate"
+            _install_drafts(voters)
+    except OSError as fault:
+        raise Failure(
+            f"{fault.filename or folder}: {fault.strerror}; fix this and run `fencepost migrate` again. No data is lost"
+        ) from fault
+    return _report(folder, voters, summary)
+
+
+@contextmanager
+def _exclusive(folder: Path) -> Iterator[None]:
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise Failure(f"{folder}: another migration is running; wait for it to finish") from None
+        yield
+    finally:
+        os.close(descriptor)
+
+
+def _read_disks(
+    voters: Sequence[_Voter], config: NodeConfig, answers: Callable[[str], bool], locks: ExitStack
+) -> list[LegacyDisk]:
+    if running := [f"{name} ({url})" for name, url in sorted(config.voters.items()) if answers(url)]:
+        raise Failure(f"still running: {', '.join(running)}; stop all voters first")
+    disks = []
+    for voter in voters:
+        source = _source_folder(voter)
+        locks.callback(FolderLock.take(source).release)
+        disk = read_disk(source)
+        check_identity(disk.identity, source, name=voter.name, cluster_id=config.cluster_id, members=config.voters)
+        disks.append(disk)
+    return disks
+
+
+def _source_folder(voter: _Voter) -> Path:
+    """Return where a voter's old data is: in place, or archived by an interrupted migration."""
+    if voter.is_vacant:
+        if is_legacy(voter.archive):
+            return voter.archive
+        raise Failure(
+            f"{voter.data_dir}: the data folder of {voter.name} is missing; move it here. Migration needs the folder of"
+            f" every voter ({GUIDE})"
+        )
+    if not is_legacy(voter.data_dir):
+        raise Failure(
+            f"{voter.data_dir}: not a data folder of release 052dd86, unlike another voter's. If this cluster is"
+            f" migrated already, give every voter its folder from that migration ({GUIDE})"
+        )
+    if voter.archive.exists():
+        raise Failure(f"{voter.archive}: already exists; move it away, since the old folder will get this name")
+    if voter.data_dir.is_mount():
+        raise Failure(f"{voter.data_dir}: a mount point cannot be renamed; move its files and data_dir to a subfolder")
+    return voter.data_dir
+
+
+def _build_drafts(
+    voters: Sequence[_Voter], disks: Sequence[LegacyDisk], now_ms: int, token_hex: Callable[[int], str]
+) -> str:
+    """Create and sync all drafts; return a summary of their contents."""
+    identity = disks[0].identity
+    scratch = voters[0].draft.with_suffix(".converting")
+    drafts = {voter.name: voter.draft for voter in voters}
+    with ExitStack() as on_failure:
+        for path in (scratch, *drafts.values()):
+            if path.exists():
+                shutil.rmtree(path)
+            on_failure.callback(shutil.rmtree, path, ignore_errors=True)
+        _check_free_space(scratch.parent, disks)
+        scratch.mkdir(mode=0o700)
+        tables = Tables(scratch / "tables.db", BASE_VERSION)
+        summary = _convert(disks, tables.path, now_ms)
+        create_disks(drafts, tables, identity.cluster_id, identity.generation, token_hex)
+        shutil.rmtree(scratch)
+        for voter, disk in zip(voters, disks, strict=True):
+            if os.geteuid() == 0:  # the voter usually runs as a service user
+                owner = disk.folder.stat()
+                for path in (*voter.draft.iterdir(), voter.draft):
+                    os.chown(path, owner.st_uid, owner.st_gid, follow_symlinks=False)
+            sync_folder(voter.draft.parent)
+        on_failure.pop_all()
+    return summary
+
+
+def _check_free_space(parent: Path, disks: Sequence[LegacyDisk]) -> None:
+    largest = max(sum(path.stat().st_size for path in disk.folder.glob("checkpoint.db*")) for disk in disks)
+    needed = largest * (len(disks) + 2) + LOW_BYTES  # the drafts, the converted tables and one WAL
+    if (free := free_bytes_of(parent)()) < needed:
+        raise Failure(f"{parent}: migration needs {needed >> 20} MiB, but only {free >> 20} MiB are free")
+
+
+def _convert(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
+    """Write the cluster's state to a new database; return a summary of it."""
+    base, tail = select_history(disks)
+    machine, digests = Checkpoint(disks[0].identity.cluster_id, disks[0].identity.generation), TargetDigests()
+    try:
+        with closing(sqlite3.connect(path, isolation_level=None)) as db:
+            db.execute("PRAGMA synchronous = OFF")  # a repeat builds it again
+            db.execute("BEGIN")
+            machine.create(db)
+            keys: set[tuple[str, str]] = set()
+            if base.path is not None:
+                with unchanged(base.path) as old:
+                    convert_tables(old, db, digests)
+                    keys.update(old.execute("SELECT principal, key FROM operations"))
+            replay(db, machine, tail, digests, keys)
+            db.execute("UPDATE head SET revision = revision + 1")
+            db.execute(
+                "INSERT INTO events (revision, ordinal, at_ms, actor, op, why)"
+                " SELECT revision, 0, MAX(now_ms, ?), 'local', 'migrate', ? FROM head",
+                (now_ms, f"from release 052dd86 at log entry {base.index + len(tail)}"),
+            )
+            db.execute("COMMIT")
+            (schedules,) = db.execute("SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL").fetchone()
+            tallies = db.execute("SELECT count, state FROM tallies WHERE count > 0 ORDER BY state").fetchall()
+    except (sqlite3.Error, msgspec.MsgspecError, ValueError, KeyError, TypeError) as fault:
+        raise Failure(
+            f"{base.path or path}: cannot be converted ({' '.join(str(fault).split())}); if the file is damaged, {REPAIR}"
+        ) from fault
+    runs = ", ".join(f"{count} {state}" for count, state in tallies) or "none"
+    return f"schedules: {schedules}; runs: {runs}; log entries replayed: {len(tail)}"
+
+
+def _install_drafts(voters: Sequence[_Voter]) -> None:
+    for voter in voters:
+        if not voter.archive.is_dir():  # the commit point was not reached, so the drafts may be incomplete or stale
+            raise Failure(f"{voter.archive}: missing; put the old folder of {voter.name} back where it was")
+    for voter in voters:
+        if (voter.archive / RAFT).exists():
+            _rename(voter.archive / RAFT, voter.archive / RETIRED_RAFT)
+    for voter in voters:
+        if voter.draft.exists():
+            _rename(voter.draft, voter.data_dir)
+
+
+def _rename(source: Path, target: Path) -> None:
+    source.rename(target)
+    sync_folder(target.parent)
+
+
+def _report(folder: Path, voters: Sequence[_Voter], summary: str) -> str:
+    lines = [
+        f"migrated {folder} from release 052dd86",
+        f"  {summary}",
+        *(f"  old data of {voter.name}: {voter.archive}" for voter in voters),
+        "next:",
+        *(f"  move {voter.data_dir} to the host of {voter.name}" for voter in voters if not voter.is_local),
+        "  make sure that no host still has an old folder as its data_dir",
+        "  start all voters with this release; the first election needs all of them",
+        "  start the workers with this release",
+    ]
+    return "\n".join(lines)

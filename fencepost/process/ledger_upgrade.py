@@ -1,0 +1,50 @@
+"""Delays the conversion of a 052dd86 ledger until the voters are known to be migrated. Conversion cannot be undone."""
+
+import asyncio
+from contextlib import suppress
+from http import HTTPStatus
+
+import structlog
+
+from fencepost.cluster.ports import Clock
+from fencepost.config.files import WorkerConfig
+from fencepost.process.certificates import admission_of
+from fencepost.process.shutdown import on_signal
+from fencepost.worker.admission.client import NotAnswered
+from fencepost.worker.errors import Unfit
+from fencepost.worker.ledger.lineage import Lineage
+from fencepost.worker.protocol import VERSION, Outputs
+
+_log = structlog.get_logger("fencepost.worker")
+
+
+async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: Clock) -> bool:
+    """Wait until an owner of the ledger's cluster answers; return False if SIGTERM or SIGINT comes first.
+
+    Both releases call their protocol version 1. The probe is an empty `POST /v1/outputs`, which changes nothing and
+    which release 052dd86 has no route for.
+
+    Raises:
+        Unfit: a voter runs release 052dd86.
+    """
+    stopped = asyncio.Event()
+    on_signal(stopped.set)
+    probe = Outputs(VERSION, 0, [], lineage.cluster_id, lineage.generation)
+    delay_s = config.timing.backoff_first_s
+    async with admission_of(config, "", clock) as admission:
+        while not stopped.is_set():
+            try:
+                await admission.outputs(probe)
+                break
+            except NotAnswered as fault:
+                if fault.status == HTTPStatus.NOT_FOUND:
+                    raise Unfit(
+                        "the voters run release 052dd86 (HTTP 404 for /v1/outputs): run `fencepost migrate DIR` on them"
+                        f" first. The ledger in {config.data_dir} is unchanged, so the old worker can still use it"
+                        " (docs/how-to/upgrade-from-052dd86.md)"
+                    ) from fault
+                _log.warning("waiting for an owner before converting the ledger", why=str(fault))
+            with suppress(TimeoutError):
+                await asyncio.wait_for(stopped.wait(), delay_s)
+            delay_s = min(2 * delay_s, config.timing.backoff_most_s)
+    return not stopped.is_set()
