@@ -1,19 +1,18 @@
-"""A worker within a program of somebody else: it calls the tasks of that program, on its event loop."""
+"""Wires a task-only worker that runs inside an application, without changing its process-wide settings."""
 
 import asyncio
 import logging
 import platform
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from secrets import SystemRandom
 from typing import Final
 
-import structlog
-
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
+from fencepost.log import ROOT, get_logger
 from fencepost.process.certificates import admission_of
 from fencepost.process.system import SystemClock
 from fencepost.worker import errors
@@ -27,29 +26,21 @@ from fencepost.worker.task import registered
 from fencepost.worker.worker import Worker
 
 KINDS: Final[tuple[Kind, ...]] = ("task",)
-_OURS: Final = "fencepost"
 
-_log = structlog.get_logger("fencepost.embedded")
+_log = get_logger("fencepost.embedded")
 
 
 @asynccontextmanager
-async def serving(config: str | Path) -> AsyncIterator[None]:
-    """Call this program's tasks for as long as the block lasts.
-
-    Any number of copies of the program may use one configuration: each is a worker with a name of its own. At the end
-    it takes nothing more, waits `drain_s` for what runs, then tells that to end.
-
-    Args:
-        config: a `worker.toml`; `serves` and `users` are of no account.
+async def run_embedded(config: str | Path, on_failure: Callable[[BaseException], None]) -> AsyncIterator[None]:
+    """Run a worker on the current event loop, and drain it when the block exits.
 
     Raises:
-        fencepost.errors.Mistake: the file is not as it must be.
-        fencepost.cluster.errors.Unfit: this program has no task, or one that no schedule can call, or the data folder
-            cannot be used.
+        fencepost.errors.Mistake: the configuration is invalid.
+        fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.
     """
     if platform.system() != "Linux":
         raise Unfit(f"workers run on Linux alone, and this is {platform.system()}")
-    _log_as_others_do()
+    _add_fallback_handler()
     settings = load_worker(Path(config))
     clock, randomness = SystemClock(), SystemRandom()
     try:
@@ -80,21 +71,21 @@ async def serving(config: str | Path) -> AsyncIterator[None]:
             )
             running = asyncio.get_running_loop().create_task(worker.run())
             asked = asyncio.Event()
-            running.add_done_callback(partial(_told, asked))
+            running.add_done_callback(partial(_report_failure, asked, on_failure))
             try:
                 yield
             finally:
                 asked.set()
                 worker.drain()
-                await _ended(running)
+                await _wait_drained(running)
     finally:
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
         ledger.close(keep_lock=bool(engine.calls))  # while they run, no other life may say that they have ended
 
 
-async def _ended(running: "asyncio.Task[None]") -> None:
-    """Wait for a worker's end; whoever waits no longer, as at a second Ctrl-C, leaves what runs as a crash would."""
+async def _wait_drained(running: "asyncio.Task[None]") -> None:
+    """Wait for the worker to drain. Cancelling this, as a second Ctrl-C does, abandons its tasks like a crash."""
     try:
         await asyncio.wait([running])
     except asyncio.CancelledError:
@@ -103,43 +94,27 @@ async def _ended(running: "asyncio.Task[None]") -> None:
         raise
 
 
-def _told(asked: asyncio.Event, running: "asyncio.Task[None]") -> None:
-    """Say so if a worker ends that nobody told to: the program goes on without it."""
+def _report_failure(
+    asked: asyncio.Event, on_failure: Callable[[BaseException], None], running: "asyncio.Task[None]"
+) -> None:
+    """Log and report a worker that failed, or that stopped without being asked to."""
     fault = None if running.cancelled() else running.exception()
-    if fault is not None or not asked.is_set():
-        why = "its incarnation was attested as lost" if fault is None else f"{type(fault).__name__}: {fault}"
-        _log.critical(
-            "worker_ended", why=why, todo="start this program again: until then it runs no task", exc_info=fault
+    if fault is None and not asked.is_set():
+        fault = RuntimeError(
+            "the worker was cancelled" if running.cancelled() else "its incarnation was attested as lost"
         )
+    if fault is not None:
+        why = f"{type(fault).__name__}: {fault}"
+        _log.critical("worker_ended", why=why, todo="restart the application to run tasks again", exc_info=fault)
+        on_failure(fault)
 
 
-def _log_as_others_do() -> None:
-    """Log through `logging`, unless the program has told structlog what to do.
-
-    Where the program has no handler at all, standard error gets what a person wants to see, until it has one.
-    """
-    if not structlog.is_configured():
-        structlog.configure(
-            processors=[structlog.processors.format_exc_info, _line],
-            wrapper_class=structlog.stdlib.BoundLogger,
-            logger_factory=_logger,
-        )
-    ours = logging.getLogger(_OURS)
+def _add_fallback_handler() -> None:
+    """Send Fencepost's own log to standard error for as long as the application has no handler."""
+    ours = logging.getLogger(ROOT)
     if not ours.hasHandlers():
         handler = logging.StreamHandler()
         handler.addFilter(lambda _: not logging.root.handlers)
         ours.addHandler(handler)
         if ours.level == logging.NOTSET:
             ours.setLevel(logging.INFO)
-
-
-def _logger(name: str) -> logging.Logger:
-    """Return a logger below our name: a program may have a `worker` of its own."""
-    return logging.getLogger(name if name.startswith(_OURS) else f"{_OURS}.{name}")
-
-
-def _line(_: object, __: str, event: structlog.typing.EventDict) -> str:
-    """Return an event as one line, and a traceback below it."""
-    what, traceback = event.pop("event"), event.pop("exception", None)
-    about = " ".join(f"{name}={value!r}" for name, value in event.items())
-    return "\n".join(filter(None, (f"{what}: {about}" if about else what, traceback)))

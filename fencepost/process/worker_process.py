@@ -52,7 +52,8 @@ def run(
         Unfit: the data folder cannot be used, or no schedule can call a task, or this host does not bear so many slots, or its cgroup is not its own to
             divide; nothing on disk was changed.
     """
-    log_to_stderr(worker=config.name)
+    if not structlog.is_configured():  # under manage.py, the project may have configured it
+        log_to_stderr(worker=config.name)
     collect_rarely()
     make_room(config.places, KINDS if config.serves is None else config.serves)
     may_run_as(config.users)
@@ -107,8 +108,8 @@ async def _work(
     calls = TaskEngine(tasks, clock, folder)
     with CommandEngine(folder, host_env=os.environ, clock=clock, secrets=secrets, users=config.users) as commands:
         async with (
-            WebhookEngine(secrets, networks=config.networks, clock=clock) as webhooks,
-            RemoteEngine(secrets, networks=config.networks, clock=clock, pace=pace) as remote,
+            WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
+            RemoteEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock, pace=pace) as remote,
             admission_of(config, folder.name if config.copies else "", clock) as admission,
         ):
             worker = Worker(

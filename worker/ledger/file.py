@@ -17,8 +17,8 @@ from typing import Final
 from zlib import crc32
 
 import msgspec
-import structlog
 
+from fencepost.log import get_logger
 from fencepost.worker.errors import Unfit
 from fencepost.worker.ledger.incarnation import draw_id
 from fencepost.worker.ledger.legacy import flag_live_attempts
@@ -49,7 +49,7 @@ _SEALED: Final = "SELECT name, value FROM ledger WHERE name != 'sum' ORDER BY na
 
 _encoder: Final = msgspec.json.Encoder()
 _decoder: Final = msgspec.json.Decoder(LedgerRow)
-_log = structlog.get_logger("worker.ledger")
+_log = get_logger("worker.ledger")
 
 Stored = tuple[str, int, str, int | None, str, int | None]  # as `COLUMNS`
 

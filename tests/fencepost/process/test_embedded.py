@@ -1,11 +1,13 @@
-"""What a program with an embedded worker reads in its own log."""
+"""An embedded worker: its lifecycle, its log, and its effect on the host application."""
 
 import asyncio
 import logging
+import socket
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from queue import SimpleQueue
 
 import msgspec
 import pytest
@@ -13,7 +15,10 @@ import structlog
 from aiohttp import web
 
 from fencepost import Run, serving, task
+from fencepost.errors import Mistake
+from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.protocol import PollReply
+from fencepost.worker.worker import Worker
 
 
 @task("test.embedded")
@@ -101,3 +106,85 @@ def test_a_program_without_a_log_of_its_own_says_it_on_standard_error(tmp_path: 
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
     assert "offers tasks: worker='worker1/" in done.stderr
     assert done.stderr.count("said once") == 1
+
+
+@pytest.fixture
+def offline(tmp_path):
+    """Yield a worker.toml whose voter refuses connections."""
+    with socket.socket() as unused:
+        unused.bind(("127.0.0.1", 0))
+        yield worker_file(tmp_path, f"http://127.0.0.1:{unused.getsockname()[1]}")
+
+
+HOST_APPLICATION = """
+import asyncio, atexit, gc, logging, signal, sys, fencepost
+fencepost.task("test.host")(lambda run: None)
+
+def settings():
+    return [*map(signal.getsignal, signal.Signals)], gc.get_threshold(), [*logging.root.handlers], logging.root.level
+
+async def main():
+    before = settings()
+    worker = fencepost.serving(sys.argv[1])
+    import structlog
+    async with worker as state:
+        assert state is None and settings() == before and not structlog.is_configured() and structlog.dev.rich
+        structlog.get_logger().info("hello")
+    return worker
+
+worker = asyncio.run(main())
+worker.start()
+atexit.register(lambda: print("running at exit:", worker.running))
+"""
+
+
+@pytest.mark.host
+def test_the_host_keeps_its_settings_and_a_started_worker_drains_at_exit(offline):
+    done = subprocess.run(
+        [sys.executable, "-c", HOST_APPLICATION, offline], capture_output=True, text=True, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    hello, at_exit = done.stdout.splitlines()
+    assert "hello" in hello
+    assert at_exit == "running at exit: False"
+    assert done.stderr.count("drained") == 2
+
+
+def test_worker_modules_use_the_library_logger():
+    modules = (Path(__file__).parents[3] / "worker").rglob("*.py")
+    assert [each.name for each in modules if "structlog.get_logger" in each.read_text()] == []
+
+
+def test_a_synchronous_worker_starts_once_and_stops_idempotently(offline):
+    failures = []
+    worker = serving(offline, on_failure=failures.append)
+    with worker:
+        with pytest.raises(RuntimeError, match="already started"):
+            worker.start()
+        assert worker.running
+    worker.stop()
+    assert (worker.running, worker.error, failures) == (False, None, [])
+
+
+def test_start_raises_configuration_errors_in_the_calling_thread(tmp_path):
+    with pytest.raises(Mistake, match="missing"):
+        serving(tmp_path / "missing.toml").start()
+
+
+@pytest.mark.parametrize("error", [LedgerBroken, RuntimeError], ids=["broken ledger", "attested"])
+def test_the_application_detects_a_stopped_worker(offline, monkeypatch, error):
+    run = Worker.run
+
+    async def stop_early(self):
+        if error is LedgerBroken:
+            raise LedgerBroken("disk full")
+        self.retire()
+        await run(self)
+
+    monkeypatch.setattr(Worker, "run", stop_early)
+    failures = SimpleQueue()
+    worker = serving(offline, on_failure=failures.put)
+    with worker:
+        assert failures.get(timeout=30) is worker.error
+        assert isinstance(worker.error, error)
+        assert not worker.running

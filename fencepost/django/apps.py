@@ -1,0 +1,26 @@
+"""Registers the connection hook and discovers tasks when Django starts."""
+
+import django
+from django.apps import AppConfig
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.utils.module_loading import autodiscover_modules
+
+from fencepost.django.connections import TaskConnections
+from fencepost.worker.task import around_task, process_setup
+
+
+class FencepostConfig(AppConfig):
+    """The Fencepost app. It has no models and starts no worker by itself."""
+
+    name = "fencepost.django"
+    label = "fencepost"
+
+    def ready(self) -> None:
+        """Import the task modules of every installed app."""
+        modules = getattr(settings, "FENCEPOST_TASK_MODULES", ["tasks"])
+        if not isinstance(modules, list | tuple) or not all(isinstance(each, str) for each in modules):
+            raise ImproperlyConfigured('FENCEPOST_TASK_MODULES must be a list of module names, such as ["tasks"]')
+        process_setup(django.setup)
+        around_task(TaskConnections)  # before discovery, so that it also wraps the project's own hooks
+        autodiscover_modules(*modules)

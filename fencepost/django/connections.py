@@ -1,0 +1,38 @@
+"""Gives each task its own database connections, and releases them when it finishes."""
+
+import asyncio
+
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from django import db
+
+from fencepost.worker.task import Run
+
+
+class TaskConnections:
+    """An `around_task` hook.
+
+    Django's connections belong to a thread, and a task's thread is never reused. So they are closed, or returned to
+    the pool, regardless of `CONN_MAX_AGE`.
+    """
+
+    def __init__(self, _run: Run) -> None:
+        self._orm_thread = ThreadSensitiveContext()
+
+    def __enter__(self) -> None:
+        db.close_old_connections()  # an isolated process may have connected while it imported the project
+
+    def __exit__(self, *_: object) -> None:
+        db.connections.close_all()
+
+    async def __aenter__(self) -> None:
+        # Like an ASGI request. Otherwise all tasks would queue for one thread and share its connection.
+        await self._orm_thread.__aenter__()
+
+    async def __aexit__(self, *_: object) -> None:
+        closing = asyncio.create_task(sync_to_async(db.connections.close_all)())  # noqa: TID251 - awaited below
+        try:
+            await asyncio.shield(closing)
+        except asyncio.CancelledError:  # a timeout at this moment must not leak the connection
+            await closing
+        finally:
+            await self._orm_thread.__aexit__(None, None, None)

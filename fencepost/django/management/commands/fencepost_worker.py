@@ -1,0 +1,48 @@
+"""`manage.py fencepost_worker`."""
+
+import platform
+from argparse import ArgumentParser
+from dataclasses import replace
+from pathlib import Path
+
+from django import db
+from django.core.management.base import BaseCommand, CommandError
+
+from fencepost.cluster.errors import Unfit
+from fencepost.config.files import load_worker
+from fencepost.errors import Exit, Mistake
+from fencepost.worker.task import registered
+
+
+class Command(BaseCommand):
+    """A worker that serves only tasks. Any number of them can share one configuration file."""
+
+    help = "Run this project's Fencepost tasks. SIGTERM or Ctrl-C waits for running tasks, then exits."
+
+    def add_arguments(self, parser: ArgumentParser) -> None:
+        """Declare the options."""
+        parser.add_argument(
+            "--config", type=Path, required=True, metavar="FILE", help="worker configuration (worker.toml)"
+        )
+        parser.add_argument(
+            "--hand-over", action="store_true", help="on shutdown, leave isolated tasks running for the next worker"
+        )
+
+    def handle(self, *_: object, config: Path | str, hand_over: bool, **__: object) -> None:
+        """Run the worker until it is stopped."""
+        if platform.system() != "Linux":
+            raise CommandError(f"Fencepost workers need Linux, and this is {platform.system()}")
+        if not registered():
+            raise CommandError("no tasks found; define a @fencepost.task in the tasks.py of an installed app")
+        from fencepost.process import worker_process  # noqa: PLC0415 - cannot be imported on other systems
+
+        db.connections.close_all()  # system checks may have connected, and no task runs its queries in this thread
+        try:
+            settings = replace(load_worker(Path(config)), serves=("task",), copies=True, users=frozenset())
+            status = worker_process.run(settings, hands_over=hand_over)
+        except Mistake as fault:
+            raise CommandError("\n".join(fault.lines), returncode=Exit.USAGE) from fault
+        except Unfit as fault:
+            raise CommandError(str(fault)) from fault
+        if status:
+            raise CommandError("the worker failed; see the log above", returncode=status)

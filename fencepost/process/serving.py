@@ -1,0 +1,128 @@
+"""`fencepost.serving`: starts and stops an embedded worker from asynchronous or synchronous code."""
+
+import asyncio
+import atexit
+import os
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import AsyncContextDecorator, AsyncExitStack
+from pathlib import Path
+from typing import Final
+
+from fencepost.process.embedded import run_embedded
+
+# `atexit` handlers run after thread pools have stopped accepting jobs, which would fail the tasks being drained.
+_before_exit: Final = getattr(threading, "_register_atexit", atexit.register)
+
+
+def serving(config: str | Path, *, on_failure: Callable[[BaseException], object] | None = None) -> "EmbeddedWorker":
+    """Return a worker for this application's tasks. Run it with `async with`, `with` or `start()`.
+
+    Any number of processes can share one configuration; each becomes a separate worker.
+
+    Args:
+        config: a `worker.toml`; `serves` and `users` are ignored.
+        on_failure: called on the worker's event loop, with the error, if the worker stops unexpectedly.
+    """
+    return EmbeddedWorker(config, on_failure)
+
+
+class EmbeddedWorker(AsyncContextDecorator):
+    """A worker inside an application. `async with` uses the current event loop; `with` and `start` use a thread.
+
+    Entering returns None, because Starlette treats any other value of a lifespan as request state. Starting raises
+    as `run_embedded` does.
+
+    Attributes:
+        error: why the worker stopped unexpectedly; otherwise None.
+    """
+
+    def __init__(self, config: str | Path, on_failure: Callable[[BaseException], object] | None) -> None:
+        self.error: BaseException | None = None
+        self._config = config
+        self._on_failure = on_failure
+        self._pid: int | None = None  # a forked child inherits this object, but not the worker
+        self._stack = AsyncExitStack()
+        self._thread: _WorkerThread | None = None
+
+    @property
+    def running(self) -> bool:
+        """Whether the worker is running in this process. It keeps running while the cluster is unreachable."""
+        return self._pid == os.getpid() and self.error is None
+
+    def start(self) -> None:
+        """Start the worker in a background thread. It drains at `stop` or at normal interpreter exit."""
+        thread = _WorkerThread(self)
+        thread.start()
+        try:
+            thread.ready.result()
+        except BaseException:
+            thread.drain()
+            raise
+        self._thread = thread
+        _before_exit(thread.drain)
+
+    def stop(self) -> None:
+        """Drain the worker that `start` started: wait `drain_s` for running tasks, then cancel them. Idempotent."""
+        if self._thread is not None:
+            self._thread.drain()
+
+    def __enter__(self) -> None:
+        self.start()
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    async def __aenter__(self) -> None:
+        if self._pid is not None:
+            raise RuntimeError("this worker is already started; stop it first, or call serving() again")
+        self.error = None
+        await self._stack.enter_async_context(run_embedded(self._config, self._record_failure))
+        self._pid = os.getpid()
+
+    async def __aexit__(self, *_: object) -> None:
+        try:
+            await self._stack.aclose()
+        finally:
+            self._pid = None
+
+    def _record_failure(self, error: BaseException) -> None:
+        self.error = error
+        if self._on_failure is not None:
+            self._on_failure(error)
+
+
+class _WorkerThread(threading.Thread):
+    """Runs a worker on a private event loop."""
+
+    def __init__(self, worker: EmbeddedWorker) -> None:
+        super().__init__(name="fencepost-worker", daemon=True)
+        self.ready = Future[None]()
+        self._worker = worker
+        self._pid = os.getpid()
+        self._until_cancelled = Future[None]()
+        self._drained = threading.Event()
+
+    def run(self) -> None:
+        try:
+            asyncio.run(self._serve())
+        except BaseException as error:
+            if self.ready.done():
+                self._worker.error = self._worker.error or error
+                raise
+            self.ready.set_exception(error)
+        finally:
+            self._drained.set()
+
+    async def _serve(self) -> None:
+        async with self._worker:
+            self.ready.set_result(None)
+            await asyncio.wait([asyncio.wrap_future(self._until_cancelled)])
+        self._drained.set()  # closing the loop waits for tasks that ignore cancellation; `drain` must not
+
+    def drain(self) -> None:
+        if self._pid == os.getpid():
+            self._until_cancelled.cancel()
+            if threading.current_thread() is not self:
+                self._drained.wait()
