@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint.ops import (
     CancelOp,
     ClaimOp,
     Delete,
+    EndPause,
     ForgetOperations,
     Materialise,
     Op,
@@ -166,7 +167,7 @@ class OwnedEpoch:
                 self.workers.wake_all()
             case Materialise() if answer.kind == "done" and op.schedule_id in fire_times:
                 self.fire_times.reach(op.schedule_id, fire_times[op.schedule_id])
-            case Apply() | SetEnabled() | Delete() | Materialise() | PinZone():
+            case Apply() | SetEnabled() | Delete() | Materialise() | PinZone() | EndPause():
                 changed = (key for key in answer.changed if key.startswith(_SCHEDULE))
                 self.fire_times.forget(key.removeprefix(_SCHEDULE) for key in changed)
             case AcceptClock() if not answer.again and self.reckoning is not None:

@@ -7,6 +7,7 @@ from fencepost.runner.checkpoint.ops import (
     ClaimOp,
     CloseOp,
     ClusterTrouble,
+    EndPause,
     FenceOp,
     LoseOp,
     Materialise,
@@ -26,7 +27,7 @@ def subject_of(op: Op) -> Subject:
     """Return what an operation is about, the same however often it is drafted anew: its kind and its row."""
     kind = type(op).__name__
     match op:
-        case Materialise() | Prune() | Overdue() | PinZone():
+        case Materialise() | Prune() | Overdue() | PinZone() | EndPause():
             return (kind, op.schedule_id)
         case ClaimOp() | FenceOp() | LoseOp():
             return (kind, op.run_id, str(op.attempt))

@@ -18,6 +18,7 @@ from fencepost.runner.checkpoint.ops import (
     AttestOp,
     CloseOp,
     Delete,
+    EndPause,
     ForgetOperations,
     Materialise,
     Op,
@@ -27,7 +28,7 @@ from fencepost.runner.checkpoint.ops import (
     SetFrozen,
 )
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable, Walk, claimable
 from fencepost.runner.checkpoint.tables.deliverable import Place, deliverable
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
@@ -39,7 +40,7 @@ from fencepost.runner.owner.quarantine import claim_of, plan_of, prune_of, subje
 from fencepost.runner.owner.retention import ScanResult, look
 from fencepost.runner.owner.troubles import Trouble, troubles
 from fencepost.runner.planning import due_schedules
-from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, bars, bars_of_edit, catch_up, due, walked
+from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, bars, due, walked
 from fencepost.runner.ports import Memory
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS, Match, Room, match, newborn, rooms
@@ -131,6 +132,7 @@ class View:
     overdue: tuple[str, ...]
     trouble: ClusterView | None
     expired: ScanResult | None
+    resuming: tuple[str, ...] = ()
 
 
 def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
@@ -183,6 +185,7 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
         trouble=(
             ClusterView(queries.waiting_pools(db), queries.drained(db), queries.troubles(db)) if wants.looks else None
         ),
+        resuming=tuple(coverage.expired_pauses(db, wants.now_ms, MAX_CLOSING)),
         expired=_expired(db, wants),
     )
 
@@ -395,12 +398,12 @@ def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, 
             continue
         if row.enabled and not owned.fire_times.knows(row):
             return False
-        next_ms = owned.fire_times.known[row.schedule_id].next_ms if row.enabled else None
+        next_ms = owned.fire_times.known[row.schedule_id].next_ms if row.enabled else view.head.restored_ms
         if next_ms is None or next_ms > now_ms:
             continue
         if len(found.slots) >= MAX_DRAINED + MAX_CATCH_UP or found.walked >= MAX_WALKED:
             return False
-        due_first, reached = catch_up(row, now_ms, bars_of_edit(view.head, now_ms))
+        due_first, reached = due_schedules.before_edit(row, view.head, now_ms, owned.cluster_version)
         found.slots += [Slot(op) for op in due_first]
         found.walked += walked(row, due_first)
         caught.add(row.schedule_id)
@@ -436,6 +439,7 @@ def _own(
     if not now.stepped:
         yield from (CloseOp(run_id) for run_id in view.closing)
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
+        yield from map(EndPause, view.resuming)
     if view.trouble is not None:
         yield from _troubles(view.trouble, owned, now, timing)
     planned: list[Materialise] = []

@@ -21,7 +21,7 @@ from fencepost.runner.calendar import (
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
 from fencepost.runner.checkpoint.ops import Materialise, PinZone
-from fencepost.runner.checkpoint.ops.versions import SINCE
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES, SINCE
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.schedule_spec import AnyOf, Every, window_ms
 from fencepost.worker.protocol import WebhookTarget
@@ -156,6 +156,21 @@ def catch_up(row: Schedule, now_ms: int, barred: Sequence[Bar] = ()) -> tuple[li
     if not row.enabled or row.has_run_out:
         return [], True
     planned, reached = _chain(row, now_ms, MAX_CHAINED, barred)
+    return [each.op for each in planned], reached
+
+
+def before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tuple[list[Materialise], bool]:
+    """Return what must be committed before an edit, and whether that is all of it.
+
+    A schedule that is disabled in a backup may have been enabled since, so its possible runs count toward `max_runs`.
+    """
+    if row.enabled:
+        return catch_up(row, now_ms, bars_of_edit(head, now_ms))
+    is_counted = row.spec.max_runs is not None and not row.has_run_out and row.deleted_ms is None
+    restored_ms = 0 if isinstance(row.spec.target, WebhookTarget) else head.restored_ms or 0
+    if version < OCCURRENCE_RULES or not is_counted or restored_ms <= row.watermark_ms:
+        return [], True
+    planned, reached = _chain(row, restored_ms, MAX_CHAINED, bars(head))
     return [each.op for each in planned], reached
 
 

@@ -4,7 +4,7 @@ from typing import Any
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.ops import Acquire, AdmitOp, ClaimOp, Command, Op, encode
+from fencepost.runner.checkpoint.ops import VERSION, Acquire, AdmitOp, ClaimOp, Command, Op, encode
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from tests.rigs.management import CLUSTER, FakeOwner, Voter, cluster, decoded
@@ -16,6 +16,8 @@ NAME = {"namespace": "demo", "name": "tick"}
 class LiveOwner(FakeOwner):
     """A loop without a cluster: each op is one command on the checkpoint itself."""
 
+    version = VERSION
+
     def live(self, voter: Voter) -> None:
         self.voter, self.machine = voter, voter.machine
         for table in ("head", "pools"):
@@ -26,7 +28,7 @@ class LiveOwner(FakeOwner):
 
     def commit(self, op: Op) -> OpResult:
         head = queries.head(self.voter.db)
-        command = Command(1, head.epoch, head.revision, self.voter.clock.now_ms, "node1", (op,))
+        command = Command(self.version, head.epoch, head.revision, self.voter.clock.now_ms, "node1", (op,))
         result = self.machine.apply(self.voter.db, encode(command))
         self.machine.flush(self.voter.db)
         self.machine.committed()

@@ -170,7 +170,7 @@ class Telling:
         return " ".join(f"{state}={n}" for state, n in runs.items()) or "nothing was open"
 
     def tell_rerun(self, words: Words) -> str:
-        return self._said(self.book.do(ops.Rerun(self._operation(words), self._run(words))))
+        return self._said(self.book.do(ops.Rerun(self._operation(words), self._run(words), force="force" in words)))
 
     def tell_redeliver(self, words: Words) -> str:
         redeliver = ops.Redeliver(self._operation(words), self._run(words), int(words["until"]))

@@ -7,6 +7,7 @@ from fencepost.runner.checkpoint.apply.limits import MAX_ATTESTED
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.ops import AttestIncarnationOp, AttestOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import attempt as attempts_of
 from fencepost.runner.checkpoint.states import attempt_commands as commands
@@ -15,7 +16,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import Denied
 from fencepost.runner.checkpoint.states.attempt_guards import unused_until_ms
 from fencepost.runner.checkpoint.states.attempt_numbers import numbered
 from fencepost.runner.checkpoint.states.evidence import ALIVE, word_of_life
-from fencepost.runner.checkpoint.tables import attestable
+from fencepost.runner.checkpoint.tables import attestable, coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import instant_text
 
@@ -45,7 +46,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
             detail["after"] = instant_text(unused_until_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
     detail = {"run_id": op.run_id, "attempt": op.attempt, "state": "Quiesced"}
-    return OpResult("done", detail={**detail, "run_state": settled.value})
+    return OpResult("done", detail={**detail, "run_state": settled.value, **_skipped_meanwhile(commit, [run])})
 
 
 def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
@@ -57,7 +58,7 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
     refusal = _refusal(commit, op)
     if refusal is not None:
         return refusal
-    attested = []
+    attested, runs = [], []
     for row in op.attempts:
         found = run_with_history(commit, row.run_id)
         assert found is not None, "it was listed a moment ago"
@@ -67,9 +68,25 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
         # Its revision was compared above; an attempt of the same run that came before may have moved it since.
         settled = _settled(commit, run, history, op, attempt.revision, attempt)
         assert isinstance(settled, RunState), settled
+        runs.append(run)
         attested.append({"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value})
     _retire(commit, op.worker, op.incarnation)
-    return OpResult("done", detail={"worker": op.worker, "incarnation": op.incarnation, "attested": attested})
+    detail = {"worker": op.worker, "incarnation": op.incarnation, "attested": attested}
+    return OpResult("done", detail={**detail, **_skipped_meanwhile(commit, runs)})
+
+
+def _skipped_meanwhile(commit: Commit, runs: Sequence[Run]) -> dict[str, object]:
+    """Return the reply's `skipped` field: per schedule, the occurrences skipped while these runs were open."""
+    if commit.version < OCCURRENCE_RULES:
+        return {}
+    oldest = {run.schedule_id: run for run in sorted(runs, key=lambda run: run.run_id, reverse=True)}
+    skipped = []
+    for run in sorted(oldest.values(), key=lambda run: (run.namespace, run.schedule)):
+        first_ms, last_ms, count = coverage.skipped_since(commit.tables, commit.head, run)
+        if count:
+            span = {"from": instant_text(first_ms), "to": instant_text(last_ms), "count": count}
+            skipped.append({"schedule": f"{run.namespace}/{run.schedule}", **span})
+    return {"skipped": skipped} if skipped else {}
 
 
 def _refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.apply import (
     freeze,
     idempotency,
     notices,
+    pause,
     pin_zone,
     prune,
     reopen,
@@ -193,6 +194,7 @@ _ORDINARY: Final[dict[type, Handler]] = {
     ops.Acquire: _acquire,
     ops.Materialise: materialise.materialise,
     ops.Prune: prune.prune,
+    ops.EndPause: pause.end_pause,
     ops.Overdue: notices.overdue,
     ops.PinZone: pin_zone.pin_zone,
     ops.ClusterTrouble: notices.of_cluster,
@@ -209,7 +211,7 @@ _ORDINARY: Final[dict[type, Handler]] = {
 """What the owner and its workers propose: the checkpoint itself tells a repetition."""
 _CHANGES: Final[dict[type, Handler]] = {
     ops.Apply: schedules.apply,
-    ops.SetEnabled: schedules.set_enabled,
+    ops.SetEnabled: pause.set_enabled,
     ops.Delete: schedules.delete,
     ops.DeleteEndpoint: endpoints.delete,
     ops.EnableEndpoint: endpoints.enable,

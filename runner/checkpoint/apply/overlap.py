@@ -5,8 +5,9 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
-from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, Schedule
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -28,6 +29,7 @@ class Placement(Struct, frozen=True, gc=False):
     beside: bool = False
     apart: bool = False
     skipped: Literal["overlap", "queue_full"] | None = None
+    backlog: Backlog | None = None
 
 
 @dataclass(slots=True)
@@ -43,6 +45,8 @@ class SlotState:
         waiting: runs that wait for those.
         beside: open runs beside the slot.
         delivers: its runs are deliveries of a webhook, which know no overlap.
+        backlog: how a run that joins the line is marked.
+        delayed: how many runs wait because of a backfill, while that overrides the policy; otherwise None.
     """
 
     policy: Overlap
@@ -53,11 +57,13 @@ class SlotState:
     waiting: int
     beside: int
     delivers: bool = False
+    backlog: Backlog | None = None
+    delayed: int | None = None
 
     @property
     def stops_others(self) -> bool:
         """Whether earlier runs have to make way."""
-        return self.held and self.policy == CANCEL_PREVIOUS
+        return self.held and self.policy == CANCEL_PREVIOUS and self.delayed is None
 
     def cleared(self, displaced: "Displaced") -> "SlotState":
         """Return the state once earlier runs were displaced: the batch waits for the run that still holds the slot."""
@@ -72,20 +78,29 @@ class SlotState:
         if self.delivers:
             return Placement(beside=True, apart=True)
         if self.policy == ALLOW and not caught_up:
-            if self.beside + self.taken >= self.most:
+            if self.beside + self.taken < self.most:
+                self.beside += 1
+                return Placement(beside=True)
+            if self.delayed is None or self.beside >= self.most:
                 return Placement(skipped="overlap")
-            self.beside += 1
-            return Placement(beside=True)
-        if self.held:
+        if self.delayed is not None:
+            if self.delayed >= MAX_WAITING:
+                return Placement(skipped="queue_full")
+            self.delayed += 1
+        elif self.held:
             if self.waiting >= self.room:
                 return Placement(skipped="queue_full" if self.policy == QUEUE_ALL else "overlap")
             self.waiting += 1
         found_free, self.taken = not self.taken, True
-        return Placement(holds_slot=found_free)
+        return Placement(holds_slot=found_free, backlog=self.backlog)
 
 
-def slot_state_of(commit: Commit, schedule: Schedule) -> SlotState:
-    """Return the state of a schedule's overlap slot as a batch finds it that falls due now."""
+def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bool = False) -> SlotState:
+    """Return the state of a schedule's overlap slot for a batch that starts at `at_ms`.
+
+    Args:
+        delayed: the batch follows a run of another schedule that a backfill delayed.
+    """
     spec, slot_run_id = schedule.spec, schedule.slot_run_id
     if isinstance(spec.target, WebhookTarget):
         return SlotState(ALLOW, 0, 0, taken=False, held=False, waiting=0, beside=0, delivers=True)
@@ -95,7 +110,29 @@ def slot_state_of(commit: Commit, schedule: Schedule) -> SlotState:
     room = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
     # With the slot a Pending run is the next: it waits only where there are others beside it, like the rest of the line.
     is_next = slot_run_id is not None and not line.beside and _is_pending(commit, slot_run_id)
-    return SlotState(spec.overlap, room, beside_limit(spec), taken, held, line.pending - is_next, line.beside)
+    slot = SlotState(spec.overlap, room, beside_limit(spec), taken, held, line.pending - is_next, line.beside)
+    if delayed or ((line.backfilled or line.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
+        slot.backlog, slot.delayed = "delayed", line.delayed
+    elif line.backfilled:
+        slot.backlog, slot.waiting = "delayed", slot.waiting - line.backfilled
+    return slot
+
+
+def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether an occurrence finds the slot taken only because of a backfill.
+
+    That includes a holder which the backfill delayed, unless live runs take so long that the occurrence would have
+    overlapped its predecessor anyway. Without that exception the line of such a schedule would never drain.
+    """
+    holder = None if schedule.slot_run_id is None else commit.cache.run(schedule.slot_run_id)
+    if holder is None or holder.backlog is None:
+        return False
+    if holder.backlog in BACKFILLED:
+        return True
+    attempts = commit.cache.attempts(holder.run_id)
+    elapsed_ms = commit.now_ms - attempts[0].claimed_ms if attempts else 0
+    duration_ms = max(elapsed_ms, slot_queue.previous_duration_ms(commit.tables, holder))
+    return commit.cache.line(schedule.schedule_id).newest_ms + duration_ms < at_ms
 
 
 def in_the_way(commit: Commit, schedule_id: str) -> str | None:

@@ -9,6 +9,7 @@ import msgspec
 from fencepost.runner.checkpoint.apply.expired import Past, PastRun, is_forgotten, past_of
 from fencepost.runner.checkpoint.ops import Prune
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import payloads, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
@@ -78,12 +79,11 @@ def _listed(keys: Sequence[str | int]) -> str:
 def _mark(commit: Commit, schedule: Schedule, past: Past) -> int:
     """Record the instant up to which the schedule's past is deleted, and return it.
 
-    It never passes the watermark of a schedule that is planned, or instants not planned yet would be lost. One that is
-    not planned has none to lose: its watermark comes along, so that nothing before the mark is planned afterwards.
-    That of a schedule that runs after another one only says from when on it does.
+    The mark never passes the watermark, or occurrences that were never planned would count as pruned. (Under cluster
+    version 1 it does for a disabled schedule.) The watermark of an `after` schedule is only its start, and no bound.
     """
     runs_after = isinstance(schedule.spec.trigger, After)
-    is_planned = schedule.enabled and not runs_after
+    is_planned = (schedule.enabled or commit.version >= OCCURRENCE_RULES) and not runs_after
     reached_ms = min(past.until_ms, schedule.watermark_ms) if is_planned else past.until_ms
     before = schedule.pruned_before_ms
     mark_ms = reached_ms if before is None else max(before, reached_ms)

@@ -5,10 +5,13 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, word_of_life
+from fencepost.runner.checkpoint.states.occurrence import Launch, predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.schedule_spec import window_ms
 
 
@@ -16,6 +19,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     """Run an occurrence of a command once more, now: same instant, same key, a new attempt with a higher fencing token.
 
     Its retries begin anew. Refused while anything of it is uncertain, and for one that succeeded unless that is meant.
+    A result from before a restore needs an override too: the run may have been rerun after the backup.
     """
     found = run_with_history(commit, op.run_id)
     if found is None:
@@ -26,6 +30,8 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     attempts = history.attempts
     alive = [word_of_life(attempt) for attempt in attempts if attempt.last_word == ALIVE]
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
+    has_rules = commit.version >= OCCURRENCE_RULES
+    is_stale = has_rules and predates_restore(commit.head, run)
     against = {
         "is_delivery": run.endpoint is not None,
         "uncertain": run.state in {RunState.UNKNOWN, RunState.CANCELLING},
@@ -33,6 +39,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         "schedule_deleted": schedule.deleted_ms is not None,
         "has_succeeded": succeeded and not op.succeeded,
         "still_alive": (bool(alive) or op.heard is not None) and op.despite is None,
+        Launch.POSSIBLE.value: is_stale and not (op.force or op.succeeded),
     }
     reason = next((reason for reason, holds in against.items() if holds), None)
     if reason is not None:
@@ -40,8 +47,10 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         heard = {"heard": op.heard or alive[-1]} if reason == "still_alive" else {}
         return OpResult("refused", reason, detail=detail | heard)
     despite = None if op.despite is None else f"despite what was heard: {op.despite}"
-    reopen = runs_of.Reopen(commit.now_ms + window_ms(schedule.spec) + 1)
-    return reopened(commit, run, history, reopen, Cause(op.operation.principal, "rerun", despite))
+    why = "; ".join(filter(None, (despite, "forced: restored" if is_stale else None))) or None
+    closes_ms = commit.now_ms + window_ms(schedule.spec) + 1 if run.backlog is None else LATEST_INSTANT_MS
+    reopen = runs_of.Reopen(closes_ms, skipped=has_rules)
+    return reopened(commit, run, history, reopen, Cause(op.operation.principal, "rerun", why))
 
 
 def reopened(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs_of.Reopen, cause: Cause) -> OpResult:

@@ -10,8 +10,10 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from fencepost.runner.checkpoint.apply.new_runs.materialise import count_for_dependants
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt_numbers import next_number
 from fencepost.runner.checkpoint.tables.cache import Cache
@@ -65,6 +67,8 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         run, history = found
         schedule = commit.cache.schedule(run.schedule_id)
         assert schedule is not None, "a run's schedule stays, as a tombstone at least"
+        if commit.version >= OCCURRENCE_RULES and run.scheduled_for_ms is not None:
+            count_for_dependants(commit, schedule, 1)
         command = runs_of.Restore(
             run_id=run_id,
             n=next_number(before, run, history.attempts),

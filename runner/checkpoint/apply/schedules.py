@@ -1,5 +1,6 @@
-"""Operators' changes of schedules and pools: apply, enable, disable, trigger, delete."""
+"""Operators' changes of schedules and pools: apply, trigger, delete."""
 
+import sqlite3
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final
@@ -21,14 +22,16 @@ from fencepost.runner.checkpoint.apply.new_runs.let_go import let_go
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, in_the_way, make_way, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
-from fencepost.runner.checkpoint.ops import Apply, Delete, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import payloads, queries
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
+from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.states import occurrence
+from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, forget_unused, keep
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.ids import NAME
-from fencepost.runner.schedule_spec import After, Every, OnNews, PoolSpec, ScheduleSpec, changed_keys
+from fencepost.runner.ids import NAME, instant_text
+from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol import CommandTarget
 
@@ -41,6 +44,11 @@ _BURY: Final = (
     "UPDATE schedules SET spec = ?, digest = ?, enabled = 0, deleted_ms = ?, tail_skip_ms = NULL, overdue_ms = NULL,"
     " definition_revision = ?, revision = ? WHERE schedule_id = ?"
 )
+_KEEP_DIGEST: Final = "UPDATE schedules SET deleted_digest = ?, resume_ms = NULL WHERE schedule_id = ?"
+_PUT_COVERAGE: Final = (
+    "UPDATE schedules SET created_ms = ?, retimed_ms = ?, served_until_ms = ?,"
+    " paused_ms = IIF(enabled, NULL, paused_ms), deleted_digest = NULL WHERE schedule_id = ?"
+)
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
@@ -49,6 +57,7 @@ DEFAULT_POOL_LIMIT: Final = 64
 DELETED: Final = "schedule_deleted"
 UNKNOWN_POOL: Final = "unknown_pool"
 HAS_DEPENDANTS: Final = "has_dependants"
+ALREADY_RAN: Final = "already_ran"
 RUNS_AFTER: Final = "runs_after"
 
 _INSERT_SCHEDULE: Final = (
@@ -84,6 +93,8 @@ def delete(commit: Commit, op: Delete) -> OpResult:
         spec = _encoder.encode(msgspec.structs.replace(schedule.spec, target=NO_TARGET, exclude=(), calendars=()))
         written = (spec, NO_DIGEST, commit.now_ms, commit.revision, commit.revision, schedule_id)
         commit.db.execute(_BURY, written)
+        if commit.version >= OCCURRENCE_RULES:
+            commit.db.execute(_KEEP_DIGEST, (schedule.digest, schedule_id))
         payloads.forget_unused(commit.db, schedule.digest)
         commit.note(f"schedule:{schedule_id}")
         commit.event(Cause(op.operation.principal, "delete", f"{op.namespace}/{op.name}"), to_state="deleted")
@@ -128,35 +139,6 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     return OpResult("done", detail={"pools": pools, "endpoints": sent_to, "schedules": outcomes})
 
 
-def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
-    """Start or stop the planning of a schedule. Its open runs go on; the answer counts them."""
-    schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
-    if schedule is None:
-        return OpResult("refused", NO_SUCH_SCHEDULE)
-    if schedule.deleted_ms is not None:
-        return OpResult("refused", DELETED)
-    if op.catch_up and isinstance(schedule.spec.trigger, After):
-        return OpResult("refused", RUNS_AFTER)
-    open_runs = queries.open_runs(commit.tables, schedule.schedule_id)
-    detail = {"schedule_id": schedule.schedule_id, "enabled": op.enabled, "open_runs": open_runs}
-    if schedule.enabled is op.enabled:
-        return OpResult("done", detail={**detail, "unchanged": True})
-    # A disabled schedule plans nothing. What fell due meanwhile is planned only where the operator asks for it.
-    from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
-    watermark_ms = max(schedule.watermark_ms, from_ms)
-    expected = notices.expected(schedule.spec, commit.now_ms, enabled=op.enabled)
-    commit.db.execute(
-        "UPDATE schedules SET enabled = ?, watermark_ms = ?, tail_skip_ms = NULL, well_ms = ?, overdue_ms = ?, revision = ?"
-        " WHERE schedule_id = ?",
-        (op.enabled, watermark_ms, *expected.values(), commit.revision, schedule.schedule_id),
-    )
-    commit.note(f"schedule:{schedule.schedule_id}")
-    done = "enable" if op.enabled else "disable"
-    why = f"{op.namespace}/{op.name}" + (", catching up" if op.enabled and op.catch_up else "")
-    commit.event(Cause(op.operation.principal, done, why), to_state=f"{done}d")
-    return OpResult("done", detail={**detail, "unchanged": False})
-
-
 def trigger(commit: Commit, op: Trigger) -> OpResult:
     """Create a manual run now; its trigger id is the operation key. Overlap applies to it unless the operation says `beside`.
 
@@ -177,7 +159,11 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
         return OpResult("refused", "trigger_exists")
     place, told = (Placement(beside=True, apart=True), {}) if op.beside else _place(commit, schedule, op)
     placement = NewRunPlacement(
-        skipped=place.skipped, holds_slot=place.holds_slot, beside=place.beside, apart=place.apart
+        skipped=place.skipped,
+        holds_slot=place.holds_slot,
+        beside=place.beside,
+        apart=place.apart,
+        backlog=place.backlog,
     )
     run = manual_run(commit, schedule, key, placement)
     holder = in_the_way(commit, schedule.schedule_id) if place.skipped else None
@@ -189,7 +175,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
 
 def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
     """Return where a manual run stands, and which earlier runs were cancelled or displaced for it."""
-    slot, told = slot_state_of(commit, schedule), dict[str, list[str]]()
+    slot, told = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
     if slot.stops_others:
         displaced = make_way(commit, schedule, op.operation.principal, f"triggered with key {op.operation.key}")
         slot, told = slot.cleared(displaced), displaced.detail
@@ -222,10 +208,30 @@ def _looked_at(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | l
             return _refused(reason, schedule="/".join(name), **named)
         if endpoints.is_unknown(commit, spec, sent_to):
             return _refused(endpoints.UNKNOWN_ENDPOINT, schedule="/".join(name))
+        if commit.version >= OCCURRENCE_RULES and not op.force:
+            repeated = repeated_one_shot(commit.tables, commit.head, spec, edit.stored, bounded=op.bounded)
+            if repeated is not None:
+                return repeated
         names.add(name)
         ids.add(spec.schedule_id)
         edits.append(edit)
     return edits
+
+
+def repeated_one_shot(
+    db: sqlite3.Connection, head: Head, spec: ScheduleSpec, stored: Schedule | None, *, bounded: bool
+) -> OpResult | None:
+    """Return the refusal of a past `at` for which another schedule ran, may have run or will run the same target.
+
+    Args:
+        bounded: the caller must not learn about other namespaces.
+    """
+    for at_ms in first_watermark.past_instants(spec, stored, head):
+        twin = coverage.twin_of(db, head, spec, at_ms, same_namespace=bounded)
+        if twin is not None:
+            name = f"{spec.namespace}/{spec.name}"
+            return _refused(ALREADY_RAN, schedule=name, scheduled_for=instant_text(at_ms), ran_as=twin)
+    return None
 
 
 def _fault_in_names(spec: ScheduleSpec, twice: bool, pools: Container[str]) -> str | None:  # noqa: FBT001 -- two calls
@@ -314,21 +320,23 @@ def _outcome(spec: ScheduleSpec, stored: Schedule | None) -> str:
 
 def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None, target: bytes) -> None:
     digest, now_ms = digest_of(target), commit.now_ms
-    watermark_ms = first_watermark.watermark_ms(spec, stored, commit.head)
-    keeps_anchor = stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger
-    keeps_anchor = keeps_anchor and isinstance(spec.trigger, Every)
-    anchor_ms = stored.anchor_ms if stored is not None and keeps_anchor else -(-now_ms // 1000) * 1000
     living = None if stored is None or stored.deleted_ms is not None else stored
     well_ms = now_ms if living is None or living.well_ms is None or living.spec.shadow else living.well_ms
     expected = notices.expected(spec, well_ms, enabled=living is None or living.enabled)
     defined = (_encoder.encode(spec), digest, overlap.beside_limit(spec), _listens(spec), *expected.values())
-    planned = (commit.revision, watermark_ms, anchor_ms, now_ms, commit.revision)
+    planned = (
+        commit.revision,
+        *first_watermark.planning_of(spec, stored, commit.head, commit.version),
+        commit.revision,
+    )
     db = commit.db
     if stored is None:
         named = (spec.schedule_id, spec.namespace, spec.name)
         db.execute(_INSERT_SCHEDULE, (*named, *defined, *planned))
     else:
         db.execute(_UPDATE_SCHEDULE, (*defined, *planned, spec.schedule_id))
+    if commit.version >= OCCURRENCE_RULES:
+        db.execute(_PUT_COVERAGE, (*occurrence.coverage_after(spec, stored, now_ms), spec.schedule_id))
     if _is_rule(spec):
         db.execute(_TELL_AGAIN, (spec.namespace,))
     if stored is None or stored.digest != digest:

@@ -51,11 +51,13 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Delete,
     DeleteEndpoint,
     EnableEndpoint,
+    EndPause,
     Materialise,
     Overdue,
     PinZone,
     Prune,
     SetEnabled,
+    SkipSlice,
     Trigger,
     Unplanned,
 )
@@ -81,6 +83,7 @@ __all__ = [
     "Delete",
     "DeleteEndpoint",
     "EnableEndpoint",
+    "EndPause",
     "FenceOp",
     "ForgetOperations",
     "JoinCredential",
@@ -104,6 +107,7 @@ __all__ = [
     "SetDrained",
     "SetEnabled",
     "SetFrozen",
+    "SkipSlice",
     "Trigger",
     "Unplanned",
     "decode",
@@ -149,6 +153,7 @@ Op = (
     | Materialise
     | Prune
     | Overdue
+    | EndPause
     | PinZone
     | ClusterTrouble
     | ClaimOp

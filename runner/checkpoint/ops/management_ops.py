@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.runner.schedule_spec import Missed
 
@@ -130,6 +130,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
         succeeded: also if it succeeded.
         despite: why nothing of it lives although the last word heard says so; None to be refused then.
         heard: the last word that the owner itself heard of the run, if it says that the work lives; the owner adds it.
+        force: also if it may have been rerun between a backup and its restore.
     """
 
     operation: Operation
@@ -137,6 +138,7 @@ class Rerun(Struct, frozen=True, tag="rerun"):
     succeeded: bool = False
     despite: str | None = None
     heard: str | None = None
+    force: bool | UnsetType = UNSET
 
 
 class AcceptClock(Struct, frozen=True, tag="accept_clock"):

@@ -6,7 +6,7 @@ Unix epoch, UTC (`_ms`).
 
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.schedule_spec import ClusterNewsKind, EndpointSpec, Missed, PoolSpec, ScheduleSpec
@@ -17,6 +17,7 @@ class Apply(Struct, frozen=True, tag="apply"):
 
     Attributes:
         bounded: the caller's credential is for some namespaces only, and what those hold is bounded.
+        force: run a past `at` even if another schedule ran the same target at that time.
     """
 
     operation: Operation
@@ -24,6 +25,7 @@ class Apply(Struct, frozen=True, tag="apply"):
     schedules: tuple[ScheduleSpec, ...]
     endpoints: tuple[EndpointSpec, ...] = ()
     bounded: bool = False
+    force: bool | UnsetType = UNSET
 
 
 class SetEnabled(Struct, frozen=True, tag="set_enabled"):
@@ -31,6 +33,7 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
 
     Attributes:
         catch_up: when it is enabled: what was due while it was disabled is planned after all, as `catch_up` says.
+        until_ms: when it is disabled: the time at which it is enabled again.
     """
 
     operation: Operation
@@ -38,6 +41,13 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
     name: str
     enabled: bool
     catch_up: bool = False
+    until_ms: int | UnsetType = UNSET
+
+
+class EndPause(Struct, frozen=True, tag="end_pause"):
+    """Enable a schedule whose `disable --until` has expired; refused (`not_yet`) otherwise."""
+
+    schedule_id: str
 
 
 class Delete(Struct, frozen=True, tag="delete"):
@@ -84,8 +94,26 @@ class Unplanned(Struct, frozen=True):
     why: Literal["excluded", "dst_gap"]
 
 
+class SkipSlice(Struct, frozen=True):
+    """Consecutive occurrences of a skip range that the calendar reproduces. It stays valid while the range grows.
+
+    Attributes:
+        first_ms: identifies the range.
+        offset: how many occurrences of the range precede the slice.
+        previous_ms: the last of those, or None.
+        instants: the slice, oldest first.
+        next_ms: the calendar's next occurrence after the slice, or None.
+    """
+
+    first_ms: int
+    offset: int
+    previous_ms: int | None
+    instants: tuple[int, ...]
+    next_ms: int | None
+
+
 class Backfill(Struct, frozen=True, tag="backfill"):
-    """Create runs for planned instants of the past that nothing is on record of; others are left alone and listed.
+    """Run past occurrences that never launched; the others are left alone and listed.
 
     Refused (`stale_plan`) unless `schedule_revision` is the row's: the instants are of one definition.
 
@@ -93,6 +121,10 @@ class Backfill(Struct, frozen=True, tag="backfill"):
         schedule_revision: revision that last changed the definition (not the row).
         instants: oldest first, none after the schedule's watermark.
         unplanned: those in between that do not run; they are only listed in the answer.
+        include_skipped: also run occurrences that were skipped, unless that was deliberate.
+        force: also run occurrences that may have run but have no recorded launch.
+        shifted: those of `instants` whose period may have been served at another time.
+        slices: where `instants` lie in skip ranges.
     """
 
     operation: Operation
@@ -101,6 +133,10 @@ class Backfill(Struct, frozen=True, tag="backfill"):
     schedule_revision: int
     instants: tuple[int, ...]
     unplanned: tuple[Unplanned, ...] = ()
+    include_skipped: bool | UnsetType = UNSET
+    force: bool | UnsetType = UNSET
+    shifted: tuple[int, ...] | UnsetType = UNSET
+    slices: tuple[SkipSlice, ...] | UnsetType = UNSET
 
 
 class Materialise(Struct, frozen=True, gc=False, tag="materialise"):

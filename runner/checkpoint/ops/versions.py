@@ -5,12 +5,24 @@ from typing import Final
 
 from msgspec import UNSET, Struct
 
+from fencepost.runner.checkpoint.ops import Apply, Backfill, EndPause, Rerun, SetEnabled, SkipSlice
 from fencepost.runner.checkpoint.ops.schedule_ops import PinZone
 from fencepost.worker.targets import WebhookTarget
 
 FIRST: Final = 1
+OCCURRENCE_RULES: Final = 2
+"""The cluster version from which operations obey `states.occurrence`."""
 
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
+    EndPause: 2,
+    SkipSlice: 2,
+    (Apply, "force"): 2,
+    (Backfill, "include_skipped"): 2,
+    (Backfill, "force"): 2,
+    (Backfill, "shifted"): 2,
+    (Backfill, "slices"): 2,
+    (Rerun, "force"): 2,
+    (SetEnabled, "until_ms"): 2,
     PinZone: 2,
     (WebhookTarget, "method"): 2,
 }

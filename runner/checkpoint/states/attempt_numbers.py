@@ -11,6 +11,8 @@ from fencepost.runner.checkpoint.records import Attempt, Head, Run
 
 OF_A_GENERATION: Final = 1_000_000
 """How many attempts of one run a generation may number: more than any run can have."""
+OF_AN_OVERRIDE: Final = 1_000
+"""How many attempt numbers are reserved for each forced backfill of pruned history."""
 MAX_GENERATION: Final = (2**31 - 1) // OF_A_GENERATION
 """Whoever reads numbers of attempts takes 31 bits."""
 
@@ -21,7 +23,16 @@ def next_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> int:
     assert instant_ms is not None, "a run has an instant or was triggered at one"
     may_be_forgotten = head.restored_ms is not None and instant_ms <= head.restored_ms
     first = (head.generation - 1) * OF_A_GENERATION + 1 if may_be_forgotten else 1
-    return max(first, last_number(attempts) + 1)
+    return max(first, last_number(attempts) + 1, run.reopened_after + 1)
+
+
+def forced_base(head: Head, forced_backfills: int) -> int:
+    """Return the number after which a pruned run that is created again numbers its attempts.
+
+    It has the id of the pruned run, whose attempts a worker's ledger or a remote engine may still remember.
+    """
+    block = 1 + forced_backfills % (OF_A_GENERATION // OF_AN_OVERRIDE - 1)
+    return (head.generation - 1) * OF_A_GENERATION + block * OF_AN_OVERRIDE
 
 
 def last_number(attempts: Sequence[Attempt]) -> int:

@@ -110,9 +110,11 @@ class Reopen(Struct, frozen=True, gc=False):
 
     Attributes:
         closes_ms: its new closing instant.
+        skipped: a Skipped command may be reopened too.
     """
 
     closes_ms: int
+    skipped: bool = False
 
 
 Command = Start | Settle | Cancel | Close | Displace | Restore | Reopen
@@ -208,7 +210,7 @@ def _excepted(history: RunHistory, command: Command) -> bool:
         case Start() | Settle():
             return False
         case Reopen():
-            skipped = conclude(history).state is _SKIPPED and not history.delivers
+            skipped = conclude(history).state is _SKIPPED and not history.delivers and not command.skipped
             return skipped or any(attempt.state in UNCERTAIN for attempt in history.attempts)
         case Displace():
             # A permit is out: this run is stopped by a cancel, not by taking its place.
@@ -261,7 +263,7 @@ def _settle(history: RunHistory, was: RunState, now_ms: int) -> RunHistory:
 
 
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
-    n = last_number(history.attempts)
+    n = max(last_number(history.attempts), history.reopened_after)
     return replace(history, cancelled=False, given_up=None, closes_ms=command.closes_ms, reopened_after=n)
 
 

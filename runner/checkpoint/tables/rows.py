@@ -34,6 +34,7 @@ RUN_COLUMNS: Final = ", ".join(
 SCHEDULE_COLUMNS: Final = (
     "spec, schedule_id, enabled, definition_revision, watermark_ms, anchor_ms, slot_run_id, revision,"
     " digest, tail_skip_ms, pruned_before_ms, deleted_ms, planned_runs, defined_ms, kept_runs, troubled_by, well_ms, overdue_ms,"
+    " created_ms, retimed_ms, served_until_ms, paused_ms, resume_ms, forced_backfills,"
     " zone_offsets"
 )
 
@@ -164,7 +165,7 @@ change_runs: Final[Change[Run]] = Change(
     "runs",
     ("run_id",),
     often=("state", "reason", "not_before_ms", "closing_ms", "cancelled", "closed", "ended_ms", "revision"),
-    seldom=("digest", "closes_ms", "reopened_after", "beside", "apart"),
+    seldom=("digest", "closes_ms", "reopened_after", "beside", "apart", "backlog"),
 )
 """All columns of a run that can change after it was made."""
 insert_attempts: Final[Write[Attempt]] = _insert("attempts", *Attempt.__struct_fields__)

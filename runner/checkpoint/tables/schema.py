@@ -26,6 +26,7 @@ CREATE TABLE pools (
 ) STRICT, WITHOUT ROWID"""
 
 # `digest` is of the target in `spec`. A deleted schedule keeps its row: the tombstone.
+# `deleted_digest`: the digest of the target that a tombstone had.
 # `defined_ms`: when its definition took effect.
 # `beside_limit`: the run with the slot is launched only while fewer runs than this are open beside it.
 # `tail_skip_ms`: first instant of the skip range that holds the newest planned instant, if that one was skipped.
@@ -41,6 +42,8 @@ CREATE TABLE schedules (
     listens INTEGER NOT NULL DEFAULT 0, troubled_by TEXT, well_ms INTEGER, overdue_ms INTEGER,
     revision INTEGER NOT NULL,
     zone_offsets TEXT,
+    created_ms INTEGER, retimed_ms INTEGER, served_until_ms INTEGER, paused_ms INTEGER, resume_ms INTEGER,
+    forced_backfills INTEGER, deleted_digest TEXT,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -82,6 +85,7 @@ CREATE TABLE runs (
     cancelled INTEGER NOT NULL, closed INTEGER NOT NULL,
     beside INTEGER NOT NULL, apart INTEGER NOT NULL DEFAULT 0, caught_up TEXT,
     created_ms INTEGER NOT NULL, ended_ms INTEGER, revision INTEGER NOT NULL,
+    backlog TEXT,
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
@@ -156,7 +160,7 @@ ATTESTABLE: Final = "(state = 'Unknown' OR (state = 'Cancelling' AND unresolved 
 
 NEXT_ATTEMPT: Final = (
     "(SELECT MAX(1 + IFNULL((SELECT MAX(n) FROM attempts WHERE attempts.run_id = runs.run_id), 0),"  # noqa: S608 -- constants alone
-    " IIF(IFNULL(runs.scheduled_for_ms, runs.triggered_ms) <= head.restored_ms,"
+    " runs.reopened_after + 1, IIF(IFNULL(runs.scheduled_for_ms, runs.triggered_ms) <= head.restored_ms,"
     f" (head.generation - 1) * {OF_A_GENERATION} + 1, 1)) FROM head WHERE id = 1)"
 )
 """SQL: the number that the next attempt of a run gets (`checkpoint.states.attempt_numbers` says the same; a test compares them)."""
@@ -177,6 +181,8 @@ CHANGES: Final = (
 )
 """SQL: the event tells what somebody asked for, or who came to own; all others follow from those, or from the clock."""
 
+LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
+"""SQL: the digest of a schedule's target, also after it was deleted."""
 PLANNED: Final = "enabled = 1 AND listens = 0"
 """SQL: the schedule plans work."""
 PLANS: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
@@ -244,6 +250,8 @@ _INDEXES: Final = (
     "CREATE INDEX runs_of_target ON runs (digest)",
     "CREATE INDEX schedules_of_target ON schedules (digest)",
     "CREATE INDEX schedules_overdue ON schedules (overdue_ms) WHERE overdue_ms IS NOT NULL",
+    "CREATE INDEX schedules_resuming ON schedules (resume_ms) WHERE resume_ms IS NOT NULL",
+    f"CREATE INDEX schedules_pruned ON schedules ({LAST_DIGEST}, pruned_before_ms) WHERE pruned_before_ms IS NOT NULL",
     "CREATE INDEX schedules_listening ON schedules (namespace, name) WHERE listens > 0",
     "CREATE INDEX schedules_troubled ON schedules (namespace, name) WHERE troubled_by IS NOT NULL",
     "CREATE INDEX schedules_listed ON schedules (listens, deleted_ms, namespace, name, enabled, troubled_by)",
@@ -258,6 +266,7 @@ _INDEXES: Final = (
     f"CREATE INDEX attempts_attestable ON attempts (worker, incarnation, run_id, n) WHERE {ATTESTABLE}",
     "CREATE INDEX operations_by_age ON operations (kept_from_ms)",
     "CREATE INDEX events_of_backups ON events (revision, ordinal) WHERE op = 'backup'",
+    "CREATE INDEX events_of_deletions ON events (why, at_ms) WHERE op = 'delete'",
     "CREATE INDEX events_of_freezes ON events (revision, ordinal) WHERE op = 'freeze'",
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",

@@ -6,14 +6,14 @@ import sqlite3
 from dataclasses import dataclass
 from typing import Final
 
-from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
 from fencepost.runner.checkpoint.tables.schema import BESIDE, IN_LINE
 
 _PENDING: Final = RunState.PENDING
 _COUNTS: Final = (
-    "SELECT beside, state = 'Pending', COUNT(*) FROM runs"
-    " WHERE schedule_id = ? AND ended_ms IS NULL AND apart = 0 GROUP BY 1, 2"
+    "SELECT beside, state = 'Pending', backlog, COUNT(*) FROM runs"
+    " WHERE schedule_id = ? AND ended_ms IS NULL AND apart = 0 GROUP BY 1, 2, 3"
 )
 _NEWEST: Final = "SELECT IFNULL(MAX(scheduled_for_ms), -1) FROM runs WHERE schedule_id = ?"
 # What is uncertain without the slot (a restore leaves such runs) may be alive: it comes before what may be launched.
@@ -33,12 +33,16 @@ class Line:
         pending: of those, how many are Pending.
         beside: beside the slot, as far as overlap counts them.
         newest_ms: no planned instant after this one has a run.
+        backfilled: of those in line, how many a backfill created.
+        delayed: of those in line, how many queued behind a backfill.
     """
 
     in_line: int
     pending: int
     beside: int
     newest_ms: int
+    backfilled: int = 0
+    delayed: int = 0
 
     def count(self, run: Run, by: int) -> None:
         """Count a run as it stands: in with 1, out with -1."""
@@ -49,16 +53,22 @@ class Line:
         else:
             self.in_line += by
             self.pending += by if run.state is _PENDING else 0
+            if run.backlog == "delayed":
+                self.delayed += by
+            elif run.backlog is not None:
+                self.backfilled += by
 
 
 def line_of(db: sqlite3.Connection, schedule_id: str) -> Line:
     """Return how many runs of a schedule are open, where they stand, and which is the newest on record."""
     counts = db.execute(_COUNTS, (schedule_id,)).fetchall()
-    in_line = [(pending, count) for beside, pending, count in counts if not beside]
+    in_line = [(pending, count) for beside, pending, _, count in counts if not beside]
     return Line(
         in_line=sum(count for _, count in in_line),
         pending=sum(count for pending, count in in_line if pending),
-        beside=sum(count for beside, _, count in counts if beside),
+        beside=sum(count for beside, _, _, count in counts if beside),
+        backfilled=sum(count for _, _, backlog, count in counts if backlog in BACKFILLED),
+        delayed=sum(count for _, _, backlog, count in counts if backlog == "delayed"),
         newest_ms=db.execute(_NEWEST, (schedule_id,)).fetchone()[0],
     )
 
@@ -70,9 +80,20 @@ def next_in_line(db: sqlite3.Connection, schedule_id: str) -> str | None:
 
 
 def line(db: sqlite3.Connection, schedule_id: str) -> list[str]:
-    """Return the Pending runs of a schedule that have its slot or wait for it, oldest first."""
-    pending = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_LINE} AND state = 'Pending' ORDER BY run_id"
+    """Return the Pending runs of a schedule that have its slot or wait for it, oldest first, except backfilled ones."""
+    live = "state = 'Pending' AND IFNULL(backlog, 'delayed') = 'delayed'"
+    pending = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_LINE} AND {live} ORDER BY run_id"
     return [row[0] for row in db.execute(pending, (schedule_id,))]
+
+
+def previous_duration_ms(db: sqlite3.Connection, run: Run) -> int:
+    """Return how long the planned run before this one held the slot, if it was delayed too; otherwise 0."""
+    previous = (
+        "SELECT IIF(backlog = 'delayed', ended_ms - (SELECT MIN(claimed_ms) FROM attempts WHERE run_id = runs.run_id), 0)"
+        " FROM runs WHERE schedule_id = ? AND scheduled_for_ms < ? ORDER BY scheduled_for_ms DESC LIMIT 1"
+    )
+    found = db.execute(previous, (run.schedule_id, run.scheduled_for_ms)).fetchone()
+    return 0 if found is None else found[0] or 0
 
 
 def open_beside(db: sqlite3.Connection, schedule_id: str) -> list[str]:

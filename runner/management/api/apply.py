@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
@@ -14,9 +14,11 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply import after, quota
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
+from fencepost.runner.checkpoint.apply.schedules import ALREADY_RAN, repeated_one_shot
 from fencepost.runner.checkpoint.ops import Apply, Operation
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import demand
 from fencepost.runner.management.api.replies import CONFLICT, TITLES, WORDS, sentence
 from fencepost.runner.management.api.request_kinds import Calls, Change, DrawId, Read, Steps
@@ -80,18 +82,19 @@ class Wanted:
     """The schedules, pools and endpoints that a body names, checked without the checkpoint; schedules have no id yet.
 
     Attributes:
-        bounded: as in `Apply`.
+        bounded: as in `Apply`, and so is `force`.
     """
 
     pools: tuple[PoolSpec, ...]
     schedules: tuple[ScheduleSpec, ...]
     endpoints: tuple[EndpointSpec, ...]
     bounded: bool = False
+    force: bool = False
 
     def op(self, operation: Operation, draw_id: DrawId) -> Apply:
         """Return the op, each schedule with a fresh id in case its name was never seen."""
         schedules = tuple(replace(each, schedule_id=draw_id()) for each in self.schedules)
-        return Apply(operation, self.pools, schedules, self.endpoints, self.bounded)
+        return Apply(operation, self.pools, schedules, self.endpoints, self.bounded, force=self.force or UNSET)
 
 
 def check(body: ApplyBody, principal: Principal) -> None:
@@ -120,7 +123,7 @@ def check(body: ApplyBody, principal: Principal) -> None:
         raise _problem(unusable) from unusable
 
 
-def preview(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool) -> Steps[Read]:
+def preview(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
     """Return the steps to what an apply of a checked body would do to this checkpoint, `PreviewForm`.
 
     Raises:
@@ -128,11 +131,11 @@ def preview(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool) -> Steps[R
             has, or nothing of it would have run when the checkpoint last changed (an apply reads a clock, and may find
             more). 409: a namespace has no room for it.
     """
-    what = yield from _wanted(body, bounded=bounded)
-    return Read(partial(_preview, what=what), of_calls=True)
+    what = yield from _wanted(body, bounded=bounded, force=force)
+    return Read(partial(_preview, what=what), of_calls=True, of_clock=True)
 
 
-def ahead(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool) -> Steps[Read]:
+def ahead(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
     """Return the steps to the change that a checked body asks for: something of each schedule must be left to run.
 
     Args:
@@ -142,8 +145,8 @@ def ahead(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool) -> Steps[Rea
     Raises:
         Problem: 422: a schedule is not valid, or has nothing left to run; it names the first one.
     """
-    what = yield from _wanted(body, bounded=bounded)
-    return Read(partial(_ahead, what=what), of_calls=True)
+    what = yield from _wanted(body, bounded=bounded, force=force)
+    return Read(partial(_ahead, what=what), of_calls=True, of_clock=True)
 
 
 def nothing(operation: Operation, _: DrawId) -> Apply:
@@ -151,7 +154,7 @@ def nothing(operation: Operation, _: DrawId) -> Apply:
     return Apply(operation, (), ())
 
 
-def _wanted(body: ApplyBody, *, bounded: bool) -> Steps[Wanted]:
+def _wanted(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Wanted]:
     """Check every part of a body by itself, a calendar or a schedule at a time."""
     calendars = Calendars()
     found: list[ScheduleSpec] = []
@@ -170,7 +173,9 @@ def _wanted(body: ApplyBody, *, bounded: bool) -> Steps[Wanted]:
         yield
     found += map(_rule, body.notify)
     endpoints = tuple(map(_endpoint, body.endpoints))
-    return Wanted(tuple(PoolSpec(each.name, each.limit) for each in body.pools), tuple(found), endpoints, bounded)
+    return Wanted(
+        tuple(PoolSpec(each.name, each.limit) for each in body.pools), tuple(found), endpoints, bounded, force
+    )
 
 
 def _endpoint(body: EndpointBody) -> EndpointSpec:
@@ -187,7 +192,7 @@ def _rule(body: NotifyBody) -> ScheduleSpec:
         raise _problem(Unusable(f"notify {body.home}/{body.name}", _at(fault.keys, str(fault)))) from fault
 
 
-def _preview(db: sqlite3.Connection, what: Wanted, calls: Calls) -> Steps[PreviewForm]:
+def _preview(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) -> Steps[PreviewForm]:
     rows = _rows(db, what)
     fault = after.fault(db, zip(what.schedules, rows, strict=True))
     if fault is not None:
@@ -200,12 +205,32 @@ def _preview(db: sqlite3.Connection, what: Wanted, calls: Calls) -> Steps[Previe
         full = quota.refusal(db, growths)
         if full is not None:
             raise Problem(CONFLICT, TITLES[CONFLICT], sentence(quota.NAMESPACE_FULL, full.detail), "not_done")
-    return _previewed(what, limits, head, rows, sent_to, _warnings(what, rows, calls))
+    warnings = _warnings(what, rows, calls) + _check_past(db, what, rows, now_ms)
+    return _previewed(what, limits, head, rows, sent_to, warnings)
 
 
-def _ahead(db: sqlite3.Connection, what: Wanted, calls: Calls) -> Steps[Change]:
+def _ahead(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) -> Steps[Change]:
     rows = _rows(db, what)
-    return _looked_ahead(what, queries.head(db), rows, _warnings(what, rows, calls))
+    warnings = _warnings(what, rows, calls) + _check_past(db, what, rows, now_ms)
+    return _looked_ahead(what, queries.head(db), rows, warnings)
+
+
+def _check_past(db: sqlite3.Connection, what: Wanted, rows: Sequence[Schedule | None], now_ms: int) -> list[str]:
+    """Return a warning for each schedule with a past `at` that would be due immediately.
+
+    Raises:
+        Problem: 409: another schedule ran the same target at that time. The state machine checks this again.
+    """
+    head, warnings = queries.head(db), list[str]()
+    head = replace(head, now_ms=max(head.now_ms, now_ms))
+    for spec, row in zip(what.schedules, rows, strict=True):
+        repeated = None if what.force else repeated_one_shot(db, head, spec, row, bounded=what.bounded)
+        if repeated is not None:
+            raise Problem(CONFLICT, TITLES[CONFLICT], sentence(ALREADY_RAN, repeated.detail), "not_done")
+        if past := first_watermark.past_instants(spec, row, head):
+            times = instant_text(past[0]) + (f" (and {len(past) - 1} more)" if past[1:] else "")
+            warnings.append(f"{spec.namespace}/{spec.name}: at {times} is in the past, so it is due immediately")
+    return warnings
 
 
 def _warnings(what: Wanted, rows: Sequence[Schedule | None], calls: Calls) -> list[str]:

@@ -1,46 +1,70 @@
 """Backfill: turns a span of time into the op that makes runs of its past instants, or into a preview of each."""
 
 import sqlite3
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType, convert
+from msgspec.structs import replace
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
-from fencepost.runner.checkpoint.apply.new_runs.backfill import DELETED, left_alone, no_backfill
+from fencepost.runner.checkpoint.apply.new_runs.backfill import (
+    DELETED,
+    backfillable_until_ms,
+    no_backfill,
+    select,
+    select_v1,
+)
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
 from fencepost.runner.checkpoint.ops import Backfill, Operation, Unplanned
-from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import instant_text
+from fencepost.runner.management.api import calendar_evidence
+from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.parameters import bad, moment_of
 from fencepost.runner.management.api.replies import WORDS
-from fencepost.runner.management.api.request_kinds import Change, DeferredChange, DrawId, ParsedRequest, Read, Steps
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
 from fencepost.runner.management.forms.requests import BackfillBody
 
-STEP: Final = 20  # instants worked out before everything else has a turn
+_UNSENT: Final = Operation("", "", "")
+"""Stands in for the caller until the operation is submitted."""
 
 
 class LeftForm(Struct, frozen=True):
-    """A planned instant that a backfill leaves alone, and why: what is on record of it, or the rule that decided."""
+    """An occurrence that the backfill does not run, with the reason."""
 
     scheduled_for: str
     why: str
 
 
+class UnresolvedForm(Struct, frozen=True, rename={"first": "from", "last": "to"}):
+    """Skipped occurrences between two times that cannot be replayed because their original times are unknown."""
+
+    first: str
+    last: str
+    count: int
+    why: str
+
+
 class BackfillForm(Struct, frozen=True, kw_only=True):
-    """What a backfill would do; `dry_run` writes nothing.
+    """The result of a backfill dry run, which changes nothing.
 
     Attributes:
-        creates: the instants that would get a run, oldest first.
+        creates: the occurrences that would get a run, oldest first.
+        before_creation: how many of them predate the schedule.
     """
 
     dry_run: Literal[True] = True
     creates: list[str]
     left: list[LeftForm]
+    before_creation: int | UnsetType = UNSET
+    unresolved: list[UnresolvedForm] | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +81,6 @@ class Span:
 class Found:
     """What one definition of a schedule plans in a span, oldest first."""
 
-    schedule: Schedule
     instants: tuple[int, ...]
     unplanned: tuple[Unplanned, ...]
 
@@ -81,49 +104,78 @@ def parsed(body: BackfillBody) -> ParsedRequest:
         Problem: 400: it names no span of time.
     """
     span = span_of(body.namespace, body.name, body.first, body.last)
+    query = partial(_read, body=body, span=span)
     if body.dry_run:
-        return Read(partial(_rehearsed, span=span))
-    nothing = Change(lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()))
-    return DeferredChange(partial(_deferred, span=span), again=nothing)
+        return Read(query)
+    nothing = Change(lambda operation, _: Backfill(operation, span.namespace, span.name, 0, ()), explain=_warnings)
+    return DeferredChange(query, again=nothing)
 
 
-def _deferred(db: sqlite3.Connection, span: Span) -> Steps[Change]:
-    return _change(span, _schedule(db, span), queries.head(db).now_ms)
+def _read(db: sqlite3.Connection, body: BackfillBody, span: Span) -> Steps[Read]:
+    """Read the records that name occurrences which the current calendar may not yield."""
+    schedule, now_ms = _schedule(db, body), queries.head(db).now_ms
+    if not (body.include_skipped or body.force):
+        return _plan(body, span, schedule, now_ms, (), set())
+    within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
+    skips = coverage.skips_within(db, schedule.schedule_id, *within)
+    recorded = {at_ms for skip in skips for at_ms in (skip.first_ms, skip.last_ms)}
+    recorded.update(coverage.runs_within(db, schedule.schedule_id, RunState.SKIPPED, *within))
+    if (upstream := coverage.upstream_of(db, schedule)) is not None:
+        recorded.update(coverage.runs_within(db, upstream.schedule_id, RunState.SUCCEEDED, *within))
+    return _plan(body, span, schedule, now_ms, skips, {at for at in recorded if span.first_ms <= at <= span.last_ms})
 
 
-def _change(span: Span, schedule: Schedule, now_ms: int) -> Steps[Change]:
+def _plan(
+    body: BackfillBody, span: Span, schedule: Schedule, now_ms: int, skips: Sequence[SkipRange], recorded: set[int]
+) -> Steps[Read]:
     found = yield from _planned(span, schedule, now_ms)
+    unplanned = {each.at_ms for each in found.unplanned}
+    planned = sorted({*found.instants, *unplanned})
+    everything = sorted(recorded.union(planned))
+    if len(everything) > MAX_WAITING:
+        raise too_many(span, everything[MAX_WAITING])
+    slices = yield from calendar_evidence.slices_of(schedule, skips, planned)
+    op = Backfill(
+        _UNSENT,
+        span.namespace,
+        span.name,
+        schedule.definition_revision,
+        tuple(at_ms for at_ms in everything if at_ms not in unplanned),
+        found.unplanned,
+        include_skipped=body.include_skipped or UNSET,
+        force=body.force or UNSET,
+        slices=slices or UNSET,
+    )
+    return Read(partial(_decide, body=body, op=op, planned=planned))
 
-    def build(operation: Operation, _: DrawId) -> Backfill:
-        revision = schedule.definition_revision
-        return Backfill(operation, span.namespace, span.name, revision, found.instants, found.unplanned)
 
-    return Change(build)
-
-
-def _rehearsed(db: sqlite3.Connection, span: Span) -> Steps[Read]:
-    return _rehearsal(span, _schedule(db, span), queries.head(db).now_ms)
-
-
-def _rehearsal(span: Span, schedule: Schedule, now_ms: int) -> Steps[Read]:
-    found = yield from _planned(span, schedule, now_ms)
-    return Read(partial(_verdicts, span=span, found=found))
-
-
-def _verdicts(db: sqlite3.Connection, span: Span, found: Found) -> BackfillForm:
-    """Return for each instant what a backfill would do, by the same rules."""
-    schedule, head = _schedule(db, span), queries.head(db)
-    if schedule.definition_revision != found.schedule.definition_revision:
+def _decide(db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: Sequence[int]) -> BackfillForm | Change:
+    """Return the change, or for a dry run the result that the state machine's own selection gives."""
+    schedule, head = _schedule(db, body), queries.head(db)
+    if schedule.definition_revision != op.schedule_revision:
         raise Problem(409, "Conflict", f"Refused: {WORDS['stale_plan']}.", "not_done")
-    creates: list[str] = []
-    left: list[tuple[int, str]] = [(each.at_ms, each.why) for each in found.unplanned]
-    for at_ms in found.instants:
-        why = left_alone(db, head, schedule, at_ms)
-        if why is None:
-            creates.append(instant_text(at_ms))
-        else:
-            left.append((at_ms, why))
-    return BackfillForm(creates=creates, left=[LeftForm(instant_text(at_ms), why) for at_ms, why in sorted(left)])
+    shifted = calendar_evidence.shifted(db, schedule, planned)
+    op = replace(op, shifted=tuple(sorted(shifted)))
+    selection = select(db, head, schedule, op)
+    if body.dry_run:
+        creates = [instant_text(at_ms) for at_ms in selection.chosen]
+        return convert({"creates": creates, **selection.report, **_warnings(selection.report)}, BackfillForm)
+    # A set field needs cluster version 2, so an older cluster refuses exactly the backfills that it would get wrong.
+    if not shifted and select_v1(db, head, schedule, op).chosen.keys() <= selection.chosen.keys():
+        op = replace(op, shifted=UNSET)
+    return Change(lambda operation, _: replace(op, operation=operation), _warnings(selection.report), explain=_warnings)
+
+
+def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
+    count = report.get("before_creation")
+    if not count:
+        return {}
+    subject, them = ("1 occurrence predates", "it") if count == 1 else (f"{count} occurrences predate", "them")
+    return {
+        "warnings": [
+            f"{subject} this schedule; another scheduler, or a schedule with another name, may have run {them}"
+        ]
+    }
 
 
 def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
@@ -134,9 +186,11 @@ def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
     """
     instants: list[int] = []
     unplanned: list[Unplanned] = []
-    reached_ms = min(schedule.watermark_ms, now_ms)
+    reached_ms = backfillable_until_ms(schedule, now_ms)
     try:
-        for each in occurrences(timing_of(schedule.spec, schedule.anchor_ms), span.first_ms - 1):
+        for each in occurrences(
+            timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets), span.first_ms - 1
+        ):
             if each.at_ms > span.last_ms:
                 break
             if each.at_ms > reached_ms:
@@ -151,14 +205,14 @@ def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
                 yield
     except BadExpression as fault:
         raise refused(str(fault)) from fault
-    return Found(schedule, tuple(instants), tuple(unplanned))
+    return Found(tuple(instants), tuple(unplanned))
 
 
-def _schedule(db: sqlite3.Connection, span: Span) -> Schedule:
-    row = queries.schedule_named(db, span.namespace, span.name)
+def _schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
+    row = queries.schedule_named(db, body.namespace, body.name)
     if row is None:
         raise Problem(404, "Not Found", f"Refused: {WORDS[NO_SUCH_SCHEDULE]}.", "not_done")
-    against = DELETED if row.deleted_ms is not None else no_backfill(row)
+    against = DELETED if row.deleted_ms is not None else no_backfill(row, replays=body.include_skipped or body.force)
     if against is not None:
         raise Problem(409, "Conflict", f"Refused: {WORDS[against]}.", "not_done")
     return row

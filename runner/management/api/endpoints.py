@@ -5,6 +5,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final, TypeVar
 
+from msgspec import UNSET
+
 from fencepost.cluster.http.auth import digest_of
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
@@ -61,6 +63,7 @@ from fencepost.runner.management.forms.requests import (
     BackfillBody,
     BackupBody,
     CancelBody,
+    DisableBody,
     EmptyBody,
     EnableBody,
     JoinBody,
@@ -242,13 +245,14 @@ def _why(request: Request) -> ParsedRequest:
 
 
 def _apply(request: Request) -> ParsedRequest:
-    known(request, {"dry_run"})
+    known(request, {"dry_run", "force"})
     body = body_of(request, ApplyBody)
     check(body, request.principal)
     bounded = request.principal.namespaces is not None
+    force = parameters.flag(request, "force")
     if parameters.flag(request, "dry_run"):
-        return Read(partial(preview, body=body, bounded=bounded))
-    return DeferredChange(partial(ahead, body=body, bounded=bounded), again=Change(nothing))
+        return Read(partial(preview, body=body, bounded=bounded, force=force))
+    return DeferredChange(partial(ahead, body=body, bounded=bounded, force=force), again=Change(nothing))
 
 
 def _trigger(request: Request) -> ParsedRequest:
@@ -264,8 +268,11 @@ def _enable(request: Request) -> ParsedRequest:
 
 
 def _disable(request: Request) -> ParsedRequest:
-    name = _of_schedule(request, ScheduleName)
-    return Change(lambda operation, _: SetEnabled(operation, name.namespace, name.name, enabled=False))
+    body = _of_schedule(request, DisableBody)
+    until_ms = UNSET if body.until is None else parameters.moment_of(body.until, "until")
+    return Change(
+        lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=False, until_ms=until_ms)
+    )
 
 
 def _backfill(request: Request) -> ParsedRequest:
@@ -309,7 +316,11 @@ def _rerun(request: Request) -> ParsedRequest:
     known(request, set())
     body = body_of(request, RerunBody)
     check_statement(body)
-    return Change(lambda operation, _: Rerun(operation, body.run_id, body.succeeded, body.despite_evidence))
+    return Change(
+        lambda operation, _: Rerun(
+            operation, body.run_id, body.succeeded, body.despite_evidence, force=body.force or UNSET
+        )
+    )
 
 
 def _redeliver(request: Request) -> ParsedRequest:

@@ -47,10 +47,14 @@ UNPROCESSABLE: Final = frozenset(
         "too_many_instants",
         "unknown_endpoint",
         "unknown_pool",
+        "until_has_passed",
     }
 )
 WORDS: Final = MappingProxyType(
     {
+        "already_ran": "another schedule already ran, or may have run, the same target at this past `at`; use a later time, or apply with --force to run it again",
+        "may_have_run": "this result was restored from a backup, so the run may have run again since; check its effects, then use --force",
+        "until_has_passed": "--until is in the past; give a future time",
         "at_has_passed": "every instant of its `at` is longer ago than its catch-up window (1 h unless it says otherwise), or not later than what the schedule has planned already; write a later one",
         "credential_exists": "there is one of that name; `fencepost credential rotate` renews it, `credential revoke` ends it",
         "invitation_ended": "the invitation has ended; `fencepost credential rotate` makes another one",
@@ -87,7 +91,7 @@ WORDS: Final = MappingProxyType(
         "other_kind": "a schedule and a rule of notices cannot have one name; `fencepost delete` the one that is there, or name this one otherwise",
         "out_of_range": "a number or an instant in it is beyond what can be meant",
         "row_changed": "the attempt has changed since it was read; read it again before attesting",
-        "runs_after": "it runs after another schedule and has no instants of its own; `fencepost trigger` runs it now, and a backfill of that other one makes it follow",
+        "runs_after": "it runs after another schedule and has no instants of its own; `fencepost trigger` runs it now, and a backfill of that other one makes it follow; `backfill --include-skipped` runs the occurrences that only this schedule missed",
         "runs_after_itself": f"schedules would run after each other in a circle, or more than {MAX_CHAIN} in a row; give one of them a `cron`",
         "schedule_deleted": "the schedule was deleted; apply it again to bring it back",
         "stale_plan": "the schedule was changed since its instants were worked out; ask again",
@@ -178,7 +182,11 @@ def uncertain(detail: str) -> Problem:
 
 def sentence(reason: str, detail: Mapping[str, object]) -> str:
     """Return why the checkpoint refused something, for a person."""
-    named = [f"{key} {detail[key]}" for key in ("schedule", "pool", "run_id", "state") if key in detail]
+    named = [
+        f"{key} {detail[key]}"
+        for key in ("schedule", "pool", "run_id", "state", "scheduled_for", "ran_as")
+        if key in detail
+    ]
     about = f" ({', '.join(named)})" if named else ""
     heard = f"; heard: {detail['heard']}" if "heard" in detail else ""
     after = f"; that is after {detail['after']}" if "after" in detail else ""

@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar
 
 from fencepost.runner.checkpoint.ops import Op, Operation
 from fencepost.runner.workers.task_fit import CallTrouble
@@ -42,10 +42,12 @@ class Read:
 
     Attributes:
         of_calls: the query is also given `Calls`, as `calls`.
+        of_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time stands still while it is idle.
     """
 
     query: Callable[..., object]
     of_calls: bool = False
+    of_clock: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,11 +57,13 @@ class Change:
     Attributes:
         says: what the answer to a change that was done says, whatever was done.
         certificate_request: of a host that joins; the answer brings the certificate.
+        explain: derives further fields of the answer from the committed result.
     """
 
     build: Callable[[Operation, DrawId], Op]
     says: Mapping[str, object] = field(default_factory=dict)
     certificate_request: str | None = None
+    explain: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
 
 
 @dataclass(frozen=True, slots=True)

@@ -281,10 +281,12 @@ class Management:
         return _InTurn(self.node, self.turns, principal.account, self.clock.mono_s)
 
     def _query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
-        def of_calls(db: sqlite3.Connection) -> object:
-            return read.query(db, calls=partial(self.owner.call_trouble, drained=queries.drained(db)))
+        query = partial(read.query, now_ms=self.clock.wall_ms()) if read.of_clock else read.query
 
-        return of_calls if read.of_calls else read.query
+        def of_calls(db: sqlite3.Connection) -> object:
+            return query(db, calls=partial(self.owner.call_trouble, drained=queries.drained(db)))
+
+        return of_calls if read.of_calls else query
 
     async def _deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
         """Return the change that the checkpoint as it stands makes of a request.
@@ -349,7 +351,7 @@ class Management:
             said.warning("change of unknown outcome")
             raise uncertain("Leadership ended while the change was pending") from fault
         said.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
-        return decided(result, {**change.says, **told})
+        return decided(result, {**change.says, **change.explain(result.detail), **told})
 
     async def _foregone(self, op: Op) -> OpResult | None:
         """Return what a host is refused that cannot join, if it is on record why: repeated, that would fill the disks."""

@@ -1,8 +1,8 @@
 """Why: says of each planned instant of a span what became of it, or what is in its way."""
 
 import sqlite3
-from collections.abc import Callable, Iterator
-from dataclasses import replace
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Final
 
@@ -10,11 +10,13 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
-from fencepost.runner.checkpoint.apply.new_runs.backfill import never_again
-from fencepost.runner.checkpoint.records import Head, Run, Schedule
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Launch, Verdict
+from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.backfill import STEP, Span, refused, span_of, too_many
+from fencepost.runner.management.api import calendar_evidence
+from fencepost.runner.management.api.backfill import Span, refused, span_of, too_many
+from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.lines import Line, Lines
 from fencepost.runner.management.api.reads import meets, visible_schedule
 from fencepost.runner.management.api.replies import WORDS
@@ -30,6 +32,7 @@ from fencepost.runner.management.forms.next_instants import (
 from fencepost.runner.management.forms.why import (
     WhyForm,
     awaited,
+    classified,
     gathered,
     never_planned,
     not_followed,
@@ -43,6 +46,14 @@ HOUR_MS: Final = 3_600_000
 DAY_MS: Final = 24 * HOUR_MS
 
 Planned = dict[int, ExplainedForm]
+
+
+@dataclass(frozen=True, slots=True)
+class _Calendar:
+    """The occurrences of a span, and those of them that lie in a skip range which the calendar reproduces."""
+
+    planned: Planned
+    reproduced: frozenset[int]
 
 
 def last_day(namespace: str, name: str, last: str) -> Span:
@@ -100,8 +111,17 @@ def _worked_out(
                 yield
     except BadExpression as fault:
         raise refused(str(fault)) from fault
-    told = partial(_told, span=span, revisions=_revisions(line), planned=planned, newest=newest)
-    return Read(told, of_calls=True)
+
+    def compare(skips: Sequence[SkipRange]) -> Steps[Read]:
+        slices = yield from calendar_evidence.slices_of(line[-1], skips, list(planned))
+        calendar = _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
+        return Read(
+            partial(_told, span=span, revisions=_revisions(line), calendar=calendar, newest=newest), of_calls=True
+        )
+
+    return Read(
+        lambda db: compare(coverage.skips_within(db, line[-1].schedule_id, span.first_ms, span.last_ms, MAX_WAITING))
+    )
 
 
 def _end_of(span: Span, planner: Schedule) -> Steps[Span]:
@@ -109,7 +129,7 @@ def _end_of(span: Span, planner: Schedule) -> Steps[Span]:
 
     A calendar looks only ahead, and a whole day may have 86,400.
     """
-    when, found = timing_of(planner.spec, planner.anchor_ms), list[int]()
+    when, found = timing_of(planner.spec, planner.anchor_ms, offsets=planner.zone_offsets), list[int]()
     until_ms = span.last_ms + 1
     while until_ms > span.first_ms and len(found) < MAX_WAITING:
         since_ms, of_hour = max(span.first_ms, until_ms - HOUR_MS), list[int]()
@@ -132,7 +152,7 @@ def _told(
     db: sqlite3.Connection,
     span: Span,
     revisions: list[int],
-    planned: Planned,
+    calendar: _Calendar,
     newest: bool,  # noqa: FBT001 -- by its name, as all of them
     calls: Calls,
 ) -> list[WhyForm]:
@@ -142,6 +162,7 @@ def _told(
     line = () if row is None else lines.of(row)
     if row is None or _revisions(line) != revisions:
         raise Problem(409, "Conflict", f"Refused: {WORDS['stale_plan']}.", "not_done")
+    planned = calendar.planned
     spans = (each.schedule_id for each in line)
     within = (span.first_ms, span.last_ms)
     recorded = [queries.recorded_instants(db, each, within, MAX_WAITING + 1, newest=newest) for each in spans]
@@ -152,8 +173,26 @@ def _told(
         raise too_many(span, instants[MAX_WAITING], "one answer")
     held = lines.blocked(line)
     head = queries.head(db)
-    rows = [_of(db, head, line, at_ms, planned.get(at_ms), held) for at_ms in instants]
-    return gathered(rows, line[-1])
+    shifted = calendar_evidence.shifted(db, line[-1], list(planned))
+    rows: list[tuple[WhyForm, str | None]] = []
+    for at_ms in instants:
+        form = _of(db, head, line, at_ms, planned.get(at_ms), held)
+        decided = _decided_by(db, head, line, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced)
+        rows.append((form, None) if decided is None else classified(form, head, *decided))
+    return gathered(rows)
+
+
+def _decided_by(
+    db: sqlite3.Connection, head: Head, line: Line, at_ms: int, *, shifted: bool, reproduced: bool
+) -> tuple[Schedule, Verdict] | None:
+    """Return the schedule of an `after` chain at which an occurrence stopped, and its class; None if it is undecided."""
+    for row, upstream in zip(line, (*line[1:], None), strict=True):
+        verdict = coverage.classify(db, head, row, at_ms, shifted=shifted and upstream is None, reproduced=reproduced)
+        if verdict.record is not None or verdict.launch is Launch.POSSIBLE:
+            return None if row is not line[0] and verdict.reason == HAS_RUN else (row, verdict)
+        if (upstream is None and at_ms <= row.watermark_ms) or (upstream is not None and not verdict.forbidden):
+            return row, verdict
+    return None
 
 
 def _of(
@@ -172,8 +211,8 @@ def _of(
     for above in line[1:]:
         theirs = queries.on_record(db, above.schedule_id, at_ms)
         if theirs is not None:
-            return awaited(form, row, theirs)
+            return awaited(form, theirs)
     planner = line[-1]
     if at_ms <= planner.watermark_ms:
-        return never_planned(form, planner, at_ms, never_again(head, planner, at_ms))
+        return never_planned(form, planner, at_ms)
     return to_come(form, row, held, is_due=at_ms <= head.now_ms)

@@ -62,7 +62,8 @@ def blocked_form(
         at = instant_text(row.deleted_ms)
         return BlockedForm("deleted", None, f"deleted at {at}; `fencepost apply` of its file brings {name} back")
     if not row.enabled:
-        return BlockedForm("disabled", None, f"disabled; `fencepost enable {name}` plans it again")
+        until = "" if row.resume_ms is None else f" until {instant_text(row.resume_ms)}"
+        return BlockedForm("disabled", None, f"disabled{until}; `fencepost enable {name}` plans it again")
     if row.spec.shadow:
         says = "in shadow: its instants are put on record and never run; apply it without `shadow` to run them from then on"
         return BlockedForm("shadow", None, says)

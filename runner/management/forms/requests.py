@@ -208,7 +208,7 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ScheduleName(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/disable and /v1/delete, and what every body about one schedule has; of an endpoint alike."""
+    """Body of POST /v1/delete, and what every body about one schedule has; of an endpoint alike."""
 
     namespace: Name
     name: Name
@@ -234,6 +234,16 @@ class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
     catch_up: bool = False
 
 
+class DisableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/disable.
+
+    Attributes:
+        until: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
+    """
+
+    until: str | None = None
+
+
 class BackfillBody(
     ScheduleName,
     frozen=True,
@@ -248,11 +258,15 @@ class BackfillBody(
         first: the first instant that may get a run, RFC 3339, UTC unless it says otherwise.
         last: the last one.
         dry_run: only say what would become of each.
+        include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
+        force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
     """
 
     first: str
     last: str
     dry_run: bool = False
+    include_skipped: bool = False
+    force: bool = False
 
 
 class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
@@ -262,11 +276,18 @@ class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/rerun; `succeeded` also runs one again that succeeded, `despite_evidence` as for attest."""
+    """Body of POST /v1/rerun.
+
+    Attributes:
+        succeeded: rerun it even if it succeeded.
+        despite_evidence: why the job has stopped although the last report shows it alive.
+        force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
+    """
 
     run_id: RunId
     succeeded: bool = False
     despite_evidence: Words | None = None
+    force: bool = False
 
 
 class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

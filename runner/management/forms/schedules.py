@@ -88,6 +88,7 @@ def schedule_form(
     - `endpoint`: where a webhook or a remote job goes;
     - `task`: the Python function that a call is of;
     - `calendars`: those that `exclude` names, with the number of dates that each holds;
+    - `disabled_until`: when a `disable --until` expires;
     - `anchor`: what an interval counts from, or null;
     - `planned_runs`: how many of `max_runs` were planned;
     - `next`: the next instant that runs, after what is planned already and after now; null while the schedule is
@@ -121,6 +122,7 @@ def schedule_form(
         **({"task": spec.target.task} if isinstance(spec.target, TaskTarget) else {}),
         "schedule_id": row.schedule_id,
         "enabled": row.enabled,
+        **({} if row.resume_ms is None else {"disabled_until": instant_text(row.resume_ms)}),
         "anchor": instant_text(row.anchor_ms) if counts_from_anchor else None,
         "attempts": spec.retry.attempts,
         "next": _next(planner, now_ms) if blocked is None else None,

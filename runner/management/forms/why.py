@@ -9,26 +9,43 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.new_runs.backfill import no_backfill
-from fencepost.runner.checkpoint.apply.new_runs.dependants import NOT_SUCCEEDED
-from fencepost.runner.checkpoint.apply.new_runs.let_go import REDEFINED
-from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import (
+    BEFORE_CREATION,
+    DELIBERATE,
+    EARLIER_DEFINITION,
+    NOT_SUCCEEDED,
+    PRUNED,
+    REDEFINED,
+    RESTORED,
+    Launch,
+    Verdict,
+    coverage_of,
+    predates_restore,
+)
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
-from fencepost.runner.ids import instant_text, uuid7_ms
+from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.blocked import BlockedForm, name_of, stands
 from fencepost.runner.management.forms.next_instants import ExplainedForm
+from fencepost.runner.schedule_spec import After
+from fencepost.worker.protocol import WebhookTarget
 
-BEFORE: Final = "before_definition"
 _WAS_DISABLED: Final = "the schedule was disabled then"
 _HAD_ALL: Final = "the schedule was disabled then, or had all its runs"
 _SKIPPED: Final = MappingProxyType(
     {
-        "missed_window": "it could not start in time, and `catch_up` left it out; `fencepost trigger {name}` runs the schedule now",
+        "missed_window": "it could not start in time, and `catch_up` left it out",
         "excluded": "the schedule as it was then excluded it",
         "dst_gap": "the clock jumped over it",
         "frozen": "the schedule was edited while the cluster was frozen",
-        "restored": "it may have run before the cluster was restored; `fencepost trigger {name}` runs the schedule now",
         "shadow": "the schedule was in shadow then, and launched nothing",
-        "pruned": "whatever was on record is forgotten; `retention` and `keep` in `fencepost show {name}` say after how long",
+    }
+)
+_DOUBTS: Final = MappingProxyType(
+    {
+        RESTORED: "it may have run before the cluster was restored",
+        PRUNED: "it may have run: its history was pruned; see `retention` and `keep` in `fencepost show {name}`",
+        EARLIER_DEFINITION: "it may have run: an earlier definition, or other time zone data, covered this period",
     }
 )
 
@@ -38,16 +55,19 @@ class WhyForm(Struct, frozen=True):
 
     Attributes:
         what: the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
-            `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will have one; `blocked` if something
+            `earlier_definition`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will have one; `blocked` if something
             is in its way; `waits` while a run of the schedule that it runs after has not ended.
         run_id: its run, or the one that was or is in its way; null if there is none.
         says: the same in words, with the next command.
+        launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
+            while that is undecided.
     """
 
     at: str
     what: str
     run_id: str | None
     says: str
+    launch: Launch | None = None
 
 
 def ran(at: str, run: Run, blocked: BlockedForm | None) -> WhyForm:
@@ -68,9 +88,8 @@ def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint:
         since = "is forgotten by now" if blocker is None else stands(blocker)
         other = "another schedule" if blocker is None else f"{blocker.namespace}/{blocker.schedule}"
         if skip.reason == REDEFINED:
-            again = f"once that has succeeded, `fencepost trigger {skip.namespace}/{skip.schedule}` runs this one"
             waited = f"it waited for run {skip.blocked_by} of {other} when the schedule was edited"
-            return WhyForm(form.at, skip.reason, skip.blocked_by, f"{waited}; {again}")
+            return WhyForm(form.at, skip.reason, skip.blocked_by, waited)
         if skip.reason == NOT_SUCCEEDED:
             return WhyForm(form.at, skip.reason, skip.blocked_by, f"it runs after {other}, and that run {since}")
         return WhyForm(form.at, skip.reason, skip.blocked_by, f"a run was in the way; it {since}")
@@ -78,16 +97,16 @@ def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint:
     if endpoint is not None and skip.reason == MISSED_WINDOW:
         again = f"fencepost redeliver --endpoint {skip.namespace}/{endpoint} --since {form.at}"
         says = f"it was looked at when its deadline had passed; `{again}` sends it, and what was lost after it"
-    return _without_run(form.at, skip.reason, f"{skip.namespace}/{skip.schedule}", says)
+    return _without_run(form.at, skip.reason, says)
 
 
 def not_followed(form: ExplainedForm, row: Schedule, above: Schedule) -> WhyForm:
     """Return why a schedule that runs after another one has nothing to do with an instant, whatever that one does."""
     since = instant_text(row.watermark_ms)
-    return WhyForm(form.at, BEFORE, None, f"it runs after {name_of(above)} for instants since {since}")
+    return WhyForm(form.at, BEFORE_CREATION, None, f"it runs after {name_of(above)} for instants since {since}")
 
 
-def awaited(form: ExplainedForm, row: Schedule, theirs: Run | SkipRange) -> WhyForm:
+def awaited(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
     """Return why an instant has no run yet, or none at all, of a schedule that runs after another one.
 
     Args:
@@ -99,61 +118,72 @@ def awaited(form: ExplainedForm, row: Schedule, theirs: Run | SkipRange) -> WhyF
         return WhyForm(form.at, theirs.reason, None, says)
     if theirs.state not in TERMINAL:
         return WhyForm(form.at, "waits", theirs.run_id, f"waits for {other}: its run {stands(theirs)}")
-    says = f"the schedule was disabled, or had all its runs, when that of {other} ended; `fencepost trigger {name_of(row)}` runs it now"
+    says = f"the schedule was disabled, or had all its runs, when that of {other} ended"
     return WhyForm(form.at, "disabled", theirs.run_id, says)
 
 
-def never_planned(form: ExplainedForm, row: Schedule, at_ms: int, gone: str | None) -> WhyForm:
-    """Return why nothing is on record of an instant that the schedule has left behind.
-
-    Args:
-        gone: why it must never run, if it must not.
-    """
-    name = f"{row.spec.namespace}/{row.spec.name}"
-    named_ms = _named_ms(row)
-    is_before = named_ms is not None and at_ms <= named_ms
-    if gone is not None and not (gone == "restored" and is_before):  # a restore loses nothing that was never planned
-        return _without_run(form.at, gone, name)
+def never_planned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm:
+    """Return why planning passed an occurrence without recording it."""
+    created_ms = coverage_of(row).created_ms
     if form.skipped is not None:
-        return _without_run(form.at, form.skipped, name, form.because)
-    if named_ms is not None and is_before:
-        says = f"the schedule is there since {instant_text(named_ms)}, and runs nothing of before by itself"
-        return WhyForm(form.at, BEFORE, None, says)
+        return _without_run(form.at, form.skipped, form.because)
+    if at_ms <= created_ms:
+        says = f"the schedule was created at {instant_text(created_ms)}; another scheduler may have run earlier occurrences"
+        return WhyForm(form.at, BEFORE_CREATION, None, says)
     if row.defined_ms is not None and at_ms <= row.defined_ms:
-        return WhyForm(form.at, BEFORE, None, _before_edit(row))
+        says = f"the schedule was disabled, deleted or past its limits then; it was edited at {instant_text(row.defined_ms)}"
+        return WhyForm(form.at, BEFORE_CREATION, None, says)
     return WhyForm(form.at, *(("max_runs", None, _HAD_ALL) if row.has_run_out else ("disabled", None, _WAS_DISABLED)))
 
 
-def _named_ms(row: Schedule) -> int | None:
-    """Return when the name was first applied, which is in the schedule's id; None if nobody knows."""
-    drawn_ms = uuid7_ms(row.spec.schedule_id)
-    return row.defined_ms if drawn_ms is None or row.defined_ms is None else min(drawn_ms, row.defined_ms)
-
-
-def _before_edit(row: Schedule) -> str:
-    """Return why nothing is on record of an instant from before the last edit, whatever that changed."""
-    return f"the schedule was disabled or deleted then, or planned otherwise: it was edited at {instant_text(row.defined_ms or 0)}"
-
-
-def gathered(rows: Iterable[WhyForm], row: Schedule) -> list[WhyForm]:
-    """Return the answer with the command that helps, which neighbours that a backfill would run share.
-
-    None is offered for the time before the schedule was there: another scheduler may have run it.
+def classified(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
+    """Add an occurrence's class to its explanation. A doubt replaces any claim that it did not run.
 
     Args:
-        row: the schedule whose calendar plans.
+        row: the schedule that the verdict is about; for an `after` schedule it may be one upstream.
+
+    Returns:
+        The explanation, and the backfill that would run it, with `{span}` for its times. None is offered for an
+        occurrence that may have run, here or under another scheduler.
     """
-    can_run = row.deleted_ms is None and no_backfill(row) is None
-    told: list[WhyForm] = []
-    for (_, says), alike in groupby(rows, key=lambda each: (each.what, each.says)):
-        same = list(alike)
-        if can_run and says in {_HAD_ALL, _WAS_DISABLED, _before_edit(row)}:
-            command = f"fencepost backfill {name_of(row)} --from {same[0].at} --to {same[-1].at}"
-            says += f"; `{command}` would run {'it' if len(same) == 1 else 'them'}"  # noqa: PLW2901 -- words are added
-            told += [replace(each, says=says) for each in same]
-        else:
-            told += same
-    return told
+    form, record = replace(form, launch=verdict.launch), verdict.record
+    if verdict.reason in _DOUBTS:
+        says = _DOUBTS[verdict.reason].format(name=name_of(row))
+        if verdict.reason == RESTORED and record is None and form.what == BEFORE_CREATION:
+            return replace(form, says=f"it predates this definition, but {says}"), None
+        return replace(form, what=verdict.reason, says=says), None
+    if isinstance(record, Run) and record.state is not RunState.SKIPPED:
+        if record.state is not RunState.SUCCEEDED and predates_restore(head, record):
+            form = replace(
+                form, says=f"it may have run again before the cluster was restored; in the backup {form.says}"
+            )
+        return replace(form, launch=None) if record.state is RunState.PENDING else form, None
+    if form.what in DELIBERATE:
+        return replace(form, launch=Launch.DECLINED), None
+    return form, _backfill_command(row, verdict)
+
+
+def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
+    record = verdict.record
+    can_run = row.deleted_ms is None and no_backfill(row, replays=True) is None
+    if verdict.launch is not Launch.NEVER or verdict.reason == BEFORE_CREATION or not can_run:
+        return None
+    if record is not None and isinstance(row.spec.target, WebhookTarget) and verdict.reason == MISSED_WINDOW:
+        return None  # `redeliver` sends it
+    replays = record is not None or isinstance(row.spec.trigger, After)
+    return f"fencepost backfill {name_of(row)} {{span}}{' --include-skipped' if replays else ''}"
+
+
+def gathered(rows: Iterable[tuple[WhyForm, str | None]]) -> list[WhyForm]:
+    """Append the backfill command to each explanation; neighbours with the same explanation share one."""
+    answer: list[WhyForm] = []
+    for (_, says, command), alike in groupby(rows, key=lambda each: (each[0].what, each[0].says, each[1])):
+        same = [form for form, _ in alike]
+        if command is not None:
+            filled = command.format(span=f"--from {same[0].at} --to {same[-1].at}")
+            same = [replace(each, says=f"{says}; `{filled}` would run {'them' if same[1:] else 'it'}") for each in same]
+        answer += same
+    return answer
 
 
 def to_come(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, is_due: bool) -> WhyForm:
@@ -175,5 +205,5 @@ def to_come(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, 
     return WhyForm(form.at, "planned", None, form.because or "it will run")
 
 
-def _without_run(at: str, reason: str, name: str, says: str | None = None) -> WhyForm:
-    return WhyForm(at, reason, None, says or _SKIPPED.get(reason, reason).format(name=name))
+def _without_run(at: str, reason: str, says: str | None) -> WhyForm:
+    return WhyForm(at, reason, None, says or _SKIPPED.get(reason, reason))

@@ -86,7 +86,7 @@ def test_only_what_a_definition_is_the_first_to_name_is_armed() -> None:
     assert row(book).watermark_ms == NOW_MS
     book.now_ms += 1_000
     applied(book, schedule_spec.At((first, NOW_MS + HOUR_MS)), overlap="allow")
-    assert row(book).watermark_ms == book.now_ms, "an edit of anything else arms nothing"
+    assert row(book).watermark_ms == book.now_ms - 1_000, "an edit of anything else arms nothing"
     book.now_ms += 4_000
     applied(book, schedule_spec.AnyOf((CRON, schedule_spec.At((first, second, book.now_ms - 1_000)))))
     assert row(book).watermark_ms == book.now_ms - 1_001, "what was planned past stays past"

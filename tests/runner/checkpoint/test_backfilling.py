@@ -47,7 +47,9 @@ def test_backfilled_runs_wait_in_line_behind_what_holds_the_slot_oldest_first(ov
     assert [(run.scheduled_for_ms, run.state.value, run.beside) for run in runs] == [
         (at_ms, "Pending", False) for at_ms in (1_000, 2_000, 3_000)
     ]
-    assert {run.closes_ms for run in runs} == {CREATED_MS + HOUR_MS + 1}, "their window counts from now"
+    assert not {run.run_id for run in runs} & set(queries.closing(book.db, CREATED_MS + 9_999 * HOUR_MS, 9)), (
+        "they never expire"
+    )
     assert (row(book).planned_runs, row(book).watermark_ms) == (0, CREATED_MS)
     assert book.claimable() == [holder]
     book.cancel(holder)
@@ -120,7 +122,7 @@ def test_the_same_backfill_again_is_told_the_same() -> None:
     assert (second.again, second.detail, second.changed) == (True, first.detail, ())
 
 
-def test_enabling_with_catch_up_plans_from_where_it_was_disabled_and_never_from_before_what_is_gone() -> None:
+def test_enabling_with_catch_up_plans_from_where_it_was_disabled() -> None:
     for catch_up, watermark_ms in ((False, CREATED_MS + HOUR_MS), (True, CREATED_MS + 1_000)):
         book = book_of()
         book.now_ms += 1_000
@@ -132,12 +134,12 @@ def test_enabling_with_catch_up_plans_from_where_it_was_disabled_and_never_from_
     switch(book, enabled=False)
     book.apply(spec(overlap="allow"))
     switch(book, enabled=True, catch_up=True)
-    assert row(book).watermark_ms == CREATED_MS + HOUR_MS, "nothing counts that is older than its definition"
+    assert row(book).watermark_ms == CREATED_MS + 1_000, "an edit that leaves the calendar alone loses nothing"
     switch(book, enabled=False)
     book.now_ms += 60 * 24 * HOUR_MS
     book.do(ops.Prune(SCHEDULE, book.now_ms - 40 * 24 * HOUR_MS, 10))
     switch(book, enabled=True, catch_up=True)
-    assert row(book).watermark_ms == book.now_ms - 40 * 24 * HOUR_MS
+    assert row(book).watermark_ms == CREATED_MS + 1_000, "nor does pruning"
 
 
 def test_accepting_the_clock_changes_no_row_and_stands_on_the_trail() -> None:

@@ -38,10 +38,10 @@ def test_each_schedule_costs_a_fixed_number_of_statements() -> None:
     book = Book()
     book.acquire()
     rounds = {
-        # Its row, its id, and three writes: schedule, target, event. What its namespace holds is a trigger and its statement.
-        "created": (many(20), 5 + 2),
+        # Its row, its id, and four writes: schedule, coverage, target, event. What its namespace holds is a trigger and its statement.
+        "created": (many(20), 6 + 2),
         "unchanged": (many(20), 1),
-        "changed": (many(20, every_s=61), 3 + 2),
+        "changed": (many(20, every_s=61), 4 + 2),
     }
     for outcome, (schedules, per_schedule) in rounds.items():
         found = traced(book, *schedules)

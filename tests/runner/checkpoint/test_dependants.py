@@ -323,7 +323,7 @@ def test_an_instant_that_may_have_run_before_a_restore_does_not_run_again() -> N
     book.finish(run_id, succeeded=False)
     book.now_ms = HOUR_MS
     book.restore()
-    assert book.do(ops.Rerun(book.operation(), run_id)).kind == "done"
+    assert book.do(ops.Rerun(book.operation(), run_id, force=True)).kind == "done"
     succeed(book, run_id, 1_000_001)
     assert record(book) == [(1_000, "Skipped", "restored")]
 

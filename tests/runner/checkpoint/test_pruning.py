@@ -128,15 +128,14 @@ def test_the_mark_never_passes_instants_that_are_not_planned_yet() -> None:
 
 
 @pytest.mark.parametrize("how", ["disabled", "deleted"])
-def test_the_watermark_of_what_plans_nothing_comes_along(how: str) -> None:
+def test_time_that_was_never_planned_does_not_count_as_pruned(how: str) -> None:
     book = retained()
     ran(book, START_MS + 1_000)
     off = ops.SetEnabled(book.operation(), "demo", "tick", enabled=False)
     book.do(off if how == "disabled" else ops.Delete(book.operation(), "demo", "tick"))
     book.now_ms = START_MS + DAY_MS
     assert pruned(book).detail["runs"] == 1
-    mark_ms = book.now_ms - KEPT_S * 1_000
-    assert (row(book).pruned_before_ms, row(book).watermark_ms) == (mark_ms, mark_ms)
+    assert row(book).pruned_before_ms == row(book).watermark_ms == START_MS + 1_000
 
 
 def test_the_answer_of_an_operation_key_outlives_its_run() -> None:

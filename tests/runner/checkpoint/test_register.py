@@ -110,11 +110,11 @@ def test_apply_creates_changes_and_leaves_alone() -> None:
     assert [each["outcome"] for each in again.detail["schedules"]] == ["unchanged"], "an id is only for a new name"
 
 
-def test_an_edit_moves_the_watermark_and_keeps_the_anchor_of_an_unchanged_interval() -> None:
+def test_only_an_edit_of_the_trigger_moves_the_watermark_and_the_anchor() -> None:
     book = owned_book()
     book.now_ms = 1_500
     book.apply(spec(retry=schedule_spec.Retry(attempts=2)))
-    assert (tick(book).watermark_ms, tick(book).anchor_ms) == (1_500, 0)
+    assert (tick(book).watermark_ms, tick(book).anchor_ms) == (0, 0)
     assert tick(book).definition_revision == tick(book).revision == 3
     book.now_ms = 2_001
     book.apply(spec(trigger=schedule_spec.Every(interval_s=2)))

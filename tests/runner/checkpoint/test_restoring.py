@@ -218,7 +218,7 @@ def test_an_occurrence_that_is_run_again_after_a_restore_takes_no_number_of_a_re
     assert tried(book, run_id) == 1
     book.restore()
     book.now_ms += 1
-    assert book.do(ops.Rerun(book.operation(), run_id)).kind == "done"
+    assert book.do(ops.Rerun(book.operation(), run_id, force=True)).kind == "done"
     assert tried(book, run_id) == 1_000_001
     assert book.do(ops.Rerun(book.operation(), run_id)).kind == "done"
     assert [tried(book, run_id), book.run(run_id).reopened_after] == [1_000_002, 1_000_001]

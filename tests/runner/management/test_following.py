@@ -86,7 +86,10 @@ async def test_each_instant_says_what_it_waits_for_and_why_it_did_not_run() -> N
     two_oclock, three, (what, says) = await why(owner, "report", "02:00", "04:00")
     assert two_oclock == ("not_succeeded", failed)
     missed = f"demo/tick did not run; `fencepost why demo/tick --from {at} --to {at}` says why"
-    assert three == ("missed_window", missed)
+    assert three == (
+        "missed_window",
+        f"{missed}; `fencepost backfill demo/tick --from {at} --to {at} --include-skipped` would run it",
+    )
     assert (what, says.endswith("once demo/tick has succeeded")) == ("planned", True)
     ((what, _), *_) = await why(owner, "mail", "02:00", "02:00")
     assert what == "not_succeeded"
@@ -100,7 +103,8 @@ async def test_after_a_rename_nothing_that_may_have_run_is_said_to_want_a_backfi
     assert (await change(owner, "/v1/apply", {"schedules": renamed}, 2)).status == 200
     end(live, one, succeeded=True)
     (redefined,) = await why(owner, "report", "01:00", "01:00")
-    again = "once that has succeeded, `fencepost trigger demo/report` runs this one"
+    at = "2026-01-01T01:00:00Z"
+    again = f"`fencepost backfill demo/report --from {at} --to {at} --include-skipped` would run it"
     assert redefined == (
         "redefined",
         f"it waited for run {one} of demo/tick when the schedule was edited; {again}",

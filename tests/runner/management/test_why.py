@@ -51,10 +51,17 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
     rows = await why(owner, "00:00:00", "05:00:00")
     assert words(rows) == ["before_definition", "Pending", "overlap", "overlap", "excluded", "planned"]
     before, ran, skipped, _, excluded, planned = rows
-    assert before["says"] == "the schedule is there since 2026-01-01T00:00:00Z, and runs nothing of before by itself"
+    assert (
+        before["says"]
+        == "the schedule was created at 2026-01-01T00:00:00Z; another scheduler may have run earlier occurrences"
+    )
     waits = f"waits to be launched; `fencepost show {run_id}` says for what"
     assert (ran["run_id"], ran["says"]) == (run_id, f"its run {waits}")
-    assert (skipped["run_id"], skipped["says"]) == (run_id, f"a run was in the way; it {waits}")
+    replay = "`fencepost backfill demo/tick --from 2026-01-01T02:00:00Z --to 2026-01-01T0{}:00:00Z --include-skipped` would run"
+    assert (skipped["run_id"], skipped["says"]) == (
+        run_id,
+        f"a run was in the way; it {waits}; {replay.format(3)} them",
+    )
     assert excluded["says"] == "excluded from 2026-01-01 04:00 until 2026-01-01 05:00"
     assert planned["says"] == f"skipped if a run is in the way: it {waits}"
     text = plain(schedule_text.why(rows)).split("\n")
@@ -64,7 +71,7 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
     cancelled = f"was cancelled; `fencepost show {run_id}` says by whom"
     assert [row["says"] for row in (await why(owner, "01:00:00", "02:00:00"))] == [
         f"its run {cancelled}",
-        f"a run was in the way; it {cancelled}",
+        f"a run was in the way; it {cancelled}; {replay.format(2)} it",
     ]
     assert (await why(owner, "05:00:00", "05:00:00"))[0]["says"] == "it will run"
 
@@ -122,7 +129,7 @@ async def test_an_edit_of_something_else_leaves_the_reason_and_the_backfill_of_a
     assert (before["what"], "`" in before["says"]) == ("before_definition", False), "another scheduler may have run it"
     span = {"from": "2026-01-01T01:00:00Z", "to": "2026-01-01T02:00:00Z"}
     command = f"`fencepost backfill demo/tick --from {span['from']} --to {span['to']}` would run them"
-    why_not = "the schedule was disabled or deleted then, or planned otherwise: it was edited at 2026-01-01T02:00:00Z"
+    why_not = "the schedule was disabled then"
     assert [row["says"] for row in rows] == [f"{why_not}; {command}"] * 2
     assert len(decoded(await change(owner, "/v1/backfill", NAME | span, 5))["runs"]) == 2
 
@@ -158,9 +165,7 @@ async def test_missed_forgotten_and_restored_instants_say_so() -> None:
     missed, _ = rows = await why(owner, "01:00:00", "02:00:00")
     assert words(rows) == ["missed_window"] * 2
     left_out = "it could not start in time, and `catch_up` left it out; "
-    assert missed["says"] == left_out + "`fencepost trigger demo/tick` runs the schedule now", (
-        "true after a freeze, too"
-    )
+    assert missed["says"].startswith(left_out + "`fencepost backfill demo/tick"), "true after a freeze, too"
     owner.db.execute("DELETE FROM skips")
     for column, table, what in (("restored_ms", "head", "restored"), ("pruned_before_ms", "schedules", "pruned")):
         owner.db.execute(f"UPDATE {table} SET {column} = ?", (two,))
@@ -185,7 +190,7 @@ async def test_runs_that_an_earlier_definition_planned_are_there_too() -> None:
     rows = await why(owner, "01:00:00", "02:45:00")
     assert [(row["at"][11:16], row["what"]) for row in rows] == [
         ("01:00", "Pending"),
-        ("01:30", "before_definition"),
+        ("01:30", "earlier_definition"),
         ("02:00", "overlap"),
         ("02:30", "planned"),
     ]

@@ -1,97 +1,205 @@
-"""Backfill: makes runs for planned instants of the past that have neither a run nor a skip."""
+"""Backfill: runs past occurrences that never launched, under their original time and idempotency key."""
 
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
 from itertools import pairwise
-from typing import Final, Literal
+from typing import Any, Final
+
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.reopen import reopened
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
-from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
 from fencepost.runner.checkpoint.ops import Backfill
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.records import Head, Schedule, SkipRange
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
+from fencepost.runner.checkpoint.records import Backlog, Head, Run, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.attempt_numbers import forced_base
+from fencepost.runner.checkpoint.states.occurrence import (
+    BEFORE_CREATION,
+    EARLIER_DEFINITION,
+    HAS_RUN,
+    UNPLANNED,
+    Launch,
+    Verdict,
+    is_pruned,
+    lost_history,
+    may_backfill,
+)
+from fencepost.runner.checkpoint.states.run import Reopen
+from fencepost.runner.checkpoint.tables import coverage, payloads, queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
 
 DELETED: Final = "schedule_deleted"
 IN_SHADOW: Final = "in_shadow"
 
+_DEFINITION: Final = (
+    *("schedule_revision", "pool", "digest", "needs", "endpoint", "attempts_allowed", "backoff_ms", "factor_milli"),
+    *("max_backoff_ms", "on_exit_codes", "on_unknown"),
+)
+"""The columns that a run copies from its schedule."""
+_REDEFINE: Final = f"UPDATE runs SET {', '.join(f'{name} = ?' for name in _DEFINITION)} WHERE run_id = ?"  # noqa: S608 -- constants
+_COUNT_FORCED: Final = "UPDATE schedules SET forced_backfills = IFNULL(forced_backfills, 0) + 1 WHERE schedule_id = ?"
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    """The occurrences that a backfill runs, oldest first, and the fields of its reply, for the dry run too."""
+
+    chosen: dict[int, Verdict]
+    report: dict[str, Any]
+
 
 def backfill(commit: Commit, op: Backfill) -> OpResult:
-    """Make a Pending run of each instant that is not on record; they wait in line for the slot one after the other.
-
-    An instant that has a run, lies in a skipped range, was pruned or lost to a restore is left alone, and the answer
-    lists it. An instant after the watermark is refused, since planning will still reach it.
-    A run's window and deadline count from now; it does not count for `max_runs`.
-    """
+    """Queue a run for each selected occurrence, with the current definition. They do not count toward `max_runs`."""
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     reason = NO_SUCH_SCHEDULE if schedule is None else _refusal(commit, schedule, op)
     if schedule is None or reason is not None:
         return OpResult("refused", reason)
-    delivers = isinstance(schedule.spec.target, WebhookTarget)
-    taken = schedule.slot_run_id is not None or delivers
+    has_rules = commit.version >= OCCURRENCE_RULES
+    selection = (select if has_rules else select_v1)(commit.tables, commit.head, schedule, op)
+    chosen, cause = selection.chosen, Cause(op.operation.principal, "backfill")
+    skip_ranges.remove(commit, schedule, chosen, op.slices or (), cause)
+    _redefine(commit, schedule, chosen)
     made: list[str] = []
-    left: list[tuple[int, str]] = [(each.at_ms, each.why) for each in op.unplanned]
-    for at_ms in op.instants:
-        why = left_alone(commit.tables, commit.head, schedule, at_ms)
-        if why is not None:
-            left.append((at_ms, why))
-            continue
-        placement = NewRunPlacement(
-            skipped=None, holds_slot=not taken, beside=delivers, apart=delivers, counts_from_ms=commit.now_ms
-        )
-        run = planned_run(commit, schedule, at_ms, placement)
-        insert_run(commit, run, Cause(op.operation.principal, "backfill"))
-        made.append(run.run_id)
-        taken = True
+    for at_ms, verdict in chosen.items():
+        if op.force and verdict.launch is Launch.POSSIBLE:
+            made.append(enqueue(commit, schedule, at_ms, "forced", replace(cause, why=f"forced: {verdict.reason}")))
+        else:
+            made.append(enqueue(commit, schedule, at_ms, "backfill" if has_rules else None, cause))
     if made:
         commit.note(f"schedule:{schedule.schedule_id}")
-    listed = [{"scheduled_for": instant_text(at_ms), "why": why} for at_ms, why in sorted(left)]
-    return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": made, "left": listed})
+        if is_pruned(schedule, min(chosen)):
+            commit.db.execute(_COUNT_FORCED, (schedule.schedule_id,))
+    return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": made, **selection.report})
 
 
-def left_alone(db: sqlite3.Connection, head: Head, schedule: Schedule, at_ms: int) -> str | None:
-    """Return why a past instant gets no run: what is on record of it, or what must never come back; None if it may."""
-    gone = never_again(head, schedule, at_ms)
-    if gone is not None:
-        return gone
-    found = queries.on_record(db, schedule.schedule_id, at_ms)
-    return found.reason if isinstance(found, SkipRange) else None if found is None else "has_run"
+def select(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
+    """Classify each occurrence of a backfill, and choose those that its options permit. Writes nothing."""
+    shifted, sliced = frozenset(op.shifted or ()), {at_ms for each in op.slices or () for at_ms in each.instants}
+    verdicts = {
+        at_ms: coverage.classify(db, head, schedule, at_ms, shifted=at_ms in shifted, reproduced=at_ms in sliced)
+        for at_ms in op.instants
+    }
+    options = {"include_skipped": bool(op.include_skipped), "force": bool(op.force)}
+    chosen = {at_ms: each for at_ms, each in verdicts.items() if may_backfill(each, schedule, **options)}
+    left = {at_ms: each for at_ms, each in verdicts.items() if at_ms not in chosen}
+    reasons = {at_ms: each.reason for at_ms, each in left.items()}
+    if not (op.include_skipped or op.force):  # the owner compared no skip range with the calendar
+        reasons |= {
+            at_ms: each.record.reason
+            for at_ms, each in left.items()
+            if isinstance(each.record, SkipRange) and each.reason == EARLIER_DEFINITION
+        }
+    optional = {
+        "before_creation": sum(each.reason == BEFORE_CREATION for each in chosen.values()),
+        "unresolved": skip_ranges.unresolved(db, schedule, op.instants, op.slices or ()) if op.include_skipped else [],
+    }
+    report = {"left": _listed(op, reasons)}
+    return Selection(chosen, report | {key: value for key, value in optional.items() if value})
 
 
-def no_backfill(schedule: Schedule) -> str | None:
-    """Return why no instant of a schedule is ever run by a backfill; None if some may be."""
-    if isinstance(schedule.spec.trigger, After):
+def select_v1(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfill) -> Selection:
+    """Choose as cluster version 1 does: every occurrence without a record, unless it was pruned or restored."""
+    left: dict[int, str] = {}
+    for at_ms in op.instants:
+        lost, found = lost_history(head, schedule, at_ms), queries.on_record(db, schedule.schedule_id, at_ms)
+        if lost is not None or found is not None:
+            left[at_ms] = lost or (found.reason if isinstance(found, SkipRange) else HAS_RUN)
+    chosen = {at_ms: Verdict(Launch.NEVER, UNPLANNED) for at_ms in op.instants if at_ms not in left}
+    return Selection(chosen, {"left": _listed(op, left)})
+
+
+def _listed(op: Backfill, reasons: Mapping[int, str]) -> list[dict[str, str]]:
+    left = sorted([*((each.at_ms, each.why) for each in op.unplanned), *reasons.items()])
+    return [{"scheduled_for": instant_text(at_ms), "why": why} for at_ms, why in left]
+
+
+def enqueue(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | None, cause: Cause) -> str:
+    """Queue the run of a past occurrence regardless of the overlap policy, and return its id."""
+    delivers = isinstance(schedule.spec.target, WebhookTarget)
+    if backlog is not None and not delivers and not commit.cache.line(schedule.schedule_id).backfilled:
+        _delay_waiting(commit, schedule)
+    current = commit.cache.schedule(schedule.schedule_id)
+    placement = NewRunPlacement(
+        skipped=None,
+        holds_slot=current is not None and current.slot_run_id is None and not delivers,
+        beside=delivers,
+        apart=delivers,
+        counts_from_ms=commit.now_ms,
+        backlog=backlog,
+    )
+    run = planned_run(commit, schedule, at_ms, placement)
+    if (found := run_with_history(commit, run.run_id)) is not None:
+        skipped, history = found
+        result = reopened(
+            commit, replace(skipped, backlog=backlog), history, Reopen(run.closes_ms, skipped=True), cause
+        )
+        assert result.kind == "done", "only a Skipped run is selected"
+        return run.run_id
+    if is_pruned(schedule, at_ms):
+        run = replace(run, reopened_after=forced_base(commit.head, schedule.forced_backfills or 0))
+    insert_run(commit, run, cause)
+    return run.run_id
+
+
+def _delay_waiting(commit: Commit, schedule: Schedule) -> None:
+    """Keep the live runs in line from expiring: older, backfilled runs are about to overtake them."""
+    for run_id in slot_queue.line(commit.tables, schedule.schedule_id):
+        run = commit.cache.run(run_id)
+        if run is not None and run.backlog is None and not run.holds_slot:
+            closing_ms = None if run.closing_ms is None else LATEST_INSTANT_MS
+            delayed = replace(run, backlog="delayed", closes_ms=LATEST_INSTANT_MS, closing_ms=closing_ms)
+            commit.cache.put_run(replace(delayed, revision=commit.revision))
+            commit.note(f"run:{run_id}")
+
+
+def _redefine(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict]) -> None:
+    """Give Skipped runs the current definition, so that one backfill never mixes an old command with its fix."""
+    for at_ms, verdict in chosen.items():
+        if isinstance(old := verdict.record, Run) and old.schedule_revision != schedule.definition_revision:
+            new = planned_run(commit, schedule, at_ms, NewRunPlacement(skipped=None, holds_slot=False))
+            commit.db.execute(_REDEFINE, (*(getattr(new, name) for name in _DEFINITION), old.run_id))
+            payloads.forget_unused(commit.db, old.digest)
+
+
+def no_backfill(schedule: Schedule, *, replays: bool = False) -> str | None:
+    """Return why a schedule cannot be backfilled, or None.
+
+    Args:
+        replays: `include_skipped` or `force` is set; only then does an `after` schedule have anything to run.
+    """
+    if isinstance(schedule.spec.trigger, After) and not replays:
         return RUNS_AFTER
     return IN_SHADOW if schedule.spec.shadow else None
 
 
-def never_again(head: Head, schedule: Schedule, at_ms: int) -> Literal["pruned", "restored"] | None:
-    """Return why an instant must not run although nothing may be on record of it; None if it may."""
-    if schedule.pruned_before_ms is not None and at_ms <= schedule.pruned_before_ms:
-        return "pruned"
-    delivers = isinstance(schedule.spec.target, WebhookTarget)
-    return "restored" if not delivers and head.restored_ms is not None and at_ms <= head.restored_ms else None
+def backfillable_until_ms(schedule: Schedule, now_ms: int) -> int:
+    """Return the latest time that a backfill may name; planning will still reach later ones."""
+    return now_ms if isinstance(schedule.spec.trigger, After) else min(schedule.watermark_ms, now_ms)
 
 
 def _refusal(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
     if schedule.deleted_ms is not None:
         return DELETED
-    against = no_backfill(schedule)
+    against = no_backfill(schedule, replays=bool(op.include_skipped or op.force))
     if against is not None:
         return against
     if commit.head.frozen:
         return FROZEN
     if op.schedule_revision != schedule.definition_revision:
         return "stale_plan"
-    planned_ms = min(schedule.watermark_ms, commit.now_ms)
-    return _fault(op.instants, planned_ms) or _fault([each.at_ms for each in op.unplanned], planned_ms)
+    planned_ms = backfillable_until_ms(schedule, commit.now_ms)
+    fault = _fault(op.instants, planned_ms) or _fault([each.at_ms for each in op.unplanned], planned_ms)
+    return fault or skip_ranges.fault(commit.tables, schedule, op.slices or ())
 
 
 def _fault(instants: Sequence[int], planned_ms: int) -> str | None:

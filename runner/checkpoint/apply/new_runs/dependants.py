@@ -1,17 +1,14 @@
 """Schedules that run after another one: the command in which a planned run ends decides what becomes of theirs."""
 
-from typing import Final
-
-from fencepost.runner.checkpoint.apply.new_runs.backfill import never_again
+from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.overlap import Displaced, in_the_way, make_way, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
-from fencepost.runner.checkpoint.records import Run, RunState, Schedule
-from fencepost.runner.checkpoint.tables import slot_queue
+from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState, Schedule
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, Launch, lost_history
+from fencepost.runner.checkpoint.tables import coverage, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-
-NOT_SUCCEEDED: Final = "not_succeeded"
 
 
 def follow(commit: Commit) -> tuple[str, ...]:
@@ -19,6 +16,7 @@ def follow(commit: Commit) -> tuple[str, ...]:
 
     Where that run succeeded, the instant runs if overlap allows. Any other end skips it, and a rerun that succeeds after
     all takes the skip back. So an instant is decided once, however often the other schedule runs it.
+    A backfilled run is followed by backfilled runs, also for times before the dependant existed.
     """
     cancelled: list[str] = []
     while commit.ended:
@@ -26,7 +24,8 @@ def follow(commit: Commit) -> tuple[str, ...]:
         for schedule_id in commit.cache.dependants(run.namespace, run.schedule):
             schedule = commit.cache.schedule(schedule_id)
             assert schedule is not None, "it was listed a moment ago"
-            if schedule.enabled and _instant_of(run) > schedule.watermark_ms and not schedule.has_run_out:
+            follows = _instant_of(run) > schedule.watermark_ms or run.backlog in BACKFILLED
+            if schedule.enabled and follows and not schedule.has_run_out:
                 cancelled += _decide(commit, schedule, run)
     return tuple(cancelled)
 
@@ -34,7 +33,7 @@ def follow(commit: Commit) -> tuple[str, ...]:
 def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
     """Put an instant on record unless it is; return the earlier runs that were cancelled for it."""
     at_ms, succeeded = _instant_of(run), run.state is RunState.SUCCEEDED
-    if commit.cache.has_run(schedule.schedule_id, at_ms):
+    if commit.cache.has_run(schedule.schedule_id, at_ms) or _predates_dependency(commit, schedule, at_ms):
         return ()
     skip = commit.cache.skip_at(schedule.schedule_id, at_ms)
     if skip is not None:
@@ -44,19 +43,32 @@ def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
     if not succeeded:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), NOT_SUCCEEDED, run.run_id)
         return ()
-    against = "shadow" if schedule.spec.shadow else never_again(commit.head, schedule, at_ms)
+    against = "shadow" if schedule.spec.shadow else lost_history(commit.head, schedule, at_ms)
     if against is not None:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), against)
         return ()
-    return _place(commit, schedule, at_ms, f"run {run.run_id} succeeded")
+    why = f"run {run.run_id} succeeded"
+    if run.backlog in BACKFILLED:
+        enqueue(commit, schedule, at_ms, "backfill", Cause(commit.voter, "after", why))
+        _count(commit, schedule)
+        return ()
+    return _place(commit, schedule, at_ms, why, delayed=run.backlog is not None)
 
 
-def _place(commit: Commit, schedule: Schedule, at_ms: int, why: str) -> tuple[str, ...]:
+def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
+    """Return whether the schedule's earlier life already decided this time, or may have run it."""
+    if at_ms > schedule.watermark_ms:
+        return False
+    verdict = coverage.classify(commit.tables, commit.head, schedule, at_ms)
+    return verdict.launch is Launch.POSSIBLE or (verdict.record is not None and verdict.reason != NOT_SUCCEEDED)
+
+
+def _place(commit: Commit, schedule: Schedule, at_ms: int, why: str, *, delayed: bool) -> tuple[str, ...]:
     """Do with an instant what the overlap policy says; its window and its deadline count from now.
 
     Earlier runs make way for it, later ones do not. While the cluster is frozen none does: what runs goes on.
     """
-    schedule_id, slot = schedule.schedule_id, slot_state_of(commit, schedule)
+    schedule_id, slot = schedule.schedule_id, slot_state_of(commit, schedule, at_ms, delayed=delayed)
     cancelled: tuple[str, ...] = ()
     if slot.stops_others:
         stays = commit.head.frozen or slot_queue.has_later(commit.tables, schedule_id, at_ms)
@@ -72,11 +84,16 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, why: str) -> tuple[st
         beside=place.beside,
         apart=place.apart,
         counts_from_ms=commit.now_ms,
+        backlog=place.backlog,
     )
     insert_run(commit, planned_run(commit, schedule, at_ms, placement), Cause(commit.voter, "after", why))
-    commit.cache.move_schedule(schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
-    commit.note(f"schedule:{schedule_id}")
+    _count(commit, schedule)
     return cancelled
+
+
+def _count(commit: Commit, schedule: Schedule) -> None:
+    commit.cache.move_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
+    commit.note(f"schedule:{schedule.schedule_id}")
 
 
 def _instant_of(run: Run) -> int:

@@ -1,15 +1,51 @@
 """From which instant on a schedule plans once it is created, edited or revived."""
 
 from collections.abc import Iterator
-from typing import Final
+from typing import Final, NamedTuple
 
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs.let_go import keeps_waiting
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.states.occurrence import keeps_times
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, ScheduleSpec, TriggerSpec, window_ms
 
 AT_HAS_PASSED: Final = "at_has_passed"
 TOO_MANY_INSTANTS: Final = "too_many_instants"
+
+
+class Planning(NamedTuple):
+    """The columns of `Schedule` that determine where its calendar continues."""
+
+    watermark_ms: int
+    anchor_ms: int
+    defined_ms: int | None
+
+
+def planning_of(spec: ScheduleSpec, stored: Schedule | None, head: Head, version: int) -> Planning:
+    """Return where a definition applied now continues. An edit that leaves the calendar alone moves nothing."""
+    anchor_ms = -(-head.now_ms // 1000) * 1000
+    if stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger:
+        if version >= OCCURRENCE_RULES and _keeps_unplanned(spec, stored):
+            return Planning(stored.watermark_ms, stored.anchor_ms, stored.defined_ms)
+        if version >= OCCURRENCE_RULES or isinstance(spec.trigger, Every):
+            anchor_ms = stored.anchor_ms
+    return Planning(watermark_ms(spec, stored, head), anchor_ms, head.now_ms)
+
+
+def _keeps_unplanned(spec: ScheduleSpec, stored: Schedule) -> bool:
+    """Return whether the occurrences since the watermark remain due after an edit.
+
+    Raising `max_runs`, or widening `start` or `end` of an enabled schedule, must not make the past due.
+    """
+    old = stored.spec
+    same_bounds = not stored.enabled or (old.start_ms, old.end_ms) == (spec.start_ms, spec.end_ms)
+    return keeps_times(spec, stored) and same_bounds and old.shadow == spec.shadow and not stored.has_run_out
+
+
+def past_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
+    """Return the past times that `at` names for the first time and that an apply would launch, oldest first."""
+    return [] if spec.shadow else [at_ms for at_ms in _new_instants(spec, stored, head) if at_ms <= head.now_ms]
 
 
 def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
@@ -24,7 +60,7 @@ def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int
     if stored is not None and keeps_waiting(spec, stored):
         return stored.watermark_ms
     reached_ms = head.now_ms if stored is None else max(stored.watermark_ms, head.now_ms)
-    late_ms = _first_left_ms(spec, stored, head)
+    late_ms = min(_new_instants(spec, stored, head), default=None)
     return reached_ms if late_ms is None else min(reached_ms, late_ms - 1)
 
 
@@ -46,12 +82,12 @@ def names_too_many(spec: ScheduleSpec) -> bool:
     return sum(1 for _ in _named(spec.trigger)) > MAX_WAITING
 
 
-def _first_left_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int | None:
-    """Return the first instant that `at` names for the first time and that would still be planned."""
+def _new_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
+    """Return the times that `at` names for the first time and that would still be planned."""
     floor_ms = _floor_ms(spec, stored, head)
     gone = stored is None or stored.deleted_ms is not None
     known = frozenset() if stored is None or gone else frozenset(_named(stored.spec.trigger))
-    return min((at_ms for at_ms in _named(spec.trigger) if at_ms > floor_ms and at_ms not in known), default=None)
+    return sorted({at_ms for at_ms in _named(spec.trigger) if at_ms > floor_ms and at_ms not in known})
 
 
 def _parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | OnNews, ...]:

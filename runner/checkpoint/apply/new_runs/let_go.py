@@ -1,14 +1,11 @@
 """Puts on record what a schedule waited for when an edit ended that: it runs after another one, or runs at all, only since."""
 
-from typing import Final
-
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.states.occurrence import REDEFINED
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
-
-REDEFINED: Final = "redefined"
 
 
 def let_go(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:

@@ -21,7 +21,9 @@ from fencepost.runner.checkpoint.apply.overlap import (
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.ops import Materialise
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import RESTORED, counted_runs
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import instant_text
@@ -66,7 +68,8 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     reason = _refusal(commit, schedule, op) or ("malformed_plan" if in_order is None else None)
     if reason is not None or in_order is None:
         return OpResult("refused", reason, detail={"watermark_ms": schedule.watermark_ms})
-    planning = _Planning(schedule, slot_state_of(commit, schedule), schedule.tail_skip_ms, schedule.planned_runs)
+    slot = slot_state_of(commit, schedule, op.due[0] if op.due else op.until_ms)
+    planning = _Planning(schedule, slot, schedule.tail_skip_ms, schedule.planned_runs)
     displaced = _make_way(commit, planning, op)
     made: list[str] = []
     skipped = {"overlap": 0}
@@ -77,6 +80,9 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
         if not isinstance(each, _Due):
             _skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
             missed += each.count
+            if each.reason == RESTORED and commit.version >= OCCURRENCE_RULES:
+                planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
+                count_for_dependants(commit, schedule, each.count)
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
             # One row per occurrence, whatever the watermark says.
             place = planning.slot.place(caught_up=each.caught_up)
@@ -97,6 +103,17 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     return OpResult("done", detail=detail if displaced is None else detail | displaced.detail)
 
 
+def count_for_dependants(commit: Commit, schedule: Schedule, possible_runs: int) -> None:
+    """Count runs that a restore may have lost toward `max_runs` of every schedule downstream."""
+    for schedule_id in commit.cache.dependants(schedule.spec.namespace, schedule.spec.name):
+        dependant = commit.cache.schedule(schedule_id)
+        assert dependant is not None, "it was listed a moment ago"
+        planned_runs = counted_runs(dependant.spec, dependant.planned_runs, possible_runs)
+        commit.cache.move_schedule(schedule_id, planned_runs=planned_runs, revision=commit.revision)
+        commit.note(f"schedule:{schedule_id}")
+        count_for_dependants(commit, dependant, possible_runs)
+
+
 def _make_way(commit: Commit, planning: _Planning, op: Materialise) -> Displaced | None:
     """Displace earlier runs where the policy says so; None if no instant of the batch runs, or no earlier run is open."""
     if planning.has_run_out or not planning.slot.stops_others:
@@ -110,7 +127,7 @@ def _make_way(commit: Commit, planning: _Planning, op: Materialise) -> Displaced
 
 
 def _refusal(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
-    if not schedule.enabled:
+    if not schedule.enabled and not _records_restore(commit, op):
         return "disabled"
     if (op.schedule_revision, op.after_ms) != (schedule.definition_revision, schedule.watermark_ms):
         return "stale_plan"
@@ -119,6 +136,11 @@ def _refusal(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
     if op.due and schedule.spec.shadow:
         return "malformed_plan"  # another scheduler runs them
     return _bar(commit, schedule, op)
+
+
+def _records_restore(commit: Commit, op: Materialise) -> bool:
+    """Return whether a plan only records occurrences lost to a restore, which a disabled schedule may do too."""
+    return commit.version >= OCCURRENCE_RULES and not op.due and op.until_ms <= (commit.head.restored_ms or -1)
 
 
 def _bar(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
@@ -175,6 +197,7 @@ def _make(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> s
         apart=place.apart,
         caught_up=planning.schedule.spec.catch_up.policy if due.caught_up and not place.apart else None,
         start_ms=due.start_ms,
+        backlog=place.backlog,
         # Only a delivery is made of an instant before a restore.
         counts_from_ms=max(due.at_ms, commit.head.restored_ms or due.at_ms),
     )

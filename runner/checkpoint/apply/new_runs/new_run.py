@@ -2,9 +2,9 @@
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.records import Run, RunState, Schedule
+from fencepost.runner.checkpoint.records import Backlog, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.transaction import Commit
-from fencepost.runner.ids import instant_text, manual_occurrence, notice_occurrence, run_id
+from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, manual_occurrence, notice_occurrence, run_id
 from fencepost.runner.schedule_spec import needs_of, window_ms
 from fencepost.worker.protocol import WebhookTarget
 
@@ -20,6 +20,7 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
         caught_up: the policy that lets it run although it is late, or None.
         start_ms: when it may start, where jitter delays it; None for at once.
         counts_from_ms: from when its window and its deadline count; None for from its instant.
+        backlog: its part in a backfill; such a run never expires, unless it is a webhook delivery.
     """
 
     skipped: str | None
@@ -29,6 +30,7 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
     caught_up: str | None = None
     start_ms: int | None = None
     counts_from_ms: int | None = None
+    backlog: Backlog | None = None
 
 
 def planned_run(commit: Commit, schedule: Schedule, instant_ms: int, placement: NewRunPlacement) -> Run:
@@ -67,6 +69,8 @@ def _run(
     skipped = placement.skipped is not None
     from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms
     closes_ms = from_ms + window_ms(spec) + 1  # the first millisecond that is too late
+    if placement.backlog is not None and not isinstance(spec.target, WebhookTarget):
+        closes_ms = LATEST_INSTANT_MS
     return Run(
         run_id=run_id(commit.head.cluster_id, schedule.schedule_id, occurrence, at_ms),
         schedule_id=schedule.schedule_id,
@@ -98,6 +102,7 @@ def _run(
         beside=placement.beside,
         apart=placement.apart,
         caught_up=placement.caught_up,
+        backlog=placement.backlog,
         holds_slot=placement.holds_slot,
         created_ms=commit.now_ms,
         ended_ms=commit.now_ms if skipped else None,

@@ -1,11 +1,8 @@
 """Deliveries that somebody asks for once more: those that have ended, and instants that were missed."""
 
-from collections.abc import Sequence
-
-from msgspec.structs import replace
-
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.reopen import reopened
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
@@ -16,7 +13,7 @@ from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import instant_text
-from fencepost.runner.schedule_spec import Missed, window_ms
+from fencepost.runner.schedule_spec import window_ms
 from fencepost.worker.protocol import WebhookTarget
 
 
@@ -74,19 +71,10 @@ def _made_up_for(commit: Commit, op: Redeliver, each: MissedInstants) -> list[st
     schedule, skip = commit.cache.schedule(each.schedule_id), _range(commit, each)
     if schedule is None or skip is None or not _may_run(schedule, each) or not _covers(skip, each):
         return []
-    commit.cache.drop_skip(skip, with_line=not each.left)
+    if any(commit.cache.has_run(each.schedule_id, at_ms) for at_ms in each.instants):
+        return []  # a forced backfill put a run inside the range
     cause = Cause(op.operation.principal, "redeliver")
-    for n, part in enumerate(each.left):
-        rest = replace(skip, first_ms=part.first_ms, last_ms=part.last_ms, count=part.count, revision=commit.revision)
-        if n:  # each range has a line of its own
-            why = f"{skip.reason} {skip.namespace}/{skip.schedule} {instant_text(part.first_ms)}, {part.count} in all"
-            line = commit.event(replace(cause, why=why), to_state=RunState.SKIPPED.value)
-            rest = replace(rest, line_revision=commit.revision, line_ordinal=line)
-        commit.cache.insert_skip(rest)
-        commit.note(f"skip:{each.schedule_id}.{part.first_ms}")
-    # The next skip begins a range of its own: it must not reach over what runs now.
-    commit.cache.move_schedule(each.schedule_id, tail_skip_ms=None, revision=commit.revision)
-    commit.note(f"schedule:{each.schedule_id}")
+    skip_ranges.replace_range(commit, skip, _left(each), cause)
     made = []
     for at_ms in each.instants:
         placement = NewRunPlacement(
@@ -113,14 +101,9 @@ def _may_run(schedule: Schedule, each: MissedInstants) -> bool:
 
 def _covers(skip: SkipRange, each: MissedInstants) -> bool:
     """Return whether the instants and what is to be left make up the range, in order and without a gap in the count."""
-    parts: Sequence[Missed] = [*(Missed(at_ms, at_ms, 1, "missed_window") for at_ms in each.instants), *each.left]
-    parts = sorted(parts, key=lambda part: part.first_ms)
-    latest_ms = skip.first_ms - 1
-    for part in parts:
-        width_ms = part.last_ms - part.first_ms
-        is_range = part.count == 1 if width_ms == 0 else 1 < part.count <= width_ms + 1
-        if part.first_ms <= latest_ms or not is_range:
-            return False
-        latest_ms = part.last_ms
-    ends = (parts[0].first_ms, latest_ms) if parts and each.instants else None
-    return ends == (skip.first_ms, skip.last_ms) and sum(part.count for part in parts) == skip.count
+    parts = sorted([*((at_ms, at_ms, 1) for at_ms in each.instants), *_left(each)])
+    return bool(each.instants) and skip_ranges.covers(skip, parts)
+
+
+def _left(each: MissedInstants) -> list[skip_ranges.Part]:
+    return [(part.first_ms, part.last_ms, part.count) for part in each.left]

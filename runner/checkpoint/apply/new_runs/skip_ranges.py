@@ -1,0 +1,100 @@
+"""Takes backfilled occurrences out of their skip ranges.
+
+A range stores only its ends and a count. Where the calendar reproduces it, it is split around the new runs. Otherwise
+only its ends are known: the row keeps them as bounds and its count falls. A run takes precedence over a range.
+"""
+
+import sqlite3
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import groupby, pairwise
+
+from msgspec.structs import replace
+
+from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops import SkipSlice
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import REPLAYABLE, Verdict
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.ids import instant_text
+
+Part = tuple[int, int, int]
+"""First time, last time and count."""
+
+
+def fault(db: sqlite3.Connection, schedule: Schedule, slices: Iterable[SkipSlice]) -> str | None:
+    """Return `stale_plan` if a slice no longer fits its range, for example after a concurrent backfill."""
+    for each in slices:
+        skip = queries.skip_at(db, schedule.schedule_id, each.first_ms)
+        if skip is None or not covers(skip, _parts(skip, each)):
+            return "stale_plan"
+    return None
+
+
+def remove(
+    commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict], slices: Iterable[SkipSlice], cause: Cause
+) -> None:
+    """Remove the chosen occurrences from the ranges that count them."""
+    by_range = {each.first_ms: each for each in slices}
+    for skip in dict.fromkeys(each.record for each in chosen.values() if isinstance(each.record, SkipRange)):
+        if (sliced := by_range.get(skip.first_ms)) is not None:
+            taken = {at_ms for at_ms in sliced.instants if at_ms in chosen}
+            groups = groupby(_parts(skip, sliced), key=lambda part: part[0] in taken)
+            rest = [_joined(list(group)) for is_taken, group in groups if not is_taken]
+        else:
+            count = skip.count - len({skip.first_ms, skip.last_ms} & chosen.keys())
+            rest = [(skip.first_ms, skip.last_ms, count)] if count > 0 else []
+        replace_range(commit, skip, rest, cause)
+        commit.note(f"skip:{schedule.schedule_id}.{skip.first_ms}")
+
+
+def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause: Cause) -> None:
+    """Replace a range by the parts of it that stay skipped; each has its own audit event."""
+    commit.cache.drop_skip(skip, with_line=not parts)
+    for n, (first_ms, last_ms, count) in enumerate(parts):
+        rest = replace(skip, first_ms=first_ms, last_ms=last_ms, count=count, revision=commit.revision)
+        if n:
+            why = f"{skip.reason} {skip.namespace}/{skip.schedule} {instant_text(first_ms)}, {count} in all"
+            line = commit.event(replace(cause, why=why), to_state=RunState.SKIPPED.value)
+            rest = replace(rest, line_revision=commit.revision, line_ordinal=line)
+        commit.cache.insert_skip(rest)
+        commit.note(f"skip:{skip.schedule_id}.{first_ms}")
+    # The next skip starts a new range, so that it cannot extend this one across the new runs.
+    commit.cache.move_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
+    commit.note(f"schedule:{skip.schedule_id}")
+
+
+def unresolved(
+    db: sqlite3.Connection, schedule: Schedule, instants: Sequence[int], slices: Iterable[SkipSlice]
+) -> list[dict[str, object]]:
+    """List the ranges around these times that hold skipped occurrences whose original times are unknown."""
+    if not instants:
+        return []
+    sliced = {each.first_ms for each in slices}
+    listed: list[dict[str, object]] = []
+    for skip in coverage.skips_within(db, schedule.schedule_id, instants[0], instants[-1], MAX_WAITING):
+        if skip.reason in REPLAYABLE and skip.first_ms not in sliced:
+            ends = (queries.on_record(db, skip.schedule_id, at_ms) for at_ms in {skip.first_ms, skip.last_ms})
+            count = skip.count - sum(not isinstance(each, Run) for each in ends)
+            span = {"from": instant_text(skip.first_ms), "to": instant_text(skip.last_ms)}
+            listed += [{**span, "count": count, "why": skip.reason}] if count > 0 else []
+    return listed
+
+
+def _parts(skip: SkipRange, sliced: SkipSlice) -> list[Part]:
+    """Return a range as the part before a slice, each occurrence of the slice, and the part after it."""
+    later = skip.count - sliced.offset - len(sliced.instants)
+    before = [] if sliced.previous_ms is None else [(skip.first_ms, sliced.previous_ms, sliced.offset)]
+    after = [] if sliced.next_ms is None or later == 0 else [(sliced.next_ms, skip.last_ms, later)]
+    return [*before, *((at_ms, at_ms, 1) for at_ms in sliced.instants), *after]
+
+
+def _joined(parts: Sequence[Part]) -> Part:
+    return parts[0][0], parts[-1][1], sum(count for _, _, count in parts)
+
+
+def covers(skip: SkipRange, parts: Sequence[Part]) -> bool:
+    """Return whether ordered parts are valid ranges that add up to exactly this one."""
+    valid = all(count == 1 if first == last else 1 < count <= last - first + 1 for first, last, count in parts)
+    ordered = all(earlier[1] < later[0] for earlier, later in pairwise(parts))
+    return bool(parts) and valid and ordered and _joined(parts) == (skip.first_ms, skip.last_ms, skip.count)

@@ -1,0 +1,70 @@
+"""Disables and enables the planning of a schedule. Open runs continue."""
+
+from typing import Any, Final
+
+from msgspec import UNSET
+
+from fencepost.runner.checkpoint.apply import notices
+from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER
+from fencepost.runner.checkpoint.ops import EndPause, SetEnabled
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.ids import instant_text
+from fencepost.runner.schedule_spec import After
+
+_SWITCH: Final = (
+    "UPDATE schedules SET enabled = ?, watermark_ms = ?, tail_skip_ms = NULL, well_ms = ?, overdue_ms = ?,"
+    " paused_ms = ?, resume_ms = ?, revision = ? WHERE schedule_id = ?"
+)
+
+
+def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
+    """Start or stop planning. Disabling a disabled schedule replaces or clears the time at which it resumes."""
+    schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
+    if schedule is None:
+        return OpResult("refused", NO_SUCH_SCHEDULE)
+    if schedule.deleted_ms is not None:
+        return OpResult("refused", DELETED)
+    if op.catch_up and isinstance(schedule.spec.trigger, After):
+        return OpResult("refused", RUNS_AFTER)
+    resume_ms = None if op.until_ms is UNSET or op.enabled else op.until_ms
+    if resume_ms is not None and resume_ms <= commit.now_ms:
+        return OpResult("refused", "until_has_passed")
+    open_runs = queries.open_runs(commit.tables, schedule.schedule_id)
+    detail: dict[str, Any] = {"schedule_id": schedule.schedule_id, "enabled": op.enabled, "open_runs": open_runs}
+    why = f"{op.namespace}/{op.name}" + (", catching up" if op.enabled and op.catch_up else "")
+    if resume_ms is not None:
+        detail["until"] = instant_text(resume_ms)
+        why += f", until {instant_text(resume_ms)}"
+    if (schedule.enabled, schedule.resume_ms) == (op.enabled, resume_ms):
+        return OpResult("done", detail={**detail, "unchanged": True})
+    # Occurrences that fell due while it was disabled are planned only on request.
+    from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
+    _switch(commit, schedule, from_ms, resume_ms, enabled=op.enabled)
+    done = "enable" if op.enabled else "disable"
+    commit.event(Cause(op.operation.principal, done, why), to_state=f"{done}d")
+    return OpResult("done", detail={**detail, "unchanged": False})
+
+
+def end_pause(commit: Commit, op: EndPause) -> OpResult:
+    """Enable a schedule as of its `until`, however late the owner is: an occurrence at that time is due."""
+    schedule = commit.cache.schedule(op.schedule_id)
+    if schedule is None or schedule.resume_ms is None or schedule.resume_ms > commit.now_ms:
+        return OpResult("refused", "not_yet")
+    _switch(commit, schedule, schedule.resume_ms - 1, None, enabled=True)
+    why = f"{schedule.spec.namespace}/{schedule.spec.name}, pause expired"
+    commit.event(Cause(commit.voter, "enable", why), to_state="enabled")
+    return OpResult("done")
+
+
+def _switch(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | None, *, enabled: bool) -> None:
+    paused_ms = None
+    if not enabled and commit.version >= OCCURRENCE_RULES:
+        paused_ms = commit.now_ms if schedule.enabled else schedule.paused_ms
+    expected = notices.expected(schedule.spec, commit.now_ms, enabled=enabled)
+    planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)
+    commit.db.execute(_SWITCH, (*planning, commit.revision, schedule.schedule_id))
+    commit.note(f"schedule:{schedule.schedule_id}")

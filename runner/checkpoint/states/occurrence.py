@@ -1,0 +1,202 @@
+"""Classifies a past occurrence: it never launched, it may have run, or it was skipped deliberately.
+
+Backfill, rerun, `why`, apply and dependent schedules all decide by this module. "Never launched" needs proof, so any
+doubt makes an occurrence "may have run". The rules are in docs/how-to/backfill.md.
+"""
+
+from collections.abc import Sequence
+from enum import StrEnum
+from typing import Final, NamedTuple
+
+from msgspec import Struct
+
+from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.attempt import was_launched
+from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, SUPERSEDED
+from fencepost.runner.ids import uuid7_ms
+from fencepost.runner.schedule_spec import AnyOf, Every, ScheduleSpec
+from fencepost.worker.protocol import WebhookTarget
+
+HAS_RUN: Final = "has_run"
+PRUNED: Final = "pruned"
+RESTORED: Final = "restored"
+EARLIER_DEFINITION: Final = "earlier_definition"
+BEFORE_CREATION: Final = "before_definition"
+UNPLANNED: Final = "unplanned"
+NOT_SUCCEEDED: Final = "not_succeeded"
+REDEFINED: Final = "redefined"
+
+REPLAYABLE: Final = ("overlap", "queue_full", MISSED_WINDOW, SUPERSEDED, "frozen")
+"""Skip reasons that `--include-skipped` replays."""
+DOUBTS: Final = (PRUNED, RESTORED, EARLIER_DEFINITION)
+"""Reasons that `--force` overrides."""
+DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
+"""Skip reasons that no option overrides."""
+
+
+class Launch(StrEnum):
+    """Whether an occurrence was launched."""
+
+    NEVER = "never_launched"
+    POSSIBLE = "may_have_run"
+    DECLINED = "deliberately_skipped"
+
+
+class Verdict(Struct, frozen=True):
+    """The class of an occurrence and its cause.
+
+    Attributes:
+        record: its run, or the skip range that spans its time.
+        forbidden: no backfill may run it, even with `--force`.
+    """
+
+    launch: Launch
+    reason: str
+    record: Run | SkipRange | None = None
+    forbidden: bool = False
+
+
+class Evidence(Struct, frozen=True):
+    """The facts about one occurrence that are not in the head or the schedule's row.
+
+    Attributes:
+        record: its run, or the skip range that spans its time.
+        attempts: of that run.
+        reproduced: that range `is_reproducible`, and the calendar yields this time, its ends and its count.
+        shifted: a neighbouring record lies at a time that the current calendar does not yield.
+        forgotten: a schedule of the same name was deleted after this time, and its row has been pruned.
+        upstream_succeeded: whether the run that it depends on succeeded; None if it depends on none.
+    """
+
+    record: Run | SkipRange | None = None
+    attempts: Sequence[Attempt] = ()
+    reproduced: bool = False
+    shifted: bool = False
+    forgotten: bool = False
+    upstream_succeeded: bool | None = None
+
+
+class Coverage(NamedTuple):
+    """Which definition of a schedule was responsible for which time; the fields are described in `Schedule`."""
+
+    created_ms: int
+    retimed_ms: int
+    served_until_ms: int
+
+
+def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> Verdict:
+    """Return the class of the occurrence at a time that planning has passed."""
+    record = evidence.record
+    if isinstance(record, Run):
+        return classify_run(head, record, evidence.attempts)
+    if record is not None and record.reason in DELIBERATE:
+        return Verdict(Launch.DECLINED, record.reason, record, forbidden=True)
+    doubt = _doubt(head, schedule, at_ms, evidence)
+    if doubt is not None:
+        return Verdict(Launch.POSSIBLE, doubt, record, forbidden=evidence.upstream_succeeded is False)
+    if evidence.upstream_succeeded is False:
+        return Verdict(Launch.DECLINED, NOT_SUCCEEDED if record is None else record.reason, record, forbidden=True)
+    if record is not None:
+        return Verdict(Launch.NEVER, record.reason, record)
+    return Verdict(Launch.NEVER, BEFORE_CREATION if at_ms <= coverage_of(schedule).created_ms else UNPLANNED)
+
+
+def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
+    """Return the class of an occurrence that has a run. An open run counts as launched, because it will be."""
+    if run.state is RunState.SKIPPED:
+        if _is_restored(head, run.scheduled_for_ms or run.created_ms):
+            return Verdict(Launch.POSSIBLE, RESTORED, run)
+        if run.backlog != "forced":
+            return Verdict(Launch.NEVER, run.reason or MISSED_WINDOW, run)
+    unlaunched = run.state is RunState.CANCELLED and not any(map(was_launched, attempts))
+    declined = unlaunched and run.backlog != "forced" and not _is_restored(head, run.created_ms)
+    return Verdict(Launch.DECLINED if declined else Launch.POSSIBLE, HAS_RUN, run, forbidden=True)
+
+
+def may_backfill(verdict: Verdict, schedule: Schedule, *, include_skipped: bool, force: bool) -> bool:
+    """Return whether a backfill with these options runs an occurrence."""
+    if verdict.forbidden:
+        return False
+    if verdict.launch is Launch.NEVER:
+        return verdict.record is None or include_skipped
+    # Webhooks are at least once: a delivery that a restore lost is sent again under the same key.
+    is_delivery = isinstance(schedule.spec.target, WebhookTarget)
+    return force or (is_delivery and verdict.reason == RESTORED and verdict.record is None)
+
+
+def is_reproducible(schedule: Schedule, skip: SkipRange) -> bool:
+    """Return whether the current calendar recorded a range. Another one may share its ends and count, yet differ inside."""
+    created_ms, retimed_ms, _ = coverage_of(schedule)
+    return skip.first_ms > retimed_ms or created_ms == retimed_ms
+
+
+def predates_restore(head: Head, run: Run) -> bool:
+    """Return whether a run's result comes from a backup, so that a later rerun may be missing from it."""
+    return run.ended_ms is not None and _is_restored(head, run.ended_ms)
+
+
+def lost_history(head: Head, schedule: Schedule, at_ms: int) -> str | None:
+    """Return why the missing record of an occurrence does not permit an automatic launch, or None if it does."""
+    if is_pruned(schedule, at_ms):
+        return PRUNED
+    return RESTORED if _is_restored(head, at_ms) and not isinstance(schedule.spec.target, WebhookTarget) else None
+
+
+def is_pruned(schedule: Schedule, at_ms: int) -> bool:
+    """Return whether retention may have deleted the record of an occurrence."""
+    return schedule.pruned_before_ms is not None and at_ms <= schedule.pruned_before_ms
+
+
+def counted_runs(spec: ScheduleSpec, planned_runs: int, possible_runs: int) -> int:
+    """Return the count for `max_runs` after adding runs that a restore may have lost."""
+    total = planned_runs if spec.shadow else planned_runs + possible_runs
+    return total if spec.max_runs is None else max(planned_runs, min(total, spec.max_runs))
+
+
+def coverage_of(schedule: Schedule) -> Coverage:
+    """Return a schedule's coverage. Cluster version 1 kept only the time of the last edit, so that counts as retiming."""
+    if schedule.created_ms is not None and schedule.retimed_ms is not None and schedule.served_until_ms is not None:
+        return Coverage(schedule.created_ms, schedule.retimed_ms, schedule.served_until_ms)
+    edited_ms = schedule.watermark_ms if schedule.defined_ms is None else schedule.defined_ms
+    return Coverage(min(uuid7_ms(schedule.schedule_id) or 0, edited_ms), edited_ms, edited_ms)
+
+
+def coverage_after(spec: ScheduleSpec, stored: Schedule | None, now_ms: int) -> Coverage:
+    """Return a schedule's coverage once a definition is applied."""
+    if stored is None:
+        return Coverage(now_ms, now_ms, now_ms)
+    before = coverage_of(stored)
+    if not keeps_times(spec, stored):
+        stopped_ms = min(each for each in (stored.paused_ms, stored.deleted_ms, now_ms) if each is not None)
+        before = Coverage(before.created_ms, now_ms, max(before.served_until_ms, stopped_ms))
+    # The scheduler that a shadow watches keeps running while the shadow is disabled.
+    return before._replace(served_until_ms=now_ms) if stored.spec.shadow and not spec.shadow else before
+
+
+def keeps_times(spec: ScheduleSpec, stored: Schedule) -> bool:
+    """Return whether a definition yields the same times as the stored one, apart from exclusions and bounds."""
+    parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
+    if stored.deleted_ms is not None and any(isinstance(part, Every) for part in parts):
+        return False  # a revived interval has a new anchor
+    return all(
+        getattr(spec, key) == getattr(stored.spec, key) for key in ("trigger", "timezone", "dst_gap", "dst_fold")
+    )
+
+
+def _doubt(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> str | None:
+    """Return why an occurrence without a run may have run, or None if it provably did not."""
+    lost = PRUNED if evidence.forgotten else lost_history(head, schedule, at_ms)
+    if lost is not None:
+        return lost
+    skip, coverage = evidence.record, coverage_of(schedule)
+    if isinstance(skip, SkipRange):
+        is_original = evidence.reproduced or at_ms in {skip.first_ms, skip.last_ms}
+    else:
+        is_original = not evidence.shifted and not coverage.created_ms < at_ms <= coverage.served_until_ms
+    if not is_original:
+        return EARLIER_DEFINITION
+    return RESTORED if _is_restored(head, at_ms) else None
+
+
+def _is_restored(head: Head, at_ms: int) -> bool:
+    return head.restored_ms is not None and at_ms <= head.restored_ms

@@ -1,0 +1,135 @@
+"""Reads the evidence by which `states.occurrence` classifies occurrences. Every query uses an index."""
+
+# ruff: noqa: S608 -- statements are built from constants; values are always bound
+
+import sqlite3
+from typing import Final
+
+from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states import occurrence
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, Evidence, Launch, Verdict
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
+from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST
+from fencepost.runner.schedule_spec import After, At, ScheduleSpec
+from fencepost.worker.frozen_target import target_digest
+from fencepost.worker.protocol import RemoteTarget, WebhookTarget
+
+# The audit event of a deletion outlives the schedule's row, under every cluster version.
+_DELETED: Final = "SELECT 1 FROM events WHERE op = 'delete' AND why = ? AND at_ms >= ? AND at_ms < ? LIMIT 1"
+_SAME_TARGET: Final = (
+    "SELECT run_id FROM runs INDEXED BY runs_of_target WHERE digest = :digest AND run_id >= :low AND run_id < :high"
+    " AND scheduled_for_ms = :at AND namespace = IFNULL(:namespace, namespace) ORDER BY run_id"
+)
+_SAME_TARGET_PRUNED: Final = (
+    f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_pruned WHERE {LAST_DIGEST} = :digest"
+    " AND pruned_before_ms >= :at AND namespace = IFNULL(:namespace, namespace) ORDER BY pruned_before_ms, schedule_id"
+)
+_SKIPPED: Final = f"""
+    SELECT IFNULL(MIN(first_ms), 0), IFNULL(MAX(last_ms), 0), IFNULL(SUM(count), 0) FROM (
+        SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = :id AND last_ms > :after
+            AND reason IN {occurrence.REPLAYABLE} AND (blocked_by = :run OR last_ms >= :since)
+        UNION ALL
+        SELECT scheduled_for_ms, scheduled_for_ms, 1 FROM runs INDEXED BY runs_of_schedule
+            WHERE schedule_id = :id AND state = 'Skipped' AND run_id > :run
+            AND scheduled_for_ms > :after AND ended_ms >= :since)"""
+
+
+def classify(
+    db: sqlite3.Connection,
+    head: Head,
+    schedule: Schedule,
+    at_ms: int,
+    *,
+    shifted: bool = False,
+    reproduced: bool = False,
+) -> Verdict:
+    """Classify one occurrence. The keyword arguments need a calendar, so the owner supplies them (see `Evidence`)."""
+    record = queries.on_record(db, schedule.schedule_id, at_ms)
+    if isinstance(record, Run):
+        evidence = Evidence(record, queries.attempts(db, record.run_id))
+    else:
+        name, created_ms = (
+            f"{schedule.spec.namespace}/{schedule.spec.name}",
+            occurrence.coverage_of(schedule).created_ms,
+        )
+        evidence = Evidence(
+            record,
+            reproduced=reproduced,
+            shifted=shifted,
+            forgotten=at_ms < created_ms and db.execute(_DELETED, (name, at_ms, created_ms)).fetchone() is not None,
+            upstream_succeeded=_upstream_succeeded(db, schedule, at_ms, record),
+        )
+    return occurrence.classify(head, schedule, at_ms, evidence)
+
+
+def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:
+    """Return the schedule that this one runs after, or None."""
+    trigger = schedule.spec.trigger
+    return queries.schedule_named(db, schedule.spec.namespace, trigger.schedule) if isinstance(trigger, After) else None
+
+
+def _upstream_succeeded(db: sqlite3.Connection, schedule: Schedule, at_ms: int, skip: SkipRange | None) -> bool | None:
+    found: Run | SkipRange | None
+    if skip is not None and skip.reason in {NOT_SUCCEEDED, REDEFINED}:
+        found = queries.run(db, skip.blocked_by or "")
+    elif skip is None and (upstream := upstream_of(db, schedule)) is not None:
+        found = queries.on_record(db, upstream.schedule_id, at_ms)
+    else:
+        return None
+    return isinstance(found, Run) and found.state is RunState.SUCCEEDED
+
+
+def twin_of(db: sqlite3.Connection, head: Head, spec: ScheduleSpec, at_ms: int, *, same_namespace: bool) -> str | None:
+    """Return `NAMESPACE/NAME` of a retained schedule that may have run the same target at this time, or None."""
+    is_scoped = same_namespace or isinstance(spec.target, WebhookTarget | RemoteTarget)  # endpoints are per namespace
+    values = {
+        "digest": target_digest(spec.target),
+        "namespace": spec.namespace if is_scoped else None,
+        "at": at_ms,
+        "low": RunMark(at_ms, 0, "").first_run_id,
+        "high": RunMark(at_ms + 1, 0, "").first_run_id,
+    }
+    for (run_id,) in db.execute(_SAME_TARGET, values).fetchall():
+        run = queries.run(db, run_id)
+        assert run is not None, "it was listed a moment ago"
+        if occurrence.classify_run(head, run, queries.attempts(db, run_id)).launch is Launch.POSSIBLE:
+            return f"{run.namespace}/{run.schedule}"
+    for other in map(schedule_of, db.execute(_SAME_TARGET_PRUNED, values).fetchall()):
+        if not isinstance(other.spec.trigger, At) or at_ms in other.spec.trigger.instants_ms:
+            return f"{other.spec.namespace}/{other.spec.name}"
+    return None
+
+
+def skipped_since(db: sqlite3.Connection, head: Head, run: Run) -> tuple[int, int, int]:
+    """Return the first time, last time and count of the occurrences skipped since a run was created."""
+    after_ms = max(run.scheduled_for_ms or run.created_ms, head.restored_ms or 0)
+    values = {"id": run.schedule_id, "run": run.run_id, "after": after_ms, "since": run.created_ms}
+    found: tuple[int, int, int] = db.execute(_SKIPPED, values).fetchone()
+    return found
+
+
+def skips_within(db: sqlite3.Connection, schedule_id: str, first_ms: int, last_ms: int, limit: int) -> list[SkipRange]:
+    """Return the skip ranges that overlap a span, oldest first."""
+    query = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips WHERE schedule_id = ? AND last_ms >= ?"
+    found = (SkipRange(*row) for row in db.execute(f"{query} ORDER BY last_ms LIMIT ?", (schedule_id, first_ms, limit)))
+    return [skip for skip in found if skip.first_ms <= last_ms]
+
+
+def runs_within(
+    db: sqlite3.Connection, schedule_id: str, state: RunState, first_ms: int, last_ms: int, limit: int
+) -> list[int]:
+    """Return the scheduled times of a schedule's runs in one state, oldest first."""
+    query = (
+        "SELECT scheduled_for_ms FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = ? AND state = ?"
+        " AND run_id >= ? AND run_id < ? AND scheduled_for_ms IS NOT NULL ORDER BY run_id LIMIT ?"
+    )
+    span = (RunMark(max(at_ms, 0), 0, "").first_run_id for at_ms in (first_ms, last_ms + 1))
+    return [at_ms for (at_ms,) in db.execute(query, (schedule_id, state.value, *span, limit))]
+
+
+def expired_pauses(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
+    """Return the ids of the schedules whose `disable --until` has expired."""
+    query = "SELECT schedule_id FROM schedules WHERE resume_ms <= ? ORDER BY resume_ms, schedule_id LIMIT ?"
+    return [row[0] for row in db.execute(query, (now_ms, limit))]

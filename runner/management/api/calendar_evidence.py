@@ -1,0 +1,87 @@
+"""Compares a schedule's records with its calendar, which the state machine cannot do: time zone data is not replicated."""
+
+import sqlite3
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
+from typing import Final
+
+from fencepost.runner.calendar import Timing, next_occurrence, timing_of
+from fencepost.runner.calendar.exclusions import NONE
+from fencepost.runner.calendar.tally import pieces
+from fencepost.runner.checkpoint.ops import SkipSlice
+from fencepost.runner.checkpoint.records import Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import EARLIEST_INSTANT_MS, LATEST_INSTANT_MS
+from fencepost.runner.management.api.request_kinds import Steps
+from fencepost.runner.schedule_spec import After
+
+STEP: Final = 20
+"""Calendar lookups between which the event loop gets a turn."""
+
+
+def slices_of(schedule: Schedule, skips: Iterable[SkipRange], planned: Sequence[int]) -> Steps[tuple[SkipSlice, ...]]:
+    """Locate consecutive occurrences in the skip ranges whose ends and count the calendar reproduces."""
+    timing, found = _unbounded(schedule), list[SkipSlice]()
+    for skip in skips:
+        inside = tuple(at_ms for at_ms in planned if skip.first_ms <= at_ms <= skip.last_ms)
+        if inside and is_reproducible(schedule, skip) and _next_ms(timing, skip.first_ms - 1) == skip.first_ms:
+            offset, previous_ms = yield from _count(timing, skip.first_ms - 1, inside[0] - 1)
+            later, last_ms = yield from _count(timing, inside[-1], skip.last_ms)
+            if (offset + len(inside) + later, last_ms or inside[-1]) == (skip.count, skip.last_ms):
+                found.append(SkipSlice(skip.first_ms, offset, previous_ms, inside, _next_ms(timing, inside[-1])))
+        yield
+    return tuple(found)
+
+
+def shifted(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) -> frozenset[int]:
+    """Return those of consecutive occurrences that have no record but lie next to one at an unplanned time.
+
+    Such a record is the same period under an earlier trigger or other time zone data.
+    """
+    if not planned or isinstance(schedule.spec.trigger, After):
+        return frozenset()
+    timing, found = _unbounded(schedule), set[int]()
+    before_ms = _newest_record(db, schedule, EARLIEST_INSTANT_MS, planned[0] - 1)
+    is_adjacent = before_ms is not None and _next_ms(timing, before_ms - 1) == planned[0]
+    first_ms = EARLIEST_INSTANT_MS if is_adjacent else planned[0]
+    edges = [first_ms, *planned, _next_ms(timing, planned[-1]) or LATEST_INSTANT_MS]
+    for previous_ms, at_ms, next_ms in zip(edges, planned, edges[2:], strict=False):
+        if queries.on_record(db, schedule.schedule_id, at_ms) is None:
+            since_ms, until_ms = _era(schedule, at_ms)
+            if _newest_record(db, schedule, max(previous_ms, since_ms) + 1, min(next_ms - 1, until_ms)) is not None:
+                found.add(at_ms)
+    return frozenset(found)
+
+
+def _era(schedule: Schedule, at_ms: int) -> tuple[int, int]:
+    """Return the span, start excluded, whose records can stand for an occurrence."""
+    created_ms, retimed_ms, _ = coverage_of(schedule)
+    if at_ms > retimed_ms:
+        return retimed_ms, LATEST_INSTANT_MS
+    return EARLIEST_INSTANT_MS, created_ms if at_ms <= created_ms else retimed_ms
+
+
+def _newest_record(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> int | None:
+    return max(queries.recorded_instants(db, schedule.schedule_id, (first_ms, last_ms), 1, newest=True), default=None)
+
+
+def _unbounded(schedule: Schedule) -> Timing:
+    """Return the calendar without exclusions and bounds: editing those moves no occurrence."""
+    timing = timing_of(schedule.spec, schedule.anchor_ms, offsets=schedule.zone_offsets)
+    return replace(timing, exclusions=NONE, start_ms=None, end_ms=None)
+
+
+def _next_ms(timing: Timing, after_ms: int) -> int | None:
+    found = next_occurrence(timing, after_ms)
+    return None if found is None else found.at_ms
+
+
+def _count(timing: Timing, after_ms: int, until_ms: int) -> Steps[tuple[int, int | None]]:
+    """Return the number of occurrences in `(after_ms, until_ms]`, and the last of them."""
+    count, last_ms = 0, None
+    for n, each in enumerate(pieces(timing, after_ms, until_ms) if after_ms < until_ms else (), 1):
+        count, last_ms = count + each.count, each.last_ms
+        if n % STEP == 0:
+            yield
+    return count, last_ms
