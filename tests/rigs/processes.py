@@ -10,7 +10,7 @@ import subprocess
 import sys
 import time
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
 from datetime import timedelta
 from functools import partial
@@ -83,7 +83,9 @@ def fresh_key() -> str:
 class Cluster:
     """One cluster folder and the processes that run from it."""
 
-    def __init__(self, folder: Path, voters: int = 3, workers: int = 1, *, tls: bool = False) -> None:
+    def __init__(
+        self, folder: Path, voters: int = 3, workers: int = 1, *, tls: bool = False, init_with: Path | None = None
+    ) -> None:
         self.folder = folder
         self.dir = folder / "cluster"
         self.voters = [f"node{i}" for i in range(1, voters + 1)]
@@ -93,7 +95,8 @@ class Cluster:
         self.base = free_base_port(voters)
         hosts = [f"--host={name}=127.0.0.1" for name in self.voters] if tls else []
         numbers = ["--voters", str(voters), "--workers", str(workers), "--base-port", str(self.base)]
-        done = self.told("init", str(self.dir), *numbers, *hosts)
+        run = self.told if init_with is None else partial(self.call, program=init_with)
+        done = run("init", str(self.dir), *numbers, *hosts)
         assert done.returncode == 0, done.stderr
 
     def give_short_life(self, worker: str) -> None:
@@ -139,14 +142,14 @@ class Cluster:
     def log(self, name: str) -> Path:
         return self.folder / f"{name}.log"
 
-    def start(self, *names: str, program: Path = ROOT) -> None:
+    def start(self, *names: str, program: Path = ROOT, options: Sequence[str] = ()) -> None:
         """Start voters and workers by name; `program` is where the checkout is that they run."""
         for name in names:
             role = {"work": "worker", "cons": "console"}.get(name[:4], "runner")
             with self.log(name).open("ab") as log:
                 self._earlier_lives[name] = log.tell()
                 self.processes[name] = subprocess.Popen(
-                    [*self.program, role, "--config", str(self.dir / f"{name}.toml")],
+                    [*self.program, role, "--config", str(self.dir / f"{name}.toml"), *options],
                     stdin=subprocess.DEVNULL,
                     stdout=log,
                     stderr=log,

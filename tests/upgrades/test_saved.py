@@ -1,17 +1,19 @@
-"""What an earlier version has stored and sent is read by the present one (`save.py`).
+"""The current build reads the logs, messages and data folders in `saved/`, which shipped with release 3f39708.
 
-If a test here fails, voters of that version and of this one could not work together: cluster/DESIGN.md, Versions, says how to
-add what you want. Until the first release you may renew what is saved instead: `python -m tests.upgrades.save`.
+A failure means that the two builds cannot work together. Fix the code as "Versions" in cluster/DESIGN.md describes; the
+fixtures are never regenerated.
 """
 
 import gzip
+import hashlib
 import re
 import shutil
 import sqlite3
 import tarfile
+from collections.abc import Iterable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, get_args
+from typing import Any
 
 import msgspec
 import pytest
@@ -20,15 +22,27 @@ from fencepost.cluster import messages as voters
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.sqlite import open_reader
-from fencepost.runner.checkpoint.ops.versions import SINCE
+from fencepost.runner.checkpoint.apply.machine import TABLES, Checkpoint
+from fencepost.runner.checkpoint.ops import Command
 from fencepost.runner.checkpoint.tables import queries, schema
 from fencepost.worker import protocol as workers
+from tests.rigs.checkpoint import CLUSTER
 from tests.rigs.processes import Cluster, running_cluster, wait_for
-from tests.upgrades.save import DATA, FOLDERS, IMAGE, LOGS, SENT, WORDS, outcome, words
+from tests.upgrades.formats import describe_structs
+from tests.upgrades.freeze import RELEASES
 
+SAVED = Path(__file__).parent / "saved"
+LOGS, FOLDERS = SAVED / "logs.msgpack.gz", SAVED / "folders.tar.gz"
+DATA, IMAGE = ("node1", "worker1"), "image"
 KEPT: dict[str, tuple[str, list[bytes]]] = msgspec.msgpack.decode(gzip.decompress(LOGS.read_bytes()))
-SAID: dict[str, Any] = msgspec.json.decode(SENT.read_bytes())
-RENEW = "see the top of this file"
+MESSAGES = [
+    msgspec.json.decode(path.read_bytes())
+    for path in (SAVED / "messages.json", *sorted(RELEASES.glob("*/messages.json")))
+]
+
+
+def samples(part):
+    return [pytest.param(kind, sample, id=kind) for saved in MESSAGES for kind, sample in saved[part].items()]
 
 
 def unpacked(folder: Path) -> None:
@@ -37,20 +51,32 @@ def unpacked(folder: Path) -> None:
         archive.extractall(folder)
 
 
-def test_whatever_is_new_in_a_command_says_which_version_brought_it() -> None:
-    """An owner would propose it while voters of the earlier version are there, and they would stop at it."""
-    told = {each.__name__ if isinstance(each, type) else f"{each[0].__name__}.{each[1]}" for each in SINCE}
-    then, now = set(WORDS.read_text().split()), words()
-    assert then <= now, f"logs may hold these: {then - now}; {RENEW}"
-    reports = {each.__name__ for each in get_args(workers.AnyReport)}  # a voter goes without a new field of theirs
-    new = {each for each in now - then if "." not in each or each.partition(".")[0] in then - reports}
-    assert new == told, RENEW
+def outcome(commands: Iterable[bytes]) -> str:
+    """Return a digest of the results of commands, and of the rows that they leave; columns without a value do not count."""
+    machine, seen = Checkpoint(CLUSTER), hashlib.sha256()
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+        machine.create(db)
+        for command in commands:
+            seen.update(msgspec.msgpack.encode(machine.apply(db, command), order="deterministic"))
+            machine.flush(db)
+        for table in TABLES:
+            found = db.execute(f"SELECT * FROM {table}")
+            names = [each[0] for each in found.description]
+            rows = [{name: each for name, each in zip(names, row, strict=True) if each is not None} for row in found]
+            seen.update(msgspec.msgpack.encode([table, rows] if rows else None, order="sorted"))
+    return seen.hexdigest()
+
+
+def test_every_saved_struct_and_field_still_exists() -> None:
+    structs = describe_structs(Command)
+    fields = {f"{name}.{field}" for name, struct in structs.items() for field in struct["fields"]}
+    assert set((SAVED / "words.txt").read_text().split()) <= {*structs, *fields}
 
 
 @pytest.mark.parametrize("story", KEPT)
 def test_a_log_leads_to_the_results_and_rows_to_which_it_led_then(story: str) -> None:
     then, commands = KEPT[story]
-    assert outcome(commands) == then, RENEW
+    assert outcome(commands) == then
 
 
 def test_there_are_logs_and_a_changed_one_leads_elsewhere() -> None:
@@ -59,24 +85,25 @@ def test_there_are_logs_and_a_changed_one_leads_elsewhere() -> None:
     assert outcome(commands[:-1]) != then
 
 
-@pytest.mark.parametrize("kind", SAID["frames"])
-def test_a_message_between_voters_is_read(kind: str) -> None:
-    frame = bytes.fromhex(SAID["frames"][kind])
+@pytest.mark.parametrize(("kind", "sample"), samples("frames"))
+def test_a_message_between_voters_is_read(kind: str, sample: str) -> None:
+    frame = bytes.fromhex(sample)
     message = voters.decode_frame(frame).message
-    assert type(message).__name__ == kind, RENEW
+    assert type(message).__name__ == kind
     then, now = (msgspec.msgpack.decode(each) for each in (frame, voters.encode_frame(voters.decode_frame(frame))))
-    assert now[-1][: len(then[-1])] == then[-1], RENEW
+    assert now[-1][: len(then[-1])] == then[-1]
 
 
 def test_a_voter_of_that_version_is_let_in() -> None:
-    assert voters.decode_hello(bytes.fromhex(SAID["hello"])).version == voters.PROTOCOL_VERSION, RENEW
+    assert {voters.decode_hello(bytes.fromhex(saved["hello"])).version for saved in MESSAGES} == {
+        voters.PROTOCOL_VERSION
+    }
 
 
-@pytest.mark.parametrize("kind", SAID["bodies"])
-def test_a_message_between_workers_and_voters_is_read(kind: str) -> None:
-    body = SAID["bodies"][kind]
+@pytest.mark.parametrize(("kind", "body"), samples("bodies"))
+def test_a_message_between_workers_and_voters_is_read(kind: str, body: Any) -> None:
     now = msgspec.json.decode(msgspec.json.encode(msgspec.convert(body, getattr(workers, kind))))
-    assert holds(now, body), RENEW
+    assert holds(now, body)
 
 
 def holds(now: Any, then: Any) -> bool:
@@ -100,7 +127,7 @@ def test_an_image_holds_what_the_tables_held(tmp_path: Path) -> None:
             schema.complete(db)
             found.append(queries.runs(db, schedule_id=None, state=None, limit=50))
     assert len(found[0]) > 2
-    assert found[0] == found[1], RENEW
+    assert found[0] == found[1]
 
 
 @pytest.mark.processes

@@ -18,6 +18,20 @@ SHOP = EndpointSpec("demo", "shop", Endpoint("https://shop.example", 5_000), 1)
 TASKS = [TaskForm("close", ())]
 
 
+def test_waiting_deliveries_do_not_hide_those_that_an_old_worker_supports():
+    async def story():
+        one = voter()
+        async with running(one):
+            put = tick("put", 3_600, target=WebhookTarget("shop", method="PUT"))
+            await one.apply(put, tick("post", 3_600, target=WebhookTarget("shop")), endpoints=(SHOP,))
+            for n, name in enumerate(("put", "put", "put", "post")):
+                await triggered(one, f"t{n}", name)
+                await asyncio.sleep(1)  # simulated time
+            assert (await FakeWorker(one, extensions=frozenset()).claim()).schedule == "post"
+
+    simulate(story)
+
+
 async def poll_without_claims(worker):
     for _ in range(15):
         assert not (await worker.poll()).claims

@@ -1,0 +1,276 @@
+"""Upgrade a real cluster of the previous release under load, and roll it back, as docs/how-to/upgrade.md describes."""
+
+import json
+import re
+import sqlite3
+from contextlib import ExitStack, closing, contextmanager
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from threading import Thread
+
+import pytest
+
+from tests.rigs.processes import HANG_S, ROOT, Cluster, events, running_cluster, wait_for
+from tests.rigs.releases import release_build
+from tests.rigs.side_effects import LINE, command_schedule, instants_between, launches
+from tests.upgrades.replay import rows_of
+
+pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
+
+PAGE = (ROOT / "docs" / "how-to" / "upgrade.md").read_text()
+CORRUPTION = "bytes of checkpoint.db have changed on this disk"
+ATTESTATION = ("--attester", "operator", "--statement", "Nothing is running", "--evidence", "checked on the host")
+
+TICK = command_schedule("tick", LINE, more='overlap = "allow"\ncatch_up = { policy = "all", limit = 100 }')
+WEBHOOKS = """
+[[endpoint]]
+namespace = "test"
+name = "receiver"
+url = "http://127.0.0.1:{port}/"
+sign_with = []
+
+[[schedule]]
+namespace = "test"
+name = "hook"
+every = "1s"
+webhook = {{ endpoint = "receiver" }}
+"""
+MANUAL = """
+[[schedule]]
+namespace = "test"
+name = "{name}"
+cron = "0 0 29 2 *"
+{target}
+"""
+FAILING = (
+    MANUAL
+    + """
+[[notify]]
+namespace = "test"
+name = "on-{name}"
+schedules = "{name}"
+on = ["failed"]
+endpoint = "receiver"
+"""
+)
+NEW_FEATURE = MANUAL.format(name="put", target='webhook = { endpoint = "receiver", method = "PUT" }')
+
+
+class Receiver(BaseHTTPRequestHandler):
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"])).decode()
+        self.server.requests.append((self.command, self.headers["X-Idempotency-Key"], body))
+        self.send_response(204)
+        self.end_headers()
+
+    def do_PUT(self):
+        self.do_POST()
+
+    def log_message(self, *_):
+        pass
+
+
+class MixedCluster(Cluster):
+    """Three voters and a worker, initialized by the previous release. Each process runs the old or the new build."""
+
+    def __init__(self, folder, requests):
+        self.old, self.requests, self.restarts = release_build(), requests, 0
+        self.corrupted = set()
+        super().__init__(folder, init_with=self.old)
+        config = self.dir / "worker.toml"
+        config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())
+
+    def run(self, *words):
+        done = self.told(*words, patience_s=HANG_S)
+        assert done.returncode == 0, done.stderr
+
+    def terminate(self, name):
+        self.processes[name].terminate()
+        assert self.processes[name].wait(HANG_S) == 0, self.log(name).read_text()[-3000:]
+        del self.processes[name]
+
+    def launch(self, name, build):
+        self.start(name, program=build, options=["--hand-over"] if name == "worker" else [])
+
+    def restart(self, name, build, *, from_snapshot=False):
+        """Replace one process while a command runs. The command fails afterwards, and its notification must arrive."""
+        self.restarts += 1
+        job = f"spans-restart-{self.restarts}"
+        running = self.folder / f"{job}.running"
+        running.touch()
+        script = f"{LINE}; for i in $(seq 600); do test -e {running.name} || exit 7; sleep 0.3; done"
+        self.apply(FAILING.format(name=job, target=f'command.argv = ["sh", "-c", "{script}"]'))
+        self.run("trigger", f"test/{job}")
+        wait_for("the command to start", lambda: launches(self.folder, job))
+
+        self.terminate(name)
+        if from_snapshot:  # a voter discards a checkpoint that was modified, and receives the leader's
+            self.corrupted.add(name)
+            with closing(self.database(name)) as db, db:
+                db.execute("UPDATE pools SET capacity = capacity + 1")
+        self.launch(name, build)
+        if from_snapshot:
+            wait_for("the snapshot", lambda: events(self, name, "snapshot installed"))
+        if name in self.voters:
+            wait_for(f"{name} to be ready", lambda: self.is_ready(name))
+        self.versions()
+
+        self.told("trigger", f"test/{job}")  # skipped for overlap, which writes text to the audit log
+        running.unlink()
+        text = f"test/{job} failed (exit code 7)"
+        wait_for("the notification", lambda: any(text in body for _, _, body in self.requests))
+        assert list(launches(self.folder, job).values()) == [1]
+        ticks = len(launches(self.folder, "tick"))
+        wait_for("the next scheduled command", lambda: len(launches(self.folder, "tick")) > ticks)
+
+    def versions(self):
+        """Wait for an owner and all voters; return the cluster version and each voter's."""
+
+        def when_connected():
+            status = self.json("status")
+            return status and status["owner"] and all(each["version"] for each in status["voters"]) and status
+
+        status = wait_for("all voters to be connected", when_connected)
+        return status["cluster_version"], sorted(each["version"] for each in status["voters"])
+
+    def database(self, name):
+        return sqlite3.connect(self.dir / "data" / name / "checkpoint.db")
+
+    def finish(self, schedule):
+        """Disable a one-second schedule; check that every second has one successful run, and return those times."""
+        self.run("disable", schedule)
+        wait_for(
+            "its last run",
+            lambda: not {"Pending", "Active"} & {run["state"] for run in self.runs("--schedule", schedule)},
+        )
+        runs = self.runs("--schedule", schedule)
+        assert [run for run in runs if run["state"] != "Succeeded"] == []
+        times = sorted(run["scheduled_for"] for run in runs)
+        assert times == instants_between(times[0], times[-1])
+        return times
+
+
+@contextmanager
+def under_load(folder):
+    """Run the previous release with a command and a webhook each second; afterwards, account for every occurrence."""
+    with ThreadingHTTPServer(("127.0.0.1", 0), Receiver) as server, ExitStack() as cleanup:
+        server.requests = []
+        Thread(target=server.serve_forever).start()
+        cleanup.callback(server.shutdown)
+        cluster = MixedCluster(folder, server.requests)
+        cleanup.callback(cluster.stop)
+        cleanup.callback(lambda: [path.unlink() for path in folder.glob("*.running")])
+        for name in (*cluster.voters, "worker"):
+            cluster.launch(name, cluster.old)
+        assert cluster.versions() == (1, [1, 1, 1])
+        cluster.apply(TICK + WEBHOOKS.format(port=server.server_port))
+        yield cluster
+        ticks, hooks = cluster.finish("test/tick"), cluster.finish("test/hook")
+        assert [name for name, process in cluster.processes.items() if process.poll() is not None] == []
+
+    assert sorted(at for at, _, _ in launches(folder, "tick").elements()) == ticks
+    keys = [key for method, key, body in server.requests if (method, body) == ("POST", "{}")]
+    assert len(keys) == len(set(keys)) == len(hooks)
+    assert sum("failed" in body for _, _, body in server.requests) == cluster.restarts
+    assert {name for name in cluster.voters if events(cluster, name, CORRUPTION)} == cluster.corrupted
+    audit_logs = []
+    for name in cluster.voters:
+        with closing(cluster.database(name)) as db:
+            audit_logs.append(rows_of(db)["events"])
+    common = min(map(len, audit_logs))
+    assert common > len(ticks)
+    assert audit_logs[0][:common] == audit_logs[1][:common] == audit_logs[2][:common]
+
+
+def upgrade_voters(cluster):
+    for name, versions in zip(cluster.voters, [(1, [1, 1, 2]), (1, [1, 2, 2]), (2, [2, 2, 2])], strict=True):
+        cluster.restart(name, ROOT)
+        wait_for(f"versions {versions}", lambda versions=versions: cluster.versions() == versions)
+
+
+def test_rolling_upgrade_with_the_worker_first(tmp_path):
+    with under_load(tmp_path) as cluster:
+        cluster.restart("worker", ROOT)
+        upgrade_voters(cluster)
+
+        cluster.terminate("node1")
+        refused = cluster.call("runner", "--config", str(cluster.dir / "node1.toml"), program=cluster.old)
+        (documented,) = re.findall(r"^checkpoint\.db: .*", PAGE, re.MULTILINE)
+        assert (refused.returncode, documented in refused.stderr) == (1, True), refused.stderr
+        cluster.launch("node1", ROOT)
+        assert cluster.versions() == (2, [2, 2, 2])
+
+
+def test_rolling_upgrade_with_the_voters_first(tmp_path):
+    with under_load(tmp_path) as cluster:
+        upgrade_voters(cluster)
+
+        cluster.apply(NEW_FEATURE)
+        cluster.run("trigger", "test/put")
+        run_id = cluster.runs("--schedule", "test/put")[0]["run_id"]
+        (documented,) = re.findall(r"^no available worker .*", PAGE, re.MULTILINE)
+        wait_for("the reason for the wait", lambda: documented in cluster.json("show", run_id)["waits_for"])
+        cluster.restart("worker", ROOT)
+        wait_for("the delivery", lambda: cluster.json("show", run_id)["state"] == "Succeeded")
+        assert len(cluster.json("show", run_id)["attempts"]) == 1
+        assert [method for method, _, _ in cluster.requests].count("PUT") == 1
+
+
+def test_rollback_before_the_last_voter(tmp_path):
+    with under_load(tmp_path) as cluster:
+        cluster.restart("node1", ROOT, from_snapshot=True)  # sent by an old leader
+        cluster.restart("node2", ROOT)
+        cluster.restart("worker", ROOT)
+        cluster.restart("node3", cluster.old, from_snapshot=True)  # sent by a new leader
+        assert cluster.versions() == (1, [1, 2, 2])
+        assert "An upgrade is under way" in cluster.told("status").stdout
+
+        (tmp_path / "put.toml").write_text(NEW_FEATURE)
+        refused = cluster.told("apply", "-f", str(tmp_path / "put.toml"), patience_s=2)
+        assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
+        cluster.run("backup", "--into", str(tmp_path / "backups"))
+
+        for name in ("node2", "node1", "worker"):
+            cluster.restart(name, cluster.old)
+        assert cluster.versions() == (1, [1, 1, 1])
+
+    (backup,) = (tmp_path / "backups").iterdir()
+    restored = cluster.call("restore", str(backup), str(cluster.dir), *ATTESTATION, program=cluster.old)
+    assert restored.returncode == 0, restored.stderr
+
+
+def test_the_old_cli_works_against_a_new_cluster(tmp_path):
+    with running_cluster(tmp_path, voters=1) as cluster:
+
+        def old_cli(*words, config="operator.toml"):
+            done = cluster.call(*words, config=config, program=release_build())
+            assert done.returncode == 0, f"{words}: {done.stdout}{done.stderr}"
+            return done.stdout
+
+        (tmp_path / "jobs.toml").write_text(
+            MANUAL.format(name="hello", target='command.argv = ["echo", "hello world"]')
+            + MANUAL.format(name="lost", target='command.argv = ["sh", "-c", "sleep 1; kill -KILL $PPID"]')
+        )
+        old_cli("apply", "-f", "jobs.toml")
+        assert json.loads(old_cli("status", "--json"))["cluster_version"] == 2
+        old_cli("trigger", "test/lost")
+        old_cli("trigger", "test/hello", "--wait")
+        (run,) = json.loads(old_cli("runs", "--schedule", "test/hello", "--json"))
+        (unknown,) = wait_for("an Unknown attempt", lambda: cluster.json("unknown"))
+        for words, expected in [
+            (["status"], "node1"),
+            (["schedules"], "test/hello"),
+            (["runs"], "Succeeded"),
+            (["show", run["run_id"]], "Succeeded"),
+            (["show", "test/hello"], "hello world"),
+            (["logs", run["run_id"]], "hello world"),
+            (["events"], "trigger"),
+            (["next", "test/hello"], "02-29"),
+            (["why", "test/hello"], "nothing is planned"),
+            (["unknown"], "test/lost"),
+            (["show", unknown["run_id"]], "fencepost attest"),
+            (["backup", "--into", "backups"], ".backup"),
+        ]:
+            assert expected in old_cli(*words), words
+        revision = str(cluster.json("unknown")[0]["row_revision"])
+        old_cli("attest", unknown["run_id"], "1", "--row-revision", revision, *ATTESTATION, config="recovery.toml")
+        assert cluster.json("show", unknown["run_id"])["state"] == "Quiesced"

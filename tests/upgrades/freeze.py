@@ -1,0 +1,47 @@
+"""Add the fixtures of a new release: `python -m tests.upgrades.freeze COMMIT`.
+
+They are written once, by the release's own code (`record.py`), and never regenerated.
+"""
+
+import argparse
+import hashlib
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from tests.rigs.processes import ENVIRON
+from tests.rigs.releases import export_source
+
+HERE = Path(__file__).parent
+RELEASES = HERE / "releases"
+MANIFEST = "SHA256SUMS"
+
+
+def checksums(folder: Path) -> str:
+    """Return the checksums of a folder's files in the format of sha256sum."""
+    files = sorted(path for path in folder.rglob("*") if path.is_file() and path.name != MANIFEST)
+    return "".join(f"{hashlib.sha256(path.read_bytes()).hexdigest()}  {path.relative_to(folder)}\n" for path in files)
+
+
+def freeze(commit: str) -> None:
+    folder = RELEASES / commit
+    if folder.exists():
+        sys.exit(f"{folder} exists, and a release's fixtures are never regenerated")
+    with tempfile.TemporaryDirectory() as work:
+        source, recorded = Path(work, "source"), Path(work, "recorded")
+        export_source(commit, source)
+        for name in ("formats.py", "messages.py", "record.py", "replay.py"):
+            shutil.copy(HERE / name, source / "tests" / "upgrades")
+        recorded.mkdir()
+        command = [sys.executable, "-m", "tests.upgrades.record", recorded]
+        subprocess.run(command, cwd=source, env={**ENVIRON, "PYTHONPATH": str(source)}, check=True)
+        (recorded / MANIFEST).write_text(checksums(recorded))
+        shutil.copytree(recorded, folder)
+
+
+if __name__ == "__main__":
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("commit", help="the release's abbreviated commit hash")
+    freeze(parser.parse_args().commit)

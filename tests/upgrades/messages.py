@@ -1,0 +1,94 @@
+"""One sample of every message between voters, and between workers and voters."""
+
+from collections.abc import Iterator
+from typing import Any, get_args
+
+import msgspec
+
+from fencepost.cluster import messages as voters
+from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, raise_to
+from fencepost.worker import protocol as workers
+from fencepost.worker.places import Places, Taken
+from fencepost.worker.task_form import Parameter, TaskForm
+from tests.rigs.worker import claim
+
+
+def between_voters() -> Iterator[voters.Message]:
+    """Yield a message of each kind between voters, with an entry of each kind."""
+    change = Change("node2", "d" * 32, {"node1": "a" * 32, "node2": "b" * 32})
+    entries = (REGULAR + b"command", NO_OP, raise_to(2), CONFIGURE + encode_change(change), COMPARE)
+    digest = bytes(range(32))
+    yield voters.VoterStatus(7, 1, low=True, doubts=True)
+    yield voters.Append(7, 6, 2, tuple((3, entry) for entry in entries))
+    yield voters.Matched(7)
+    yield voters.Conflict(5)
+    yield voters.Alive()
+    yield voters.RequestVote(7, 3, by_leader_transfer=True)
+    yield voters.Vote()
+    yield voters.Goodbye("it stops")
+    yield voters.PreVote(7, 3)
+    yield voters.WouldVote(4)
+    yield voters.TimeoutNow()
+    yield voters.Digests(((7, digest),), ((6, digest),))
+    yield voters.Full()
+    yield voters.Piece(7, 3, digest, 9, 4, 1, b"piece")
+    yield voters.PieceKept(digest, 9)
+
+
+def with_workers() -> Iterator[Any]:
+    """Yield a message of each kind between workers and voters, with a report and a target of each kind."""
+    targets: tuple[tuple[workers.Target, workers.Endpoint | None], ...] = (
+        (workers.CommandTarget(("true",), {"KEY": workers.SecretName("key")}, "/", 1, "ann", "027", 64, 512, 9), None),
+        (workers.WebhookTarget("shop"), workers.Endpoint("https://shop.example", 5, {"X-A": "b"}, ("key",))),
+        (workers.TaskTarget("close", {"day": 1}, 5), None),
+        (workers.RemoteTarget("spark", "{}", 5), workers.Endpoint("https://spark.example", 5)),
+    )
+    of: dict[str, Any] = {"run_id": "r1", "attempt": 1, "incarnation": "i", "ledger": "l", "evidence": "seen"}
+    accepted = workers.Acceptance("x1", 1)
+    reports = [
+        workers.Accept(**of, execution_id="x1", started_ms=1),
+        workers.Finish(
+            **of,
+            succeeded=False,
+            reason="http",
+            ended_ms=2,
+            tail="no",
+            accepted=accepted,
+            http_status=500,
+            retry_after_ms=1,
+        ),
+        workers.ConfirmStopped(**of, consumed=True, exit_code=-15, ended_ms=2, accepted=accepted),
+        workers.Forfeit(**of),
+        workers.HandOver(**of, by="i"),
+        workers.CannotTell(**of, alive=True),
+        workers.Quiet(**of),
+    ]
+    assert {*map(type, reports)} == {*get_args(workers.AnyReport)}
+    claims = [
+        claim((f"r{n}", 1), incarnation="i", ledger="l", target=target, endpoint=at)
+        for n, (target, at) in enumerate(targets)
+    ]
+    form = TaskForm("close", (Parameter("day", ("integer",), (1, 2)),))
+    held = [workers.Held("r9", 1, "accepted", observable=True)]
+    taken = [Taken("command", "gpu", 1)]
+    places = Places(3, {"command": 2}, {"gpu": 1})
+    yield workers.Poll(1, "i", "l", 2, 3, 4, 5, held, 1.0, ["gpu"], "c", 1, ["command"], [form], 2, places, taken)
+    stops, wanted = [workers.Stop("r8", 1)], [workers.OutputWanted("q", "r9", 1, "out", 7)]
+    yield workers.PollReply(1, "node1", 4, "c", 1, claims, stops, retired=True, wanted=wanted, relist=True)
+    yield workers.Permits(1, 5, [workers.PermitRequest(claims[0].binding, "x")], "c", 1)
+    yield workers.Fences(1, 6, [workers.FenceRequest(claims[0].binding)], "c", 1)
+    yield workers.Reports(1, 7, reports, "c", 1)
+    yield workers.Outputs(1, 8, [workers.OutputPiece("q", 7, "aGk=", may_grow=True, is_known=True)], "c", 1)
+    yield workers.Answers([workers.Answer("granted", token=7), workers.Answer("denied", "fenced")])
+    yield workers.NotOwner("node2", ["https://node2.example"])
+
+
+def sent() -> dict[str, Any]:
+    """Return every message by the name of its kind: a frame as hex digits, or a body as it stands in JSON."""
+    of_voters = {type(each).__name__: each for each in between_voters()}
+    kinds = {each.__name__ for each in get_args(voters.Message)}
+    assert of_voters.keys() == kinds, f"a message of each kind: {kinds ^ of_voters.keys()}"
+    frames = {name: voters.encode_frame(voters.Frame("s", 3, 1, 7, each)).hex() for name, each in of_voters.items()}
+    hello = voters.Hello(voters.PROTOCOL_VERSION, "c", 1, "node1", "d" * 32, 3, 7, bytes(16), "life")
+    bodies = {type(each).__name__: msgspec.to_builtins(each) for each in with_workers()}
+    return {"hello": voters.encode_hello(hello).hex(), "frames": frames, "bodies": bodies}

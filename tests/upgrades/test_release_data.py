@@ -1,0 +1,74 @@
+"""Real voters and a worker continue from the data folders, ledger, keeper records and backup of each release."""
+
+import json
+import re
+import shutil
+import tarfile
+
+import pytest
+
+from fencepost.cluster.storage.disk_identity import read_identity
+from fencepost.runner.checkpoint.ops import VERSION
+from tests.rigs.processes import Cluster, running_cluster, wait_for
+from tests.upgrades.freeze import RELEASES
+
+pytestmark = [
+    pytest.mark.host,
+    pytest.mark.processes,
+    pytest.mark.parametrize("release", sorted(path.parent.name for path in RELEASES.glob("*/formats.json"))),
+]
+
+RUN_FIELDS = ("run_id", "schedule", "state", "reason")
+ATTEMPT_FIELDS = ("state", "reason", "worker", "incarnation", "exit_code", "tail", "started_at", "ended_at")
+
+
+def saved_cluster(folder, release):
+    """Return a stopped cluster with the release's data folders, and its runs as the release showed them."""
+    cluster = Cluster(folder)
+    shutil.rmtree(cluster.dir / "data")
+    with tarfile.open(RELEASES / release / "folders.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "tar_filter", None)  # Debian's Python 3.11.2 has none
+        archive.extractall(cluster.dir / "data")
+    cluster_id = read_identity(cluster.dir / "data" / "node1").cluster_id
+    for path in cluster.dir.glob("*.toml"):
+        path.write_text(re.sub(r'(?m)^cluster_id = ".*"', f'cluster_id = "{cluster_id}"', path.read_text()))
+    return cluster, {run["schedule"]: run for run in json.loads((RELEASES / release / "runs.json").read_text())}
+
+
+def summary(run):
+    return [run[name] for name in RUN_FIELDS], [[each[name] for name in ATTEMPT_FIELDS] for each in run["attempts"]]
+
+
+def assert_history_kept_and_work_resumes(cluster, saved):
+    cluster.wait_for_owner()
+    wait_for("the cluster version to rise", lambda: cluster.json("status")["cluster_version"] == VERSION)
+    for name in ("succeeds", "fails"):
+        assert summary(cluster.json("show", saved[name]["run_id"])) == summary(saved[name])
+    assert {run["run_id"] for run in saved.values()} <= {run["run_id"] for run in cluster.runs()}
+    assert cluster.json("show", saved["loses-its-keeper"]["run_id"])["state"] == "Unknown"
+    assert cluster.told("undrain", "worker1").returncode == 0
+    done = cluster.told("trigger", "demo/succeeds", "--wait", "--overlap", "allow")
+    assert done.returncode == 0, done.stderr
+
+
+def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
+    cluster, saved = saved_cluster(tmp_path, release)
+    with running_cluster(tmp_path, made=cluster):
+        assert_history_kept_and_work_resumes(cluster, saved)
+        run_id = saved["outlives-its-worker"]["run_id"]
+        wait_for("the result in the keeper's record", lambda: cluster.json("show", run_id)["state"] == "Failed")
+        assert [(each["exit_code"], each["tail"].strip()) for each in cluster.json("show", run_id)["attempts"]] == [
+            (7, "started")
+        ]
+
+
+def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
+    cluster, saved = saved_cluster(tmp_path, release)
+    attestation = ["--attester", "operator", "--statement", "All old voters are stopped", "--evidence", "never started"]
+    done = cluster.told("restore", str(RELEASES / release / "cluster.backup"), str(cluster.dir), *attestation)
+    assert done.returncode == 0, done.stderr
+    with running_cluster(tmp_path, made=cluster):
+        assert_history_kept_and_work_resumes(cluster, saved)
+        assert cluster.json("status")["generation"] == 2
+        pending = cluster.json("show", saved["pending"]["run_id"])
+        assert (pending["state"], pending["reason"]) == ("Unknown", "restored")

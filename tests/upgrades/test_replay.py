@@ -1,0 +1,108 @@
+"""The current build produces exactly the results, rows, digests and notification text that each release did.
+
+Voters hash and compare all of these, so a difference stops a voter in a mixed cluster. Gate the change on
+`commit.version` ("Versions" in cluster/DESIGN.md); the fixtures are never regenerated.
+"""
+
+import hashlib
+import json
+from functools import cache
+from typing import get_args
+
+import msgspec
+import pytest
+
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.apply import schedules
+from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.states import notice
+from fencepost.runner.checkpoint.tables.transaction import Cause
+from fencepost.runner.schedule_spec import OnNews
+from fencepost.worker.frozen_target import target_bytes, target_digest
+from fencepost.worker.targets import Target, extensions_of
+from tests.rigs.releases import PREVIOUS
+from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze
+from tests.upgrades.replay import load_logs, replay
+
+PINNED = {
+    "saved": "7876805c92b44fab9f80a55ba3974c3e559376b4f23a5274bd79bc6c560843d6",
+    "releases/052dd86": "b45650b61c325ef7e01a6a1fcd300574b3b28064a5de663b95daeb5a977f04ef",
+    "releases/3f39708": "7d558049992cc147fadc8677441412688dfbcbce0f65d565f8156ffb81a3f149",
+}
+"""The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
+
+each_release = pytest.mark.parametrize("release", sorted(path.parent.name for path in RELEASES.glob("*/formats.json")))
+
+
+@cache
+def logs_of(release):
+    return load_logs(RELEASES / release)
+
+
+def assert_same_replay(release, prefix=""):
+    for name, recorded in logs_of(release).items():
+        if name.startswith(prefix) and (replayed := replay(recorded)) != recorded:
+            for step, (now, then) in enumerate(zip(replayed.results, recorded.results, strict=True)):
+                assert msgspec.msgpack.decode(now) == msgspec.msgpack.decode(then), f"{name}: result of step {step}"
+            for table in sorted(replayed.rows | recorded.rows):
+                assert replayed.rows.get(table) == recorded.rows.get(table), f"{name}: rows of {table}"
+            pytest.fail(f"{name}: the results are encoded differently")
+
+
+@each_release
+def test_logs_replay_to_the_same_results_and_rows(release):
+    assert_same_replay(release)
+
+
+def test_the_logs_cover_every_operation_type():
+    structs = json.loads((RELEASES / PREVIOUS / "formats.json").read_text())["structs"]
+    released = {op.__name__ for op in get_args(ops.Op)} & structs.keys()
+    assert len(released) == 34
+    assert set().union(*(log.operations() for log in logs_of(PREVIOUS).values())) == released
+
+
+def test_replay_detects_a_reworded_notification(monkeypatch):
+    monkeypatch.setitem(notice._TEXTS, "failed", notice._TEXTS["failed"].replace("its run of", "run scheduled for"))
+    with pytest.raises(AssertionError, match=r"test_notices::.*: (result|rows) of"):
+        assert_same_replay(PREVIOUS, "test_notices")
+
+
+def test_replay_detects_a_reworded_audit_event(monkeypatch):
+    def reworded(*fields):
+        return Cause(*(field and field.replace(" is open", " is unfinished") for field in fields))
+
+    monkeypatch.setattr(schedules, "Cause", reworded)
+    with pytest.raises(AssertionError, match="rows of events"):
+        assert_same_replay(PREVIOUS, "test_stories")
+
+
+@each_release
+def test_every_notification_has_the_same_text(release):
+    saved = json.loads((RELEASES / release / "notifications.json").read_text())
+    news = msgspec.convert(saved["news"], list[News])
+    for trigger, body in saved["bodies"]:
+        assert notice.body_of(msgspec.convert(trigger, OnNews), "demo/rule", news, 99) == body
+    assert notice.environment(news, 99) == saved["environment"]
+
+
+@each_release
+def test_existing_targets_keep_their_bytes_and_digests(release):
+    saved = json.loads((RELEASES / release / "targets.json").read_text())
+    assert {json.loads(text)["kind"] for text in saved.values()} >= {"command", "webhook", "task", "remote"}
+    for digest, text in saved.items():
+        target = msgspec.json.decode(text, type=Target)
+        assert (target_bytes(target).decode(), target_digest(target)) == (text, digest)
+        assert not extensions_of(target)
+
+
+@pytest.mark.parametrize("name", sorted({*PINNED, *(f"releases/{path.name}" for path in RELEASES.iterdir())}))
+def test_fixtures_are_never_regenerated(name):
+    found = checksums(HERE / name)
+    if name != "saved":
+        assert sorted(found.splitlines()) == sorted((HERE / name / MANIFEST).read_text().splitlines())
+    assert hashlib.sha256(found.encode()).hexdigest() == PINNED.get(name), "restore the folder, or pin a new release"
+
+
+def test_freeze_refuses_an_existing_release():
+    with pytest.raises(SystemExit, match="never regenerated"):
+        freeze(PREVIOUS)

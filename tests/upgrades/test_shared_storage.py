@@ -1,0 +1,69 @@
+"""Until the cluster version rises, the previous release and this build can take turns on the same checkpoint."""
+
+import json
+
+import pytest
+
+from fencepost.cluster.entry import REGULAR
+from tests.rigs.processes import ROOT
+from tests.rigs.releases import PREVIOUS, release_build, run_python
+from tests.upgrades.freeze import HERE, RELEASES
+from tests.upgrades.replay import load_logs
+
+pytestmark = pytest.mark.host
+
+
+def covering_logs():
+    """Return a few logs that together use every operation type and fill every column that any log fills."""
+    logs = [log for log in load_logs(RELEASES / PREVIOUS).values() if all(kind == "command" for kind, _ in log.steps)]
+    features = [
+        log.operations() | {(table, column) for table, rows in log.rows.items() for row in rows for column in row}
+        for log in logs
+    ]
+    missing, chosen = set().union(*features), []
+    while missing:
+        log, covered = max(zip(logs, features, strict=True), key=lambda pair: len(pair[1] & missing))
+        chosen.append(log)
+        missing -= covered
+    return chosen
+
+
+def take_turns(folder, logs, builds, *, by_snapshot=False):
+    """Have each build apply its share of every log; return the digests after each turn."""
+    digests, snapshots = [], [None] * len(logs)
+    for turn, build in enumerate(builds):
+        jobs = []
+        for n, (log, snapshot) in enumerate(zip(logs, snapshots, strict=True)):
+            first, end = (len(log.steps) * each // len(builds) for each in (turn, turn + 1))
+            jobs.append(
+                {
+                    "folder": str(folder / (f"{n}-{turn}" if by_snapshot else f"{n}")),
+                    "cluster_id": log.cluster_id,
+                    "entries": [(REGULAR + command).hex() for _, command in log.steps[first:end]],
+                    "snapshot": snapshot if by_snapshot else None,
+                }
+            )
+        (folder / "jobs.json").write_text(json.dumps(jobs))
+        done = run_python(build, HERE / "store_driver.py", folder / "jobs.json")
+        assert done.returncode == 0, done.stderr
+        results = json.loads(done.stdout)
+        digests.append([each["digests"] for each in results])
+        snapshots = [each["snapshot"] for each in results]
+    return digests
+
+
+@pytest.fixture(scope="module")
+def reference(tmp_path_factory):
+    """The logs, and the digests that the previous release computes on its own."""
+    logs = covering_logs()
+    digests = take_turns(tmp_path_factory.mktemp("reference"), logs, [release_build()] * 3)
+    assert len({contents for _, contents in digests[-1]}) == len(logs) > 5
+    return logs, digests
+
+
+@pytest.mark.parametrize("by_snapshot", [False, True], ids=["same files", "snapshots"])
+@pytest.mark.parametrize("order", ["old new old", "new old new"])
+def test_both_builds_reach_the_digests_of_the_previous_release(tmp_path, reference, order, by_snapshot):
+    logs, expected = reference
+    builds = [{"old": release_build(), "new": ROOT}[name] for name in order.split()]
+    assert take_turns(tmp_path, logs, builds, by_snapshot=by_snapshot) == expected
