@@ -191,7 +191,7 @@ class ScheduleSpec(Struct, frozen=True):
 
 
 class PoolSpec(Struct, frozen=True):
-    """A named pool and how many attempts may hold capacity in it at once."""
+    """A pool's name and its limit on concurrent attempts."""
 
     name: str
     limit: Annotated[int, Meta(ge=0)]

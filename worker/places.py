@@ -24,13 +24,13 @@ PoolName = Annotated[str, Meta(max_length=64)]
 
 
 class Places(Struct, frozen=True):
-    """The places of one worker. An attempt takes a place of its kind, and one of its pool if that has its own.
+    """A worker's slots. An attempt takes a slot of its kind, and one of its pool if the pool has dedicated slots.
 
     Attributes:
-        other: what all kinds share that have no places of their own.
-        kinds: how many a kind has for itself.
-        pools: how many a pool has for itself. It never gets more, and of each kind's places the other pools leave it so
-            many, all but one at most.
+        other: slots shared by all kinds without dedicated slots.
+        kinds: dedicated slots per kind.
+        pools: dedicated slots per pool. Each number is both a limit and a reservation within every kind's slots; at
+            least one slot of each kind stays unreserved.
     """
 
     other: PlaceCount
@@ -52,7 +52,7 @@ class Places(Struct, frozen=True):
 
 
 class Taken(Struct, frozen=True):
-    """So many attempts of one kind and one pool are at work."""
+    """The number of active attempts of one kind and pool."""
 
     kind: KindName
     pool: PoolName

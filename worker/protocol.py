@@ -55,9 +55,9 @@ Text = Annotated[str, Meta(max_length=1024)]
 
 
 class Binding(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
-    """All that a claim binds an attempt to; a permit is granted only to exactly the stored one.
+    """The values that a claim binds an attempt to. A permit requires an exact match with the stored binding.
 
-    Its numbers have no upper limit of their own: one that is not exactly the stored one is denied, whatever it is.
+    The numbers need no upper bound, because any mismatch is denied.
 
     Attributes:
         occurrence: `scheduled_for` as text, or `manual/` and the trigger id.
@@ -82,14 +82,14 @@ class Binding(Struct, frozen=True, gc=False, forbid_unknown_fields=True):
 
 
 class Claim(Struct, frozen=True):
-    """An open claim as the owner lists it to its worker.
+    """An open claim, sent by the owner to the assigned worker.
 
     Attributes:
         schedule: the schedule's name (its id is in the binding).
-        scheduled_for: text for FENCEPOST_SCHEDULED_FOR: the occurrence's instant, or the trigger instant of a manual run.
+        scheduled_for: value of FENCEPOST_SCHEDULED_FOR: the scheduled time, or the trigger time of a manual run.
         idempotency_key: lower-case hex sha256 of schedule_id and occurrence.
-        not_before_ms: no permit is granted before this instant.
-        endpoint: where a webhook or a remote job goes; None for other work.
+        not_before_ms: earliest time of a permit.
+        endpoint: destination of a webhook or remote job; None for other work.
     """
 
     binding: Binding
@@ -105,11 +105,11 @@ Phase = Literal["reserved", "consumed", "accepted", "ended", "gone"]
 
 
 class Held(Struct, frozen=True):
-    """One attempt that the worker's ledger has a row for and whose last report was not finally answered.
+    """An attempt in the worker's ledger whose final report is not yet acknowledged.
 
     Attributes:
-        phase: how far its own row has come (`Phase`); `gone`: an earlier poll listed it, and it is held no more.
-        observable: this process can still see the work (or its recorded end).
+        phase: its ledger phase, or `gone` if an earlier poll listed it and it is no longer held.
+        observable: this process can still observe the work or its recorded result.
     """
 
     run_id: Id
@@ -119,27 +119,27 @@ class Held(Struct, frozen=True):
 
 
 class Poll(Struct, frozen=True):
-    """A worker's contact: what it is, what it holds, what it has room for.
+    """A worker's heartbeat: its identity, held attempts and free capacity.
 
     Attributes:
-        ledger: identity of its ledger, 128 random bits. Whoever shows it speaks for the attempts that this ledger began, so it
-            stands in messages between worker and voters, and nowhere else.
-        life: counts the starts of this ledger, durably: of two incarnations of one ledger the higher is the newer.
-        number: grows with every message of this incarnation; an older one is ignored.
-        epoch: of the owner that replied last, 0 before; only that owner trusts the absence of a row in `held`.
-        slots: how many more attempts it would take now.
-        held: what it holds; if `since` is not 0, only what of that has changed since the answered poll of that number.
-            A full list may go on in the next poll.
-        places: how many it takes at once, by kind and pool; None if it tells only `slots`.
-        taken: what is at work there, for `places`.
-        pools: those that this process serves, of those that its credential is for; None for all of them.
-        wait_s: how long the owner may hold the reply back if nothing is new, at most `MAX_POLL_S`.
-        cluster_id: the cluster that this ledger belongs to: that of its first answered poll; "" before.
-        generation: the highest one that an owner named to this ledger, 0 before the first. An owner of another
-            cluster, or of an earlier generation, refuses each message (409).
-        serves: the kinds of target that this process can launch, by name: `command`, `webhook`, `task`, `remote`; None for all that there are.
-        tasks: the Python functions that its program has; no other is offered to it.
-        leaves: this process ends as planned, and takes nothing more.
+        ledger: ledger ID, 128 random bits. It authorizes reports on this ledger's attempts, so it appears only in
+            messages between the worker and the voters.
+        life: the ledger's durable start counter; the incarnation with the higher value is newer.
+        number: message sequence number within this incarnation; older messages are ignored.
+        epoch: epoch of the last owner to reply, initially 0; only that owner trusts the absence of a row in `held`.
+        slots: number of additional attempts that it can accept.
+        held: its attempts; if `since` is not 0, only the changes since the acknowledged poll with that number. A full
+            list may continue in the next poll.
+        places: total slots by kind and pool; None if it reports only `slots`.
+        taken: occupied slots, for `places`.
+        pools: the subset of its credential's pools that it serves; None for all.
+        wait_s: long-poll timeout, at most `MAX_POLL_S`.
+        cluster_id: the ledger's cluster, set by the first poll reply; initially "".
+        generation: highest generation that this ledger has seen, initially 0. An owner of another cluster or an earlier
+            generation rejects every message with 409.
+        serves: target kinds that it can launch (`command`, `webhook`, `task`, `remote`); None for all.
+        tasks: its registered Python tasks; it is assigned no others.
+        leaves: it is shutting down gracefully and accepts no more work.
         extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
     """
 
@@ -165,7 +165,7 @@ class Poll(Struct, frozen=True):
 
 
 class Stop(Struct, frozen=True):
-    """An attempt of this worker that is Cancelling: stop it, if it is alive, and report that."""
+    """A request to stop a Cancelling attempt and confirm that it has stopped."""
 
     run_id: str
     attempt: int
@@ -175,11 +175,11 @@ StreamName = Literal["out", "err"]
 
 
 class OutputWanted(Struct, frozen=True):
-    """Somebody wants to read what an attempt of this worker wrote, from an offset on: answer it once, with a piece.
+    """A request for an attempt's output from an offset. Respond once, with an `OutputPiece`.
 
     Attributes:
-        id: names the question in its answer.
-        back: the piece that ends at the offset instead, or at the end of the output if that comes before.
+        id: request ID to echo in the response.
+        back: read the chunk that ends at the offset, or at the end of the output if that is earlier.
     """
 
     id: str
@@ -195,7 +195,7 @@ class PollReply(Struct, frozen=True):
 
     Attributes:
         retired: a human attested this incarnation quiescent; it must launch nothing more.
-        relist: this owner does not know what earlier polls listed: the next one lists all that is held.
+        relist: the owner has no state from earlier polls; the next poll must list all held attempts.
     """
 
     version: int
@@ -244,12 +244,12 @@ class Fences(Struct, frozen=True):
 
 
 class Report(Struct, frozen=True, tag_field="kind", kw_only=True):
-    """What a worker reports of one attempt; repeated until it is answered for good.
+    """A worker's report on one attempt, repeated until it gets a final response.
 
     Attributes:
-        incarnation: the process life that reserved the attempt (not always the one that reports).
+        incarnation: the incarnation that reserved the attempt, which may differ from the reporting one.
         ledger: identity of the ledger file that the report comes from.
-        evidence: what the ledger and the host prove, in words.
+        evidence: description of the evidence from the ledger and the host.
     """
 
     run_id: Id
@@ -267,7 +267,7 @@ class Accept(Report, frozen=True, gc=False, tag="accept", kw_only=True):
 
 
 class Acceptance(Struct, frozen=True, gc=False):
-    """An acceptance inside the report of an end, if no `Accept` was answered before; the owner records it first."""
+    """An unacknowledged `Accept`, included in a final report; the owner records it first."""
 
     execution_id: Annotated[str, Meta(max_length=256)]
     started_ms: Instant
@@ -277,19 +277,17 @@ FailureReason = Literal["exit", "raised", "remote", "http", "no_answer", "timeou
 
 
 class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
-    """The engine's definite result, observed before any stop was noted.
+    """The engine's definite result, observed before any stop request was recorded.
 
     Attributes:
-        accepted: the acceptance, unless an `Accept` was answered before.
-        reason: None on success; else `exit` (of a command), `raised` (by a task), `remote` (as a remote engine
-            says), `http` (an answer that is no 2xx), `no_answer` (none, or
-            not all of it), `timeout`, `refused` (nothing was started or sent, for what it asks for), or `not_started` (nor
-            was it then, since its host had no room for it or its permit was void: it is tried again in any case).
-        tail: the end of the output of work that did not succeed, or of the traceback of a task, or the start of the
-            answer to a webhook, at most
+        accepted: the acceptance, unless an `Accept` was already acknowledged.
+        reason: None on success. Otherwise `exit` (command), `raised` (task), `remote` (remote engine), `http` (non-2xx
+            response), `no_answer` (missing or incomplete response), `timeout`, `refused` (target rejected before
+            launch) or `not_started` (host out of resources or permit void; always retried).
+        tail: for failed work, the end of the output or traceback, or the start of the webhook response; at most
             `MAX_TAIL_BYTES` of UTF-8.
-        http_status: of the answer to a webhook, None if there was none.
-        retry_after_ms: how long the answer asked to wait, a length, at most `MAX_RETRY_AFTER_MS`.
+        http_status: webhook response status; None without a response.
+        retry_after_ms: delay requested by the response, at most `MAX_RETRY_AFTER_MS`.
     """
 
     succeeded: bool
@@ -303,10 +301,10 @@ class Finish(Report, frozen=True, gc=False, tag="finish", kw_only=True):
 
 
 class ConfirmStopped(Report, frozen=True, tag="confirm_stopped", kw_only=True):
-    """After a stop was noted: nothing of the work is alive any more, however it ended.
+    """After a stop request: all of the work has stopped, regardless of its result.
 
     Attributes:
-        consumed: whether launch permission was ever consumed; False stands for a local fence.
+        consumed: whether the permit was consumed; False means that the attempt was fenced locally.
     """
 
     consumed: bool
@@ -320,10 +318,10 @@ class Forfeit(Report, frozen=True, tag="forfeit"):
 
 
 class HandOver(Report, frozen=True, tag="hand_over", kw_only=True):
-    """This process ends as planned and leaves the work running: its next life takes it up.
+    """The worker is shutting down gracefully and leaves the work running for its next incarnation to adopt.
 
     Attributes:
-        by: the life that ends; `incarnation` is the one that reserved the attempt.
+        by: the incarnation that is shutting down; `incarnation` is the one that reserved the attempt.
     """
 
     by: Id
@@ -333,14 +331,14 @@ class CannotTell(Report, frozen=True, tag="cannot_tell", kw_only=True):
     """The outcome cannot be observed any more (or the ledger has no row).
 
     Attributes:
-        alive: the host showed processes of the work when the worker looked.
+        alive: the worker last saw the job's processes running.
     """
 
     alive: bool = False
 
 
 class Quiet(Report, frozen=True, tag="quiet", kw_only=True):
-    """The host proves that nothing of the work is alive, nor can begin; how it ended is not known."""
+    """The host proves that the work is not running and cannot start; its result is unknown."""
 
 
 AnyReport = Accept | Finish | ConfirmStopped | Forfeit | HandOver | CannotTell | Quiet
@@ -357,14 +355,14 @@ class Reports(Struct, frozen=True):
 
 
 class OutputPiece(Struct, frozen=True):
-    """A piece of an output, or nothing if there is no more (yet).
+    """A chunk of output; empty if no more is available.
 
     Attributes:
-        id: of the question.
-        offset: where the piece begins; further on than asked for, if what lies between was not kept.
+        id: ID of the output request.
+        offset: byte offset of the chunk; greater than requested if the bytes in between were discarded.
         data: as base64, of at most `MAX_PIECE_BYTES`.
         may_grow: the attempt may still write.
-        is_known: the worker's ledger or disk knows the attempt.
+        is_known: the attempt exists in the worker's ledger or on its disk.
     """
 
     id: Id
@@ -385,10 +383,11 @@ class Outputs(Struct, frozen=True):
 
 
 class Answer(Struct, frozen=True, gc=False):
-    """The final answer to one item.
+    """The owner's decision on one item.
 
     Attributes:
-        kind: `granted`, `denied`, `permit_exists`, `fenced`, `recorded`, `evidence` (kept, and nothing moved) or `no_such_run`.
+        kind: `granted`, `denied`, `permit_exists`, `fenced`, `recorded`, `evidence` (stored without a state change) or
+            `no_such_run`.
         reason: why it was denied, in snake_case; None otherwise.
         token: the fencing token of a granted permit.
     """
@@ -405,7 +404,7 @@ class Answers(Struct, frozen=True):
 
 
 class NotOwner(Struct, frozen=True):
-    """Body of a 421: who owns, as far as this voter knows, and all admission URLs it knows."""
+    """Body of a 421 response: the owner, if known, and all known admission URLs."""
 
     owner: str | None
     urls: list[str]

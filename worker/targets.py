@@ -20,7 +20,7 @@ Name = Annotated[str, Meta(max_length=64, pattern=rf"^{NAME_PATTERN}\Z")]
 
 
 class SecretName(Struct, frozen=True, forbid_unknown_fields=True):
-    """Stands for a value that is never stored or shown: a worker reads it from its file `secrets/NAMESPACE/NAME`.
+    """A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never stored or shown.
 
     Attributes:
         secret: the file's name; the namespace is the schedule's own.
@@ -40,11 +40,11 @@ class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
         env: variables added to PATH, HOME, LANG, TZ and FENCEPOST_*.
         cwd: working directory, or None for the worker's own.
         timeout_ms: how long it may run, milliseconds, or None for no limit.
-        user: whom it runs as, or None for the worker's own user; the worker allows those that its file names.
-        umask: what its files are not open to, octal, or None for the worker's own.
-        nofile: how many files one of its processes may have open, or None for as many as the worker was given.
-        memory_mib: how much address space one of its processes may have, or None for no limit.
-        cpu_s: how many seconds of CPU one of its processes may use, or None for no limit.
+        user: user to run as, which the worker's configuration must allow; None for the worker's user.
+        umask: octal umask; None for the worker's.
+        nofile: open file limit per process; None to inherit the worker's original limit.
+        memory_mib: address space limit per process; None for no limit.
+        cpu_s: CPU time limit per process, in seconds; None for no limit.
     """
 
     argv: Annotated[tuple[str, ...], Meta(min_length=1)]
@@ -78,7 +78,7 @@ def method_of(target: WebhookTarget) -> str:
 
 
 class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):
-    """A Python function to call, in a worker whose program has it.
+    """A Python function to call on a worker that has registered it.
 
     Attributes:
         task: the name that `@task` gives to the function.
@@ -92,12 +92,12 @@ class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kin
 
 
 class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):
-    """A job to submit to a service that runs it and says when it is over: a remote engine.
+    """A job for a remote engine: a service that runs jobs and reports their status.
 
     Attributes:
-        endpoint: where that engine is: the name of an endpoint of the schedule's namespace.
-        body: what it is told, byte for byte as UTF-8.
-        timeout_ms: how long the job may run before it is told to stop, milliseconds, or None for no limit.
+        endpoint: name of an endpoint in the schedule's namespace.
+        body: request body, sent verbatim as UTF-8.
+        timeout_ms: run time after which the job is asked to stop; None for no limit.
     """
 
     endpoint: Name
@@ -114,12 +114,12 @@ def kind_of(target: Target) -> Kind:
 
 
 class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
-    """Where a webhook or a remote job goes, as the endpoint stands at this attempt.
+    """The destination of a webhook or remote job, as configured at the time of this attempt.
 
     Attributes:
-        headers: sent beside those that are ours, and never in their place.
-        sign_with: names of the secrets that sign it, the newest first: two while one replaces the other.
-        timeout_ms: the limit of one request, from before the connection to the end of the answer, milliseconds.
+        headers: additional headers; they never override Fencepost's own.
+        sign_with: names of the signing secrets, newest first; two during a rotation.
+        timeout_ms: timeout of one request, from connecting to the end of the response.
     """
 
     url: Value

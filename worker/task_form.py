@@ -16,9 +16,9 @@ class Parameter(Struct, frozen=True):
     """One parameter of a task.
 
     Attributes:
-        shapes: what its value may be; None for anything.
-        choices: the only values that it takes; None for any of its shapes.
-        required: whether a call without it cannot be made.
+        shapes: accepted types; None for any.
+        choices: accepted values; None for any value of an accepted type.
+        required: the parameter has no default.
     """
 
     name: Name
@@ -28,7 +28,7 @@ class Parameter(Struct, frozen=True):
 
 
 class TaskForm(Struct, frozen=True, cache_hash=True):
-    """A task of a worker's program: its name and its parameters, without the run."""
+    """A registered task: its name and parameters, excluding the run context."""
 
     name: Name
     parameters: Annotated[tuple[Parameter, ...], Meta(max_length=MAX_PARAMETERS)] = ()

@@ -1,7 +1,4 @@
-"""The OpenAPI document of the admission listener: its forms are the worker protocol's own, the rest is written here.
-
-`python -m tests.contracts.admission_document` prints it; a test compares that with `contracts/openapi/admission.yaml`.
-"""
+"""Generate `contracts/openapi/admission.yaml` from the worker protocol structs."""
 
 import sys
 from typing import Any, Final
@@ -23,95 +20,99 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
-from tests.contracts.openapi_parts import CHALLENGE, PROBLEM, RETRY_AFTER, described, problem, structs_of
-from tests.contracts.yaml_text import yaml_text
+from tests.contracts.openapi_parts import CHALLENGE, PROBLEM, RETRY_AFTER, described, problem, structs_of, yaml_text
 
 ABOUT: Final = (
-    "What a worker says to the voter that owns the checkpoint. A worker asks any voter; one that does not own answers"
-    " 421 with the URLs of all. Every request may be repeated: what it asks for is decided once. Bodies are JSON, or"
-    " msgpack by Content-Type, and the answer comes in the form of the question; errors are always"
-    " application/problem+json and say with `certainty` what became of the request. Members that a reader does not know"
-    " are to be ignored, except in a binding and a target, which are exact. The order of refusals is: 401, 404 and 405,"
-    " 403, 429 and 503 for want of room, 413, then what the operation itself says; 431 comes before all,"
-    " and so does 400 for what is no HTTP but has a valid bearer."
+    "The protocol between workers and the checkpoint owner. A worker may contact any voter; a non-owner "
+    "responds with 421 and the URLs of all voters. Every request is idempotent. Bodies are JSON or msgpack, "
+    "selected by Content-Type, and responses use the request's format. Errors are always "
+    "application/problem+json; `certainty` reports whether the request took effect. Ignore unknown fields, "
+    "except in bindings and targets, which must match exactly. Errors are checked in this order: 431, and "
+    "400 for malformed HTTP with a valid token; 401; 404 and 405; 403; 429 and 503 for overload; 413; then "
+    "the operation's own errors."
 )
 
 OPERATIONS: Final = {
     "/v1/poll": (
         Poll,
         PollReply,
-        "Make contact, and learn of open claims and stops",
+        "Send a heartbeat and fetch claims and stop requests",
         (
-            "The contact that keeps a worker's attempts from being lost. Held back while there is no news, for `wait_s` at"
-            " most; a later poll of the same worker ends it. A poll with an older number than one heard before is answered"
-            " and believed in nothing. Of two processes under one name the later life of one ledger counts; of two ledgers"
-            " the one in contact."
+            "Keeps the worker's attempts from being declared lost. This is a long poll: it returns when there is an "
+            "update, after `wait_s`, or when the same worker polls again. A poll with an outdated sequence number "
+            "gets a response, but its contents are ignored. If two processes share a name, the later incarnation of "
+            "the same ledger wins; between different ledgers, the one already in contact wins."
         ),
     ),
     "/v1/permits": (
         Permits,
         Answers,
-        "Ask for the permits of attempts that are durably reserved",
+        "Request permits for durably reserved attempts",
         (
-            "`granted` with the fencing token, the same for the same reservation while the attempt is Admitted, or `denied`"
-            " with a reason. A permit may exist after a lost answer: ask again under the same reservation."
+            "Returns `granted` with the fencing token, or `denied` with a reason. While the attempt is Admitted, the "
+            "same reservation gets the same token. After a lost response a permit may exist: retry with the same "
+            "reservation."
         ),
     ),
     "/v1/fences": (
         Fences,
         Answers,
-        "Ask that no permit may ever exist for attempts",
-        "`fenced`: none exists and none ever will; `permit_exists`: one does, so nothing is proved.",
+        "Fence attempts so that they can never get a permit",
+        "`fenced`: no permit exists or ever will. `permit_exists`: a permit was granted, so the work may have started.",
     ),
     "/v1/outputs": (
         Outputs,
         Answers,
-        "Send output that somebody wants to read",
-        "The answer to `wanted` of a poll's reply; `recorded`, whether or not anybody still waits for it.",
+        "Upload requested job output",
+        "Responds to `wanted` in a poll reply. Returns `recorded` even if the reader is no longer waiting.",
     ),
     "/v1/reports": (
         Reports,
         Answers,
-        "Say what became of attempts",
-        (
-            "`recorded`, `evidence` and `no_such_run` are final and end the repetition of a report; `denied` is not: say it"
-            " again later."
-        ),
+        "Report attempt outcomes",
+        ("`recorded`, `evidence` and `no_such_run` are final. After `denied`, send the report again later."),
     ),
 }
 
 PROBLEMS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
-    "400": ("BadRequest", "The body is no such message, or has a version that this voter does not speak.", {}),
-    "401": ("Unauthorized", "Not exactly one valid bearer; the same answer whatever was wrong with it.", CHALLENGE),
+    "400": ("BadRequest", "The body is invalid or uses an unsupported protocol version.", {}),
+    "401": (
+        "Unauthorized",
+        "The bearer token is missing, invalid or repeated. The response does not reveal which.",
+        CHALLENGE,
+    ),
     "403": ("Forbidden", "The credential is not a worker's.", {}),
-    "408": ("Timeout", "The body did not come in time.", {}),
+    "408": ("Timeout", "Timed out reading the request body.", {}),
     "409": (
         "Refused",
         (
-            "This process does not count: another one under the worker's name does (on polls), or its ledger is of another"
-            " cluster or of a later generation than this owner. A person has to put it right."
+            "Another process holds this worker name (polls only), or the ledger belongs to another cluster or a "
+            "later generation. Requires operator action."
         ),
         RETRY_AFTER,
     ),
-    "413": ("TooLarge", "The body is longer than the limit, or holds more than one command can.", {}),
+    "413": ("TooLarge", "The body exceeds the size limit or does not fit in one replicated command.", {}),
     "415": ("UnsupportedMediaType", "Neither JSON nor msgpack.", {}),
     "429": (
         "TooManyRequests",
-        "Too much of this credential, or of all, waits, or its workers are too many or tell too much; nothing was done.",
+        (
+            "Too many pending requests for this credential or overall, or the credential's workers exceed their "
+            "count or data limit. Nothing was done."
+        ),
         RETRY_AFTER,
     ),
     "431": ("HeadersTooLarge", "A header field or the request line is too long.", {}),
-    "500": ("Failed", "A fault of this voter; what became of the request is unknown.", {}),
+    "500": ("Failed", "Internal error; see the voter's log. The request's outcome is unknown.", {}),
     "503": (
         "Unavailable",
-        "Not applied (`not_done`), or outcome unknown (`unknown`): do not assume either way, ask again.",
+        "Not applied (`not_done`) or outcome unknown (`unknown`). Retry the request.",
         RETRY_AFTER,
     ),
 }
 COPY: Final = {
     "name": COPY_HEADER,
     "in": "header",
-    "description": "One of several workers that share this credential: it is a worker of its own, called `CREDENTIAL/COPY`.",
+    "description": "Instance name, for workers that share a credential. Each is a separate worker named `CREDENTIAL/COPY`.",
     "schema": {"type": "string", "pattern": f"^{COPY_PATTERN}$"},
 }
 
@@ -136,7 +137,7 @@ def document() -> dict[str, Any]:
             "responses": {name: problem(text, headers) for name, text, headers in PROBLEMS.values()}
             | {
                 "NotOwner": {
-                    "description": "This voter does not own the checkpoint (any more); nothing was done.",
+                    "description": "This voter is not the owner. Nothing was done.",
                     "content": _content("NotOwner"),
                 }
             },
@@ -162,7 +163,7 @@ def _operation(path: str) -> dict[str, Any]:
             "content": _content(asked.__name__),
         },
         "responses": {
-            "200": {"description": "Decided.", "content": _content(answered.__name__)},
+            "200": {"description": "Success.", "content": _content(answered.__name__)},
             **dict(sorted(refs.items())),
         },
     }
@@ -174,8 +175,8 @@ def _content(name: str) -> dict[str, Any]:
 
 
 def text() -> str:
-    """Return the document as it stands in `contracts/openapi/admission.yaml`."""
-    head = "# Printed by `python -m tests.contracts.admission_document`; a test compares the two.\n"
+    """Return the document as stored in `contracts/openapi/admission.yaml`."""
+    head = "# Generated by `python -m tests.contracts.admission_document`. Do not edit.\n"
     return head + yaml_text(document())
 
 

@@ -1,7 +1,4 @@
-"""The document of what a remote engine does: `contracts/openapi/engine.yaml` is printed from here.
-
-`test_engine.py` holds it to what a worker sends, to what it takes for an answer, and to the reference engine.
-"""
+"""Generate `contracts/openapi/engine.yaml`, the API of remote engines."""
 
 import sys
 from typing import Any, Final, get_args, get_type_hints
@@ -9,57 +6,64 @@ from typing import Any, Final, get_args, get_type_hints
 from fencepost.worker.engine.remote import FENCING_TOKEN, SUBMISSION_KEY
 from fencepost.worker.engine.remote_answer import Job
 from tests.contracts import scheduler_document
-from tests.contracts.yaml_text import yaml_text
+from tests.contracts.openapi_parts import yaml_text
 
 ABOUT: Final = (
-    "What a service answers that runs jobs for Fencepost: it accepts each with 202, says how it stands, and confirms that"
-    " it has stopped. `/jobs` stands for the url of your [[endpoint]]. examples/remote_engine.py is such a service, in"
-    " 120 lines. A worker authenticates with the endpoint's own `headers`, in every request."
+    "The API that a service implements to run jobs for Fencepost: accept a job with 202, report its status, "
+    "and confirm that it has stopped. `/jobs` represents the `url` of your [[endpoint]]. Workers "
+    "authenticate every request with the endpoint's `headers`. examples/remote_engine.py is a reference "
+    "implementation."
 )
 SUBMIT: Final = (
-    "Fencepost submits an attempt at most once, but whatever lies between may repeat the request or bring it late. So put"
-    " the submission key on record before the job starts and before you answer; a key that is there already gets the same"
-    " answer again, and starts nothing. Refuse a fencing token that is lower than the newest of its schedule: it comes from"
-    " an attempt that was given up. Where the runs of a schedule may overlap, compare among those of one run."
+    "Fencepost submits an attempt at most once, but an intermediary may repeat or delay the request. Durably "
+    "record the submission key before starting the job and before responding. For a known key, repeat the "
+    "response and start nothing. Reject a fencing token lower than the schedule's highest: it belongs to an "
+    "abandoned attempt. If the schedule's runs may overlap, compare tokens per run."
 )
 LOST: Final = (
-    "Whoever has not heard your 202 asks here, by the submission key. What is not found counts as not known, never as not"
-    " started: so keep a job for as long as you keep its end."
+    "Looks up a job by submission key when the 202 response was lost. A missing job is treated as unknown, "
+    "never as not started, so retain the key as long as the job's result."
 )
 STATUS: Final = (
-    "Asked again and again until the job has ended, also by later lives of the worker. Every state but `running` says that"
-    " nothing of the job runs any more, nor will."
+    "Polled until the job finishes, including after worker restarts. Every state except `running` guarantees "
+    "that no part of the job is running or will run."
 )
 STOP: Final = (
-    "Have the job end. Answer at once; only its state says that it has ended. It is repeated until then, and does no harm"
-    " to a job that has ended."
+    "Requests that the job stop. Respond immediately; only the job's state confirms the stop. The request is "
+    "repeated until then and must be harmless for a finished job."
 )
 HEADERS: Final[dict[str, tuple[str, dict[str, Any]]]] = {
     SUBMISSION_KEY: (
-        "Cluster, run and attempt: no other submission has the same.",
+        "Cluster, run and attempt; unique per submission.",
         {"type": "string", "maxLength": 150, "pattern": "^[^/]+/[^/]+/[1-9][0-9]*$"},
     ),
     FENCING_TOKEN: (
-        "Grows with every permit of the cluster. Hand it on to whatever must not see a late effect.",
+        "Increases with every permit in the cluster. Pass it to systems that must reject stale writes.",
         {"type": "string", "pattern": "^[0-9]+$"},
     ),
     **scheduler_document.HEADERS,
     "X-Idempotency-Key": (
-        "Names the planned instant: the same on every attempt, also if an operator has it run again.",
+        "Identifies the occurrence. The same on every attempt, including reruns.",
         {"type": "string", "pattern": "^[0-9a-f]{64}$"},
     ),
 }
 OPTIONAL: Final = scheduler_document.OPTIONAL
 STATES: Final = {
-    "running": "It runs, or will; also while it is being stopped.",
-    "succeeded": "It has done what it was asked for.",
-    "failed": "It has not, or not all of it. It is submitted again, as a new attempt, if its schedule says so.",
-    "stopped": "It was ended before it was done.",
+    "running": "Queued, running or stopping.",
+    "succeeded": "Completed successfully.",
+    "failed": "Failed, possibly after partial work. Retried as a new attempt if the schedule's policy allows.",
+    "stopped": "Stopped before completion.",
 }
 REFUSALS: Final = {
-    "429": "Not now; nothing was started. It is submitted again, as a new attempt, and no retry is used up.",
-    "4XX": "Refused; nothing was started, nor will be. So it is after a redirect, which is not followed. 408 says nothing.",
-    "default": "Not known: the job is asked after by its submission key.",
+    "429": (
+        "Busy; nothing was started. Resubmitted as a new attempt without using up a retry. Retry-After is "
+        "honored, up to one hour."
+    ),
+    "4XX": (
+        "Rejected; nothing was or will be started. 301, 307 and 308 are not followed and also count as "
+        "rejections. 408 leaves the outcome unknown."
+    ),
+    "default": "Outcome unknown, including after 302 and 303. The worker looks up the job by its submission key.",
 }
 
 
@@ -80,11 +84,11 @@ def document() -> dict[str, Any]:
 
 def _submit() -> dict[str, Any]:
     place = (
-        "Where the status resource is: on the same host, at most 256 characters, without a secret, since operators see"
-        " it. Without one the job is asked after by its submission key."
+        "URL of the status resource: same host, at most 256 characters, and no secrets, because operators can "
+        "see it. If omitted, the worker looks up the job by its submission key."
     )
     accepted = {
-        "description": "The job is on record, and yours to run.",
+        "description": "The job is durably recorded and accepted.",
         "headers": {"Location": {"description": place, "schema": {"type": "string"}}, "Retry-After": _wait()},
     }
     return {
@@ -96,7 +100,7 @@ def _submit() -> dict[str, Any]:
         ],
         "requestBody": {
             "required": True,
-            "description": "The text that the schedule states, in UTF-8.",
+            "description": "The schedule's configured body, in UTF-8.",
             "content": {"application/json": {"schema": {}}},
         },
         "responses": {"202": accepted} | {status: {"description": words} for status, words in REFUSALS.items()},
@@ -105,19 +109,22 @@ def _submit() -> dict[str, Any]:
 
 def _wait() -> dict[str, Any]:
     return {
-        "description": "Seconds, or an instant: when to ask next, an hour at most.",
+        "description": "Seconds or an HTTP date. Delays the next poll, by at most one hour.",
         "schema": {"type": "string"},
     }
 
 
 def _status(name: str, words: str, parameter: dict[str, Any]) -> dict[str, Any]:
     found = {
-        "description": "How it stands.",
+        "description": "Job status, at most 1 MiB.",
         "headers": {"Retry-After": _wait()},
         "content": {"application/json": {"schema": {"$ref": "#/components/schemas/Job"}}},
     }
-    missing = "There is no such job. Once you say so for a minute, the outcome is Unknown, and waits for a human."
-    nothing = "Says nothing: you are asked again. After 5 minutes the outcome is Unknown until you answer."
+    missing = "No such job. After one minute of 404 responses, the outcome is Unknown and needs attestation."
+    nothing = (
+        "Inconclusive; polling continues and honors Retry-After. After 5 minutes the outcome is Unknown until "
+        "the service responds."
+    )
     return {
         "operationId": name,
         "description": words,
@@ -131,14 +138,14 @@ def _stop(name: str, parameter: dict[str, Any]) -> dict[str, Any]:
         "operationId": name,
         "description": STOP,
         "parameters": [parameter],
-        "responses": {"default": {"description": "Counts for nothing."}},
+        "responses": {"default": {"description": "Ignored."}},
     }
 
 
 def _job() -> dict[str, Any]:
     states = get_args(get_type_hints(Job)["state"])
     says = " ".join(f"`{state}`: {STATES[state]}" for state in states)
-    message = "What there is to say of it, for people: the first 1024 bytes are shown."
+    message = "Human-readable status. The first 1024 bytes are shown."
     return {
         "type": "object",
         "required": ["state"],
@@ -150,8 +157,8 @@ def _job() -> dict[str, Any]:
 
 
 def text() -> str:
-    """Return the document as it stands in `contracts/openapi/engine.yaml`."""
-    head = "# Printed by `python -m tests.contracts.engine_document`; a test compares the two.\n"
+    """Return the document as stored in `contracts/openapi/engine.yaml`."""
+    head = "# Generated by `python -m tests.contracts.engine_document`. Do not edit.\n"
     return head + yaml_text(document())
 
 

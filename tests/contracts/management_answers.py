@@ -11,23 +11,23 @@ from fencepost.runner.management.forms.schedules import RunEndForm
 
 
 class Healthy(Struct):
-    """The process serves."""
+    """The process is serving requests."""
 
     healthy: Literal[True]
 
 
 class Ready(Struct):
-    """The voter can do its part, and which one it sees lead."""
+    """The voter is ready; includes the current leader."""
 
     ready: Literal[True]
     leader: str
 
 
 class NotReady(Struct):
-    """The voter cannot do its part.
+    """The voter is not ready.
 
     Attributes:
-        why: in words.
+        why: explanation.
     """
 
     ready: Literal[False]
@@ -43,23 +43,23 @@ class CalendarSize(Struct):
 
 
 class ScheduleForm(Struct):
-    """A schedule as it is listed: what differs from the defaults of `ScheduleBody`, without its work, and how it stands.
+    """A schedule's status and its non-default `ScheduleBody` settings, without the target.
 
     Attributes:
-        endpoint: where a webhook or a remote job goes.
-        task: the Python function that a call is of.
+        endpoint: destination of a webhook or remote job.
+        task: name of the Python task.
         planned_runs: how many of `max_runs` were planned.
-        anchor: what an interval counts from.
-        attempts: launches in all; null for no limit.
-        next: the next instant that runs; null while the schedule is blocked, or if none will come.
-        blocked: what keeps it from running until somebody resolves it.
-        last: how the newest run ended that has, or is Unknown.
-        last_success: when a run last succeeded, of those that are on record.
-        troubled_by: what no success has followed yet; null while it is well.
-        planned_until: every planned instant up to here has a run or a skip, or had one.
-        pruned_until: runs and skips up to here may be gone.
+        anchor: start time of the interval.
+        attempts: maximum number of launches; null for no limit.
+        next: next occurrence that will run; null if the schedule is blocked or has none left.
+        blocked: the condition that blocks it, if any.
+        last: result of the latest finished or Unknown run.
+        last_success: time of the latest retained success.
+        troubled_by: its problem since the last success; null while healthy.
+        planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
+        pruned_until: runs and skips up to this time may have been pruned.
         slot_run_id: the run that owns the overlap slot.
-        recent: states of the runs of its newest planned instants, oldest first; what was meant to be skipped is left out.
+        recent: states of its latest occurrences, oldest first, excluding intentional skips.
     """
 
     schedule_id: str
@@ -83,17 +83,17 @@ class ScheduleForm(Struct):
 
 
 class Decided(Struct):
-    """The change is made.
+    """The change is committed.
 
     Attributes:
-        again: it was made before, under the same Idempotency-Key, and this is what was answered then.
+        again: this is the stored response to an earlier request with the same Idempotency-Key.
     """
 
     again: bool
 
 
 class AppliedSchedule(Struct):
-    """What an apply did to one schedule or rule."""
+    """The effect of an apply on one schedule or notification rule."""
 
     namespace: str
     name: str
@@ -102,10 +102,10 @@ class AppliedSchedule(Struct):
 
 
 class Applied(Decided):
-    """What an apply did; of pools and endpoints it names those that changed.
+    """The result of an apply. Pools and endpoints are listed only if they changed.
 
     Attributes:
-        warnings: calls that workers could not make now, or not all of them.
+        warnings: task calls that some or all workers cannot currently run.
     """
 
     pools: list[str]
@@ -115,10 +115,10 @@ class Applied(Decided):
 
 
 class ScheduleDeleted(Decided):
-    """The schedule plans nothing any more; its open runs go on.
+    """The schedule is deleted. Its unfinished runs continue.
 
     Attributes:
-        unchanged: it was deleted before.
+        unchanged: it was already deleted.
     """
 
     schedule_id: str
@@ -127,10 +127,10 @@ class ScheduleDeleted(Decided):
 
 
 class ScheduleSwitched(Decided):
-    """The schedule is enabled or disabled; its open runs go on.
+    """The schedule is enabled or disabled. Its unfinished runs continue.
 
     Attributes:
-        unchanged: it was so before.
+        unchanged: it was already in this state.
     """
 
     schedule_id: str
@@ -140,16 +140,16 @@ class ScheduleSwitched(Decided):
 
 
 class EndpointDeleted(Decided):
-    """The endpoint is gone."""
+    """The endpoint is deleted."""
 
     endpoint: str
 
 
 class EndpointEnabled(Decided):
-    """The endpoint is sent to again.
+    """Deliveries to the endpoint resume.
 
     Attributes:
-        was_off: it had said that it is gone.
+        was_off: it had been disabled after 410 Gone.
     """
 
     endpoint: str
@@ -157,13 +157,13 @@ class EndpointEnabled(Decided):
 
 
 class Triggered(Decided):
-    """A run is on record; of a rule it is a notice that says that it is a test, and `run_id` is all that is told.
+    """A run was created. For a test notification, only `run_id` is returned.
 
     Attributes:
         state: Pending, or Skipped if the schedule's overlap policy did not let it run.
-        blocked_by: the open run that was in its way.
-        cancelled: runs that are being stopped for it.
-        displaced: runs that gave up their place in line for it.
+        blocked_by: the unfinished run that blocked it.
+        cancelled: runs that are being cancelled in its favor.
+        displaced: queued runs that it replaced.
     """
 
     run_id: str
@@ -175,7 +175,7 @@ class Triggered(Decided):
 
 
 class Backfilled(Decided):
-    """The runs that were made, and the instants that were left alone."""
+    """The created runs and the omitted occurrences."""
 
     schedule_id: str
     runs: list[str]
@@ -183,14 +183,14 @@ class Backfilled(Decided):
 
 
 class RunMoved(Decided):
-    """The state that the run came to."""
+    """The run's new state."""
 
     run_id: str
     state: str
 
 
 class NotSent(Struct):
-    """A delivery that was left alone, or a schedule whose missed instants were."""
+    """An omitted delivery, or a schedule whose missed occurrences were omitted."""
 
     why: str
     run_id: str | UnsetType = UNSET
@@ -199,10 +199,10 @@ class NotSent(Struct):
 
 
 class Redelivered(Decided):
-    """The runs that are sent once more.
+    """The runs queued for redelivery.
 
     Attributes:
-        more_from: one request takes no more; ask again for what is left, from this instant on.
+        more_from: if the request limit was reached, the `since` for the next request.
     """
 
     runs: list[str]
@@ -214,8 +214,8 @@ class Frozen(Decided):
     """Whether the cluster is frozen now.
 
     Attributes:
-        unchanged: it was so before.
-        open_attempts: those that go on.
+        unchanged: it was already in this state.
+        open_attempts: unfinished attempts, which continue.
     """
 
     frozen: bool
@@ -224,11 +224,11 @@ class Frozen(Decided):
 
 
 class Drained(Decided):
-    """Whether the worker is given work.
+    """Whether the worker is drained.
 
     Attributes:
-        unchanged: it was so before.
-        open_attempts: those that it still has.
+        unchanged: it was already in this state.
+        open_attempts: its unfinished attempts.
         unknown: how many of them are Unknown.
     """
 
@@ -240,7 +240,7 @@ class Drained(Decided):
 
 
 class AttestedAttempt(Struct):
-    """An attempt that is over by a human's word, and what its run became."""
+    """An attested attempt and its run's new state."""
 
     run_id: str
     attempt: int
@@ -249,10 +249,10 @@ class AttestedAttempt(Struct):
 
 
 class Attested(Decided):
-    """An attempt is over by a human's word, and what its run became.
+    """The attested attempt and its run's new state.
 
     Attributes:
-        attesting_does_not: what nobody should conclude from it.
+        attesting_does_not: caveats on the meaning of an attestation.
     """
 
     run_id: str
@@ -263,10 +263,10 @@ class Attested(Decided):
 
 
 class IncarnationAttested(Decided):
-    """All that a lost life of a worker left uncertain is over by a human's word.
+    """The attested attempts of a lost worker incarnation.
 
     Attributes:
-        attesting_does_not: what nobody should conclude from it.
+        attesting_does_not: caveats on the meaning of an attestation.
     """
 
     worker: str
@@ -276,10 +276,10 @@ class IncarnationAttested(Decided):
 
 
 class Replaced(Struct):
-    """The disk that speaks for the voter from now on.
+    """The voter's new disk identity.
 
     Attributes:
-        entry: the index of the log entry that says so.
+        entry: log index of the replacement.
     """
 
     voter: str
@@ -288,13 +288,13 @@ class Replaced(Struct):
 
 
 class Invited(Decided):
-    """What the credential is for, and until when a host may take it up.
+    """The credential's scope and the invitation's expiry time.
 
     Attributes:
-        namespaces: those that it may touch; null for all.
-        pools: those that a worker may execute; null for all.
-        admission_urls: where workers call, and hosts that join.
-        ca: the certificates that hosts of this cluster trust, in PEM; null where they speak no TLS with each other.
+        namespaces: namespaces that it may access; null for all.
+        pools: pools that a worker may serve; null for all.
+        admission_urls: URLs for workers and joining hosts.
+        ca: the cluster's CA certificates in PEM; null without TLS.
     """
 
     credential: str
@@ -307,13 +307,13 @@ class Invited(Decided):
 
 
 class Revoked(Decided):
-    """The credential has ended, or its older value.
+    """The credential, or its previous token, is revoked.
 
     Attributes:
-        had_older: whether there was an older value; said if only that was to end.
-        open_attempts: those of its worker that have not ended; null for other roles.
-        uninvited: credentials whose invitations came from its holder, and are void now.
-        let_in: credentials that others took up by invitations of its holder; they go on.
+        had_older: whether a previous token existed; present only if `older` was requested.
+        open_attempts: the worker's unfinished attempts; null for other roles.
+        uninvited: credentials whose pending invitations were issued by this one and are now void.
+        let_in: credentials that joined through this one's invitations; they remain valid.
     """
 
     credential: str
@@ -324,10 +324,10 @@ class Revoked(Decided):
 
 
 class Joined(Decided):
-    """The credential is the host's from now on.
+    """The host's credential is active.
 
     Attributes:
-        certificate: in PEM, if one was asked for and the hosts speak TLS with each other.
+        certificate: host certificate in PEM, if requested and the cluster uses TLS.
     """
 
     credential: str

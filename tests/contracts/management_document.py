@@ -1,8 +1,4 @@
-"""The OpenAPI document of the management listener.
-
-Its forms are the program's own, with the words of their docstrings; who may use a path comes from `runner/authorization.py`.
-`python -m tests.contracts.management_document` prints it; a test compares that with `contracts/openapi/management.yaml`.
-"""
+"""Generate `contracts/openapi/management.yaml` from the API's structs, their docstrings and the access table."""
 
 import sys
 from collections.abc import Mapping
@@ -28,87 +24,99 @@ from fencepost.runner.management.forms import (
 )
 from fencepost.runner.management.forms.requests import MAX_BODY_BYTES
 from fencepost.runner.management.forms.schedules import _ALWAYS_LISTED
-from fencepost.worker import protocol
+from fencepost.worker import protocol, targets
 from tests.contracts import management_answers as answers
 from tests.contracts.management_operations import OPERATIONS, Operation
 from tests.contracts.management_parameters import parameters
-from tests.contracts.openapi_parts import CHALLENGE, PROBLEM, RETRY_AFTER, brief, described, problem, structs_of
-from tests.contracts.yaml_text import yaml_text
+from tests.contracts.openapi_parts import (
+    CHALLENGE,
+    PROBLEM,
+    RETRY_AFTER,
+    brief,
+    described,
+    problem,
+    structs_of,
+    yaml_text,
+)
 
 ABOUT: Final = (
-    "What people and their programs ask of a cluster. Ask any voter: one that does not own passes the request on to the"
-    " owner, with the caller's own bearer. Instants are texts such as `2026-03-01T00:00:00Z`. Errors are always"
-    " application/problem+json, and say with `certainty` what became of the request: `not_done` changed nothing, and"
-    " `unknown` is to be repeated with the same Idempotency-Key, which changes nothing twice. An answer may get further"
-    " members; ignore what you do not know. A body and a query with an unknown member are refused, so that a misspelt one"
-    " is no default. A credential for some namespaces gets what is in them: lists leave out the rest, and whatever else is"
-    " named does not exist for it. The order of refusals is 401, 421, 404 and 405 for paths, 403, 413, 429 and 503 for want of room, 400"
-    " and 415, then what the operation itself says; 431 comes before all."
+    "The API for managing a cluster. Send requests to any voter; a non-owner forwards them to the owner with "
+    "the caller's bearer token. Timestamps are strings such as `2026-03-01T00:00:00Z`. Errors are always "
+    "application/problem+json and include `certainty`: `not_done` changed nothing; after `unknown`, retry "
+    "with the same Idempotency-Key. Ignore unknown response fields. Unknown request fields and query "
+    "parameters are rejected, so that a typo cannot select a default. For a namespace-restricted credential, "
+    "objects in other namespaces are omitted from lists and reported as not found. Errors are checked in "
+    "this order: 431; 401; 421; 404 and 405 for paths; 403; 413; 429 and 503 for overload; 400 and 415; then "
+    "the operation's own errors."
 )
 REACH: Final[Mapping[Reach, str]] = {
     Reach.ALIKE: "",
     Reach.OWN: "",
-    Reach.NAMED: "A credential for some namespaces may name no other one (403).",
-    Reach.NOTHING: "This takes a credential for all namespaces (403).",
+    Reach.NAMED: "Returns 403 for a namespace outside the credential's scope.",
+    Reach.NOTHING: "Requires a credential for all namespaces; otherwise returns 403.",
 }
 
 HEADERS: Final = {
     "Fencepost-Stale": {
-        "description": "The owner could not be asked. This is what the asked voter had on record up to that log entry.",
+        "description": "The owner was unreachable. The response reflects this voter's state at the given log index.",
         "schema": {"type": "integer", "minimum": 0},
     },
     "Fencepost-Next": {
-        "description": "The list goes on: ask for this as `before` or `after`, as the operation has it.",
+        "description": "Cursor for the next page. Pass it as the operation's `before` or `after` parameter.",
         "schema": {"type": "string"},
     },
-    "Fencepost-Voter": {"description": "The voter whose tables these are.", "schema": {"type": "string"}},
+    "Fencepost-Voter": {"description": "The voter that supplied the database.", "schema": {"type": "string"}},
     "Repr-Digest": {"description": "`sha-256=:BASE64:`, of the whole file (RFC 9530).", "schema": {"type": "string"}},
     **RETRY_AFTER,
     **CHALLENGE,
 }
 STALE, NEXT, VOTER, DIGEST, AGAIN, BEARER = ({name: {"$ref": f"#/components/headers/{name}"}} for name in HEADERS)
 PROBLEMS: Final[dict[int, tuple[str, str, dict[str, Any]]]] = {
-    400: ("BadRequest", "The query, the body or the Idempotency-Key is not valid; `detail` says where.", {}),
-    401: ("Unauthorized", "Not exactly one valid bearer; the same answer whatever was wrong with it.", BEARER),
-    403: ("Forbidden", "The credential may not do this, or a page of somebody else had a browser ask.", {}),
-    404: ("NotFound", "There is no such thing, or the credential is not for its namespace.", STALE),
-    408: ("Timeout", "The body did not come in time.", {}),
-    409: ("Conflict", "Not as things stand now; `detail` says what is in the way.", STALE),
-    410: ("Gone", "Nothing of it is kept any more.", {}),
-    413: ("TooLarge", "The body is longer than the limit, or holds more than one command can.", {}),
-    415: ("UnsupportedMediaType", "The body is no JSON by its Content-Type.", {}),
+    400: ("BadRequest", "Invalid query, body or Idempotency-Key; see `detail`.", {}),
+    401: (
+        "Unauthorized",
+        "The bearer token is missing, invalid or repeated. The response does not reveal which.",
+        BEARER,
+    ),
+    403: ("Forbidden", "The credential lacks permission, or a browser sent a cross-site request.", {}),
+    404: ("NotFound", "The object does not exist or is outside the credential's namespaces.", STALE),
+    408: ("Timeout", "Timed out reading the request body.", {}),
+    409: ("Conflict", "The request conflicts with the current state; see `detail`.", STALE),
+    410: ("Gone", "The data is no longer retained.", {}),
+    413: ("TooLarge", "The body exceeds the size limit or does not fit in one replicated command.", {}),
+    415: ("UnsupportedMediaType", "Content-Type is not JSON.", {}),
     421: (
         "Misdirected",
-        "The voter does not know the name in Host; docs/reference/authentication.md says how to tell it.",
+        "The Host header is not an allowed name; see docs/reference/authentication.md.",
         {},
     ),
     422: (
         "Unprocessable",
-        "It could not be meant, whatever the state of things; `detail` says what to correct.",
+        "The request is invalid regardless of cluster state; see `detail`.",
         STALE,
     ),
-    429: ("TooManyRequests", "This credential asks too often, or the owner has too much waiting.", AGAIN),
+    429: ("TooManyRequests", "The credential's rate limit is exceeded, or the owner is overloaded.", AGAIN),
     431: ("HeadersTooLarge", "A header field or the request line is too long.", {}),
-    500: ("Failed", "A fault of this voter; its log has more.", {}),
-    503: ("Unavailable", "Nobody can do or answer it now (`not_done`), or the answer was lost (`unknown`).", AGAIN),
+    500: ("Failed", "Internal error; see the voter's log. The request's outcome is unknown.", {}),
+    503: ("Unavailable", "The cluster is unavailable (`not_done`), or the response was lost (`unknown`).", AGAIN),
 }
 ALWAYS: Final = (400, 401, 403, 408, 413, 421, 429, 431, 500, 503)
 REFUSED: Final = {
-    "reason": {"description": "Why the cluster refused a change, for programs: snake_case.", "type": "string"},
-    "again": {"description": "The same was answered before, under the same Idempotency-Key.", "type": "boolean"},
-    "run_id": {"description": "The run that this is about.", "type": "string"},
-    "schedule": {"description": "The schedules that this is about, NAMESPACE/NAME.", "type": "string"},
-    "schedule_id": {"description": "The schedule that this is about.", "type": "string"},
-    "pool": {"description": "The pool that this is about.", "type": "string"},
-    "role": {"description": "That of the credential.", "type": "string"},
-    "state": {"description": "In which state the run or the attempt is.", "type": "string"},
-    "row_revision": {"description": "The attempt's present one.", "type": "integer"},
-    "after": {"description": "From when on it can be attested.", "type": "string"},
-    "heard": {"description": "The last word heard that says that it is alive.", "type": "string"},
-    "open": {"description": "How many attempts are still awaited.", "type": "integer"},
-    "holds": {"description": "What the namespace has stored.", "type": "string"},
+    "reason": {"description": "Machine-readable reason code, in snake_case.", "type": "string"},
+    "again": {"description": "This is the stored response for the same Idempotency-Key.", "type": "boolean"},
+    "run_id": {"description": "The affected run.", "type": "string"},
+    "schedule": {"description": "The affected schedules, as NAMESPACE/NAME.", "type": "string"},
+    "schedule_id": {"description": "The affected schedule.", "type": "string"},
+    "pool": {"description": "The affected pool.", "type": "string"},
+    "role": {"description": "The credential's role.", "type": "string"},
+    "state": {"description": "Current state of the run or attempt.", "type": "string"},
+    "row_revision": {"description": "The attempt's current revision.", "type": "integer"},
+    "after": {"description": "Earliest time of an attestation.", "type": "string"},
+    "heard": {"description": "The last report that the work is running.", "type": "string"},
+    "open": {"description": "Number of attempts still awaiting a report.", "type": "integer"},
+    "holds": {"description": "The namespace's storage usage.", "type": "string"},
     "attempts": {
-        "description": "What there is to attest, in place of what was listed.",
+        "description": "The current list of attempts to attest.",
         "type": "array",
         "items": {"$ref": "#/components/schemas/AttestedBody"},
     },
@@ -129,7 +137,7 @@ _MODULES: Final = (
         notify,
         requests,
     ),
-    *(runs, schedules, why, protocol),
+    *(runs, schedules, why, protocol, targets),
 )
 _TARGETS: Final = frozenset({"command", "webhook", "call", "remote"})
 
@@ -205,7 +213,7 @@ def _answer(operation: Operation) -> dict[str, Any]:
         schema = {"type": "array", "items": schema} if operation.listed else schema
         content = {"application/json": {"schema": schema}}
     return {
-        "description": "Done." if operation.body else "As asked.",
+        "description": "Success.",
         **({"headers": headers} if headers else {}),
         "content": content,
     }
@@ -215,7 +223,7 @@ def _not_ready() -> dict[str, Any]:
     """Return the one 503 that is an answer."""
     _, said, headers = PROBLEMS[503]
     content = {"application/json": {"schema": _ref(answers.NotReady)}, **problem(said, headers)["content"]}
-    return {"description": f"It cannot, and why. Or: {said}", "headers": headers, "content": content}
+    return {"description": f"The voter is not ready. Or: {said}", "headers": headers, "content": content}
 
 
 def _ref(form: type) -> dict[str, Any]:
@@ -227,7 +235,8 @@ def _schemas() -> dict[str, Any]:
     _, forms = msgspec.json.schema_components((*kinds, answers.NotReady), ref_template="#/components/schemas/{name}")
     structs = structs_of(_MODULES)
     schemas = {
-        name: _schema(brief(described(form, structs[name])), structs[name]) for name, form in sorted(forms.items())
+        name: _schema(brief(described(form, structs[name])), structs[name]) if "enum" not in form else form
+        for name, form in sorted(forms.items())
     }
     listed, body = schemas["ScheduleForm"], schemas["ScheduleBody"]
     stated = {name: each for name, each in body["properties"].items() if name not in _TARGETS}
@@ -239,7 +248,7 @@ def _schemas() -> dict[str, Any]:
 
 def _schema(form: dict[str, Any], struct: type) -> dict[str, Any]:
     """Return the schema of what is sent, or of what is answered: there every member stands that has a value."""
-    if struct.__module__ in {requests.__name__, protocol.__name__}:
+    if struct.__module__ in {requests.__name__, protocol.__name__, targets.__name__}:
         tag = struct.__struct_config__.tag_field  # type: ignore[attr-defined] -- every struct has one
         return {
             key: [each for each in said if each != tag] if key == "required" else said for key, said in form.items()
@@ -257,9 +266,9 @@ def _without_default(schema: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def text() -> str:
-    """Return the document as it stands in `contracts/openapi/management.yaml`."""
-    head = "# Printed by `python -m tests.contracts.management_document`; a test compares the two.\n"
-    return head + yaml_text(document(), short=True)
+    """Return the document as stored in `contracts/openapi/management.yaml`."""
+    head = "# Generated by `python -m tests.contracts.management_document`. Do not edit.\n"
+    return head + yaml_text(document())
 
 
 if __name__ == "__main__":

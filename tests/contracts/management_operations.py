@@ -1,4 +1,4 @@
-"""What is written by hand of each operation of management; `management_document` puts the rest beside it."""
+"""Summaries, parameters and response types of the management operations."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -73,110 +73,114 @@ def _change(
 
 
 OPERATIONS: Final = {
-    ("GET", "/healthz"): Operation("healthz", "Whether the process serves", answer=(answers.Healthy,)),
+    ("GET", "/healthz"): Operation("healthz", "Check liveness", answer=(answers.Healthy,)),
     ("GET", "/readyz"): Operation(
-        "readyz", "Whether the voter can do its part", "200 if so, else 503 and why not.", answer=(answers.Ready,)
+        "readyz", "Check readiness", "Returns 200 if ready, otherwise 503 with the reason.", answer=(answers.Ready,)
     ),
     ("GET", "/metrics"): Operation(
         "metrics",
-        "The asked voter's numbers, as Prometheus reads them",
-        "docs/how-to/monitoring.md names each.",
+        "Get this voter's Prometheus metrics",
+        "See docs/reference/metrics-and-health-checks.md.",
         takes=("schedules",),
     ),
     ("GET", "/v1/status"): Operation(
-        "status", "The cluster as the asked voter sees it", "Never passed on to the owner.", answer=(StatusForm,)
+        "status", "Get cluster status as seen by this voter", "Never forwarded to the owner.", answer=(StatusForm,)
     ),
-    ("GET", "/v1/workers"): Operation("workers", "Who polls the owner", answer=(WorkersForm,)),
+    ("GET", "/v1/workers"): Operation("workers", "List workers", answer=(WorkersForm,)),
     ("GET", "/v1/schedules"): _list(
         "list_schedules",
-        "Schedules, by namespace and name",
+        "List schedules by namespace and name",
         answers.ScheduleForm,
         takes=("one_schedule", "match", "only", "recent", "after", "limit_of_names"),
         refusals=(404, 409),
     ),
     ("GET", "/v1/schedules/count"): _read(
         "count_schedules",
-        "How many schedules there are, and how many of them are disabled or in trouble",
+        "Count all, disabled and unhealthy schedules",
         CountForm,
         takes=("match",),
     ),
     ("GET", "/v1/schedules/{namespace}/{name}"): _read(
         "definition",
-        "What a person would apply to get this schedule, rule or endpoint as it is stored",
+        "Get a schedule, notification rule or endpoint as an apply body",
         bodies.ApplyBody,
         takes=("its_namespace", "its_name"),
-        description="With the endpoint and the calendars that it names.",
+        description="Includes the referenced endpoint and calendars.",
         refusals=(404, 409),
     ),
     ("GET", "/v1/endpoints"): _list(
         "list_endpoints",
-        "Endpoints, by namespace and name",
+        "List endpoints by namespace and name",
         EndpointForm,
         takes=("after", "limit_of_names"),
     ),
     ("GET", "/v1/notify"): _list(
         "list_rules",
-        "Rules of notices, by namespace and name",
+        "List notification rules by namespace and name",
         NotifyForm,
         takes=("after", "limit_of_names"),
     ),
     ("GET", "/v1/deliveries"): _list(
         "list_deliveries",
-        "Webhooks that have not arrived, newest instant first",
+        "List undelivered webhooks, newest first",
         DeliveryForm,
         MissedRangeForm,
-        description="With `state`, those in that state instead.",
+        description="With `state`, lists the deliveries in that state instead.",
         takes=("endpoint", "state", "before", "limit"),
         refusals=(404,),
     ),
     ("GET", "/v1/runs"): _list(
         "list_runs",
-        "Runs and skipped instants, newest first",
+        "List runs and skipped occurrences, newest first",
         RunForm,
         RangeForm,
-        description="Of one `worker`, a page may have fewer rows than `limit`, and still go on.",
+        description="With `worker`, a page shorter than `limit` is not necessarily the last.",
         takes=("schedule", "not", "state", "worker_of_runs", "since", "until", "before", "limit"),
         refusals=(404,),
     ),
     ("GET", "/v1/runs/{id}"): _read(
         "show_run",
-        "One run with its attempts and its trail",
+        "Get a run with its attempts and events",
         ShowForm,
         takes=("id",),
-        description="409 if several runs end in these digits.",
+        description="Returns 409 if an abbreviated ID is ambiguous.",
         refusals=(404, 409),
     ),
     ("GET", "/v1/runs/{id}/output"): Operation(
         "read_output",
-        "A piece of what the run's command wrote",
-        "Its worker is asked: 503 while that is away, 410 once it keeps nothing of the attempt, 409 if nothing was launched. Read on from `next` while `may_grow` is true or `data` is not empty.",
+        "Read a chunk of a run's output",
+        (
+            "Output is fetched from the worker. Returns 503 if the worker is unreachable, 410 if the output was "
+            "deleted, and 409 if nothing was launched. Continue from `next` while `may_grow` is true or `data` is "
+            "not empty."
+        ),
         (OutputForm,),
         takes=("exact_id", "attempt", "stream", "offset", "before_byte"),
         refusals=(404, 409, 410),
     ),
     ("GET", "/v1/events"): _list(
         "list_events",
-        "The trail: who changed what, newest first",
+        "List audit log events, newest first",
         EventForm,
-        description="A page may have fewer rows than `limit`, and still go on.",
+        description="A page shorter than `limit` is not necessarily the last.",
         takes=("run_id", "defined", "changes", "before_event", "limit"),
         refusals=(404,),
     ),
     ("GET", "/v1/unknown"): _list(
         "list_unknown",
-        "Attempts whose end nobody can confirm, by worker and incarnation",
+        "List attempts that are not confirmed stopped, by worker and incarnation",
         UnknownForm,
         takes=("worker", "incarnation", "after_attempt", "limit"),
     ),
     ("GET", "/v1/history"): _list(
         "history",
-        "How many instants came to each state, in spans of one length, oldest first",
+        "Count occurrences by state and time bucket, oldest first",
         SpanForm,
         takes=("until", "span_s", "limit_of_spans"),
     ),
     ("GET", "/v1/next"): _list(
         "next_instants",
-        "The next instants of a schedule",
+        "List a schedule's next occurrences",
         PlannedForm,
         ExplainedForm,
         takes=("namespace", "name", "n", "after_instant", "explain"),
@@ -184,17 +188,17 @@ OPERATIONS: Final = {
     ),
     ("GET", "/v1/upcoming"): Operation(
         "upcoming",
-        "The schedules that fire next, soonest first, each with its next instant",
-        "Only the owner reckons with all of them: 503 while there is none.",
+        "List schedules by their next occurrence",
+        "Returns 503 while the cluster has no owner.",
         answer=(UpcomingForm,),
         takes=("until", "limit_of_upcoming"),
         listed=True,
     ),
     ("GET", "/v1/why"): _list(
         "why",
-        "What became of each planned instant of a span, or what is in its way",
+        "Explain the outcome of each occurrence in a time range",
         WhyForm,
-        description="422 for a span with more than 1000 instants.",
+        description="Returns 422 if the range has more than 1000 occurrences.",
         takes=("namespace", "name", "from", "to"),
         refusals=(404, 409, 422),
     ),
@@ -204,61 +208,62 @@ OPERATIONS: Final = {
         bodies.ApplyBody,
         answers.Applied,
         PreviewForm,
-        description="All or none of it takes effect; what the body does not name is left alone. docs/reference/schedule-file.md has the range of each number; what is out of it is answered 422.",
+        description=(
+            "Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges in "
+            "docs/reference/schedule-file.md."
+        ),
         takes=("dry_run",),
         refusals="409 422",
         stale=True,
     ),
     ("POST", "/v1/delete"): _change(
         "delete",
-        "End the planning of a schedule or a rule",
+        "Delete a schedule or notification rule",
         bodies.ScheduleName,
         answers.ScheduleDeleted,
-        description="An apply of the same name brings it back.",
+        description="Applying the same name restores it.",
     ),
-    ("POST", "/v1/enable"): _change("enable", "Plan a schedule again", bodies.EnableBody, answers.ScheduleSwitched),
-    ("POST", "/v1/disable"): _change(
-        "disable", "Plan nothing of a schedule until it is enabled", bodies.ScheduleName, answers.ScheduleSwitched
-    ),
+    ("POST", "/v1/enable"): _change("enable", "Resume a schedule", bodies.EnableBody, answers.ScheduleSwitched),
+    ("POST", "/v1/disable"): _change("disable", "Pause a schedule", bodies.ScheduleName, answers.ScheduleSwitched),
     ("POST", "/v1/trigger"): _change(
-        "trigger", "Run a schedule now, or have a rule send a test", bodies.ManualBody, answers.Triggered
+        "trigger", "Run a schedule now, or send a test notification", bodies.ManualBody, answers.Triggered
     ),
     ("POST", "/v1/backfill"): _change(
         "backfill",
-        "Make runs of past instants that nothing is on record of",
+        "Create runs for past occurrences that have no record",
         bodies.BackfillBody,
         answers.Backfilled,
         BackfillForm,
-        description="422 for a span with more than 1000 instants.",
+        description="Returns 422 if the range has more than 1000 occurrences.",
         stale=True,
     ),
     ("POST", "/v1/endpoints/delete"): _change(
-        "delete_endpoint", "Delete an endpoint that nothing uses", bodies.ScheduleName, answers.EndpointDeleted
+        "delete_endpoint", "Delete an unused endpoint", bodies.ScheduleName, answers.EndpointDeleted
     ),
     ("POST", "/v1/endpoints/enable"): _change(
         "enable_endpoint",
-        "Send to an endpoint again that said that it is gone",
+        "Resume deliveries to an endpoint",
         bodies.ScheduleName,
         answers.EndpointEnabled,
         refusals="404 422",
     ),
     ("POST", "/v1/cancel"): _change(
         "cancel",
-        "Stop a run",
+        "Cancel a run",
         bodies.CancelBody,
         answers.RunMoved,
         description="It is Cancelling until its worker confirms the stop.",
     ),
     ("POST", "/v1/rerun"): _change(
         "rerun",
-        "Run an occurrence of a command once more",
+        "Start a new attempt of a finished run",
         bodies.RerunBody,
         answers.RunMoved,
-        description="409 while anything of it is uncertain.",
+        description="Returns 409 while any attempt is not confirmed stopped.",
     ),
     ("POST", "/v1/redeliver"): _change(
         "redeliver",
-        "Send webhooks once more that have ended or were missed",
+        "Redeliver finished or missed webhooks",
         bodies.RedeliverBody,
         answers.Redelivered,
         RedeliveryForm,
@@ -266,91 +271,100 @@ OPERATIONS: Final = {
     ),
     ("POST", "/v1/freeze"): _change(
         "freeze",
-        "Start nothing new in the whole cluster",
+        "Stop launching work cluster-wide",
         bodies.EmptyBody,
         answers.Frozen,
         refusals="422",
     ),
     ("POST", "/v1/unfreeze"): _change(
-        "unfreeze", "Let the cluster start work again", bodies.EmptyBody, answers.Frozen, refusals="422"
+        "unfreeze", "Resume launching work", bodies.EmptyBody, answers.Frozen, refusals="422"
     ),
     ("POST", "/v1/drain"): _change(
-        "drain", "Give a worker no more work", bodies.WorkerBody, answers.Drained, refusals="404 422"
+        "drain", "Stop assigning work to a worker", bodies.WorkerBody, answers.Drained, refusals="404 422"
     ),
-    ("POST", "/v1/undrain"): _change("undrain", "Give a worker work again", bodies.WorkerBody, answers.Drained),
+    ("POST", "/v1/undrain"): _change(
+        "undrain", "Resume assigning work to a worker", bodies.WorkerBody, answers.Drained
+    ),
     ("POST", "/v1/clock/accept"): _change(
         "accept_clock",
-        "Go on by the clocks as they are after a jump",
+        "Accept the current time after a clock step",
         bodies.EmptyBody,
         answers.Decided,
         refusals="422",
     ),
     ("GET", "/v1/backup"): Operation(
         "copy_tables",
-        "A copy of the asked voter's own tables, to make a backup of",
-        "Never passed on to the owner. An SQLite database whose tables may differ between versions of this program; `fencepost backup` makes a file of it that any program reads (docs/how-to/backup.md). Everything that people wrote into schedules is in it.",
+        "Download this voter's database for a backup",
+        (
+            "Never forwarded to the owner. Returns an SQLite database with a version-specific schema; `fencepost "
+            "backup` converts it to a portable file (docs/how-to/backup.md). It contains all schedule definitions in "
+            "full."
+        ),
         stale=True,
         file=SQLITE,
     ),
     ("POST", "/v1/backup"): _change(
         "note_backup",
-        "Say that a backup was taken and checked",
+        "Record a verified backup",
         bodies.BackupBody,
         answers.Decided,
-        description="It goes on the trail; `status` and the metrics tell how old the newest one is.",
+        description="Adds an audit log entry. Status and metrics report the age of the latest backup.",
         refusals="422",
     ),
     ("POST", "/v1/voters/replace"): _change(
         "replace_voter",
-        "Let a new disk speak for a voter",
+        "Admit a voter's replacement disk",
         bodies.ReplaceBody,
         answers.Replaced,
-        description="A repeat with any key is answered as done.",
+        description="Idempotent, even with a different key.",
         refusals="409",
     ),
     ("POST", "/v1/attest"): _change(
         "attest",
-        "State that nothing of an uncertain attempt is alive",
+        "Attest that an unconfirmed attempt has stopped",
         bodies.AttestBody,
         answers.Attested,
-        description="docs/recovery.md says what to make sure of first.",
+        description="Complete the checks in docs/recovery.md first.",
     ),
     ("POST", "/v1/attest/incarnation"): _change(
         "attest_incarnation",
-        "State that nothing of a lost worker process is alive",
+        "Attest that all work of a lost worker incarnation has stopped",
         bodies.AttestIncarnationBody,
         answers.IncarnationAttested,
         refusals="409 422",
     ),
     ("GET", "/v1/credentials"): Operation(
         "list_credentials",
-        "Credentials, by name: whose they are and what they are for, never a value",
+        "List credentials by name, without tokens",
         answer=(CredentialForm,),
         listed=True,
     ),
     ("POST", "/v1/credentials/add"): _change(
         "add_credential",
-        "Make a credential that a host may take up",
+        "Create a credential and its invitation",
         bodies.AddCredentialBody,
         answers.Invited,
-        description="An operator adds operators, viewers and workers; recovery staff add recovery staff (403).",
+        description="Operators can add operators, viewers and workers. Only recovery staff can add recovery staff.",
         refusals="409 422",
     ),
     ("POST", "/v1/credentials/rotate"): _change(
         "rotate_credential",
-        "Invite a host to take up a new value of a credential",
+        "Create an invitation to rotate a credential",
         bodies.RotateCredentialBody,
         answers.Invited,
-        description="The present value goes on for a day after that.",
+        description="The old token stays valid for 24 hours after the invitation is redeemed.",
     ),
     ("POST", "/v1/credentials/revoke"): _change(
-        "revoke_credential", "End a credential at once", bodies.RevokeCredentialBody, answers.Revoked
+        "revoke_credential", "Revoke a credential immediately", bodies.RevokeCredentialBody, answers.Revoked
     ),
     ("POST", JOIN): _change(
         "join",
-        "Take a credential up, as a new host",
+        "Redeem an invitation",
         bodies.JoinBody,
         answers.Joined,
-        description="The bearer is the invitation. The admission listener answers this as well, since other hosts reach that.",
+        description=(
+            "Use the invitation secret as the bearer token. Also served by the admission listener, which remote "
+            "hosts can reach."
+        ),
     ),
 }

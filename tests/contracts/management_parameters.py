@@ -1,4 +1,4 @@
-"""What may stand beside a path of management, and within which limits."""
+"""Path, query and header parameters of the management API."""
 
 from typing import Any, Final
 
@@ -22,8 +22,8 @@ _TEXT: Final = {"type": "string"}
 _PAIR: Final = {"type": "string", "pattern": "^[^/]+/[^/]+$"}
 _BECAUSE: Final = {"type": "string", "minLength": 1, "maxLength": MOST_CHARS}
 _FLAG: Final = {"type": "boolean", "default": False}
-_INSTANT: Final = "An instant in RFC 3339, in UTC unless it says otherwise"
-_GOES_ON: Final = "Where the list goes on: what `Fencepost-Next` of the page before said."
+_INSTANT: Final = "RFC 3339 timestamp, UTC unless it has an offset"
+_CURSOR: Final = "Pagination cursor from the previous page's `Fencepost-Next` header."
 
 
 def _number(most: int, default: int | None = None, least: int = 1) -> dict[str, Any]:
@@ -31,65 +31,76 @@ def _number(most: int, default: int | None = None, least: int = 1) -> dict[str, 
 
 
 PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
-    "after": ("after", _GOES_ON, _PAIR),
-    "after_attempt": ("after", _GOES_ON, _TEXT),
-    "after_instant": ("after", f"{_INSTANT}: strictly after it; without it, after now and what is planned.", _TEXT),
-    "attempt": ("attempt", "The attempt's number; without it, the newest one that was launched.", _number(MOST_ROWS)),
-    "before": ("before", _GOES_ON, _TEXT),
+    "after": ("after", _CURSOR, _PAIR),
+    "after_attempt": ("after", _CURSOR, _TEXT),
+    "after_instant": (
+        "after",
+        f"{_INSTANT}. Exclusive start; defaults to the later of now and the planning watermark.",
+        _TEXT,
+    ),
+    "attempt": ("attempt", "Attempt number; defaults to the latest launched attempt.", _number(MOST_ROWS)),
+    "before": ("before", _CURSOR, _TEXT),
     "before_byte": (
         "before",
-        "The piece that ends before this byte, instead of the one that begins at `offset`; the last one, if the number is beyond the end.",
+        (
+            "Read the chunk that ends before this byte instead of starting at `offset`. A value past the end returns "
+            "the last chunk."
+        ),
         {"type": "integer", "minimum": 0, "maximum": 10**15 - 1},
     ),
-    "because": ("because", "Why this is wanted, in somebody's own words; it goes into the trail.", _BECAUSE),
+    "because": ("because", "Reason to record in the audit log.", _BECAUSE),
     "changes": (
         "changes",
-        "Only what somebody asked for, and who came to own. What one change has left stays together, so that a page may have more rows than `limit`.",
+        "Only user requests and ownership changes. The events of one change stay together, so a page may exceed `limit`.",
         _FLAG,
     ),
-    "before_event": ("before", f"{_GOES_ON} Or a revision: what is older.", _TEXT),
-    "dry_run": ("dry_run", "Only say what would change.", _FLAG),
-    "defined": ("schedule", "NAMESPACE/NAME: only what changed the definition of this schedule.", _PAIR),
-    "endpoint": ("endpoint", "NAMESPACE/NAME: only what goes there.", _PAIR),
-    "explain": ("explain", "Name skipped instants too, and the rule that decided on each.", _FLAG),
-    "from": ("from", f"{_INSTANT}: the first one. Without it, the day before `to`.", _TEXT),
-    "incarnation": ("incarnation", "Only what this life of a worker left.", _TEXT),
-    "limit": ("limit", "The most rows of this page.", _number(MOST_ROWS, DEFAULT_ROWS)),
-    "limit_of_names": ("limit", "The most rows of this page.", _number(MOST_ROWS, MOST_ROWS)),
-    "limit_of_upcoming": ("limit", "The most rows.", _number(MOST_UPCOMING, DEFAULT_ROWS)),
-    "limit_of_spans": ("limit", "How many spans.", _number(MOST_SPANS, SPANS)),
-    "match": ("match", "A part of NAMESPACE/NAME.", _TEXT),
-    "n": ("n", "How many instants.", _number(MOST_ROWS, DEFAULT_INSTANTS)),
-    "name": ("name", "Of the schedule.", {"type": "string", "minLength": 1}),
-    "namespace": ("namespace", "Of the schedule.", {"type": "string", "minLength": 1}),
-    "not": ("not", "NAMESPACE/NAME, several with commas between: schedules that are left out.", _TEXT),
-    "offset": ("offset", "From which byte on.", {"type": "integer", "minimum": 0, "maximum": 10**15 - 1, "default": 0}),
-    "one_schedule": ("schedule", "NAMESPACE/NAME: this one alone.", _PAIR),
+    "before_event": ("before", f"{_CURSOR} A revision number selects older events.", _TEXT),
+    "dry_run": ("dry_run", "Report the changes without applying them.", _FLAG),
+    "defined": ("schedule", "NAMESPACE/NAME: only changes to this schedule's definition.", _PAIR),
+    "endpoint": ("endpoint", "NAMESPACE/NAME: only deliveries to this endpoint.", _PAIR),
+    "explain": ("explain", "Include skipped occurrences and the rule behind each occurrence.", _FLAG),
+    "from": ("from", f"{_INSTANT}. Start of the range; defaults to one day before `to`.", _TEXT),
+    "incarnation": ("incarnation", "Filter by worker incarnation.", _TEXT),
+    "limit": ("limit", "Maximum number of rows per page.", _number(MOST_ROWS, DEFAULT_ROWS)),
+    "limit_of_names": ("limit", "Maximum number of rows per page.", _number(MOST_ROWS, MOST_ROWS)),
+    "limit_of_upcoming": ("limit", "Maximum number of rows.", _number(MOST_UPCOMING, DEFAULT_ROWS)),
+    "limit_of_spans": ("limit", "Number of time buckets.", _number(MOST_SPANS, SPANS)),
+    "match": ("match", "Substring of NAMESPACE/NAME.", _TEXT),
+    "n": ("n", "Number of occurrences.", _number(MOST_ROWS, DEFAULT_INSTANTS)),
+    "name": ("name", "Identifies the schedule.", {"type": "string", "minLength": 1}),
+    "namespace": ("namespace", "Identifies the schedule.", {"type": "string", "minLength": 1}),
+    "not": ("not", "Comma-separated schedules to exclude, each as NAMESPACE/NAME.", _TEXT),
+    "offset": (
+        "offset",
+        "Starting byte offset.",
+        {"type": "integer", "minimum": 0, "maximum": 10**15 - 1, "default": 0},
+    ),
+    "one_schedule": ("schedule", "NAMESPACE/NAME: only this schedule.", _PAIR),
     "only": (
         "only",
-        "Those that plan nothing, or those that no success has followed some trouble of.",
+        "Only disabled or only unhealthy schedules.",
         {"enum": [*ONLY]},
     ),
     "recent": (
         "recent",
-        "Of how many of its newest planned instants each schedule says what came of them.",
+        "Number of recent occurrence states to include per schedule.",
         _number(MOST_RECENT, 0, least=0),
     ),
-    "run_id": ("run_id", "Only what concerns this run.", _TEXT),
+    "run_id": ("run_id", "Filter by run.", _TEXT),
     "schedule": ("schedule", "NAMESPACE/NAME: only runs of this schedule.", _PAIR),
     "schedules": (
         "schedules",
-        "How many schedules have series of their own, those in trouble first.",
+        "Maximum number of schedules with their own series, unhealthy ones first.",
         _number(MOST_SCHEDULES, SCHEDULES, least=0),
     ),
-    "since": ("since", f"{_INSTANT}: older ones are left out.", _TEXT),
-    "span_s": ("span_s", "How long each span is, in seconds.", _number(MOST_SPAN_S, SPAN_S)),
-    "state": ("state", "Only what is in this state.", {"enum": [each.value for each in RunState]}),
+    "since": ("since", f"{_INSTANT}. Excludes earlier occurrences.", _TEXT),
+    "span_s": ("span_s", "Bucket width in seconds.", _number(MOST_SPAN_S, SPAN_S)),
+    "state": ("state", "Filter by state.", {"enum": [each.value for each in RunState]}),
     "stream": ("stream", "Standard output, or standard error.", {"enum": ["out", "err"], "default": "out"}),
-    "to": ("to", f"{_INSTANT}: the last one.", _TEXT),
-    "until": ("until", f"{_INSTANT}: the end of what is told; later instants are left out.", _TEXT),
-    "worker_of_runs": ("worker", "Only runs of which this worker had an attempt.", _TEXT),
-    "worker": ("worker", "Only what this worker left.", _TEXT),
+    "to": ("to", f"{_INSTANT}. End of the range, inclusive.", _TEXT),
+    "until": ("until", f"{_INSTANT}. Excludes later occurrences.", _TEXT),
+    "worker_of_runs": ("worker", "Only runs with an attempt on this worker.", _TEXT),
+    "worker": ("worker", "Filter by worker.", _TEXT),
 }
 """By the name of the component: the parameter's own name, what it says, and its schema."""
 REQUIRED: Final = frozenset({"name", "namespace", "to"})
@@ -100,15 +111,15 @@ IN_PATHS: Final = {
         _TEXT,
     ),
     "exact_id": ("id", "The run's id.", _TEXT),
-    "its_namespace": ("namespace", "Of the schedule, rule or endpoint.", _TEXT),
-    "its_name": ("name", "Of the schedule, rule or endpoint.", _TEXT),
+    "its_namespace": ("namespace", "Identifies the schedule, notification rule or endpoint.", _TEXT),
+    "its_name": ("name", "Identifies the schedule, notification rule or endpoint.", _TEXT),
 }
 """The same of what stands in a path."""
 
 _FRESH: Final = (
-    "A fresh UUIDv7 for each change, in lower case, minted at most an hour ahead and less than 7 days ago. A repeat with the"
-    " same key and the same request changes nothing, and gets the first answer again. docs/reference/authentication.md makes one in a"
-    " shell."
+    "A new lower-case UUIDv7 for each change, with a timestamp at most one hour ahead and less than 7 days "
+    "old. Repeating a request with the same key changes nothing and returns the original response. See "
+    "docs/reference/http-api.md."
 )
 _UUID7: Final = {
     "type": "string",

@@ -1,15 +1,17 @@
-"""What the documents of the program's own listeners have in common: their forms, and how they say that something failed."""
+"""Shared parts of the OpenAPI generators: struct schemas, error responses and YAML output."""
 
 import inspect
+import json
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, Final
 
 import msgspec
+import yaml
 
 RETRY_AFTER: Final = {
     "Retry-After": {
-        "description": "Whole seconds to wait before the next request.",
+        "description": "Seconds to wait before retrying.",
         "schema": {"type": "integer", "minimum": 0},
     }
 }
@@ -21,9 +23,9 @@ PROBLEM: Final[Mapping[str, Any]] = {
         "type": {"type": "string"},
         "title": {"type": "string"},
         "status": {"type": "integer", "minimum": 400, "maximum": 599},
-        "detail": {"description": "What, which thing, and what to do next, for a person.", "type": "string"},
+        "detail": {"description": "Human-readable description of the problem and its fix.", "type": "string"},
         "certainty": {
-            "description": "What became of the request. After `not_done` a repeat is safe; so it is here after `unknown`.",
+            "description": "Whether the request took effect. After `not_done` or `unknown`, the identical request is safe to retry.",
             "enum": ["done", "not_done", "unknown"],
         },
     },
@@ -31,6 +33,11 @@ PROBLEM: Final[Mapping[str, Any]] = {
 }
 
 _FIELD: Final = re.compile(r"^    (\w+): (.*)$")
+
+
+def yaml_text(document):
+    """Return a document as YAML. The JSON round trip unshares objects, which PyYAML would write as aliases."""
+    return yaml.safe_dump(json.loads(json.dumps(document)), sort_keys=False, allow_unicode=True, width=110)
 
 
 def structs_of(modules: Iterable[object]) -> dict[str, type]:
@@ -57,10 +64,12 @@ def described(form: Mapping[str, Any], struct: type) -> dict[str, Any]:
 
 
 def portable(part: Any) -> Any:
-    """Return a part of a document with its patterns as ECMA-262 has them, where `$` is the very end and `\\Z` a letter."""
+    """Rewrite a msgspec schema for other tools: ECMA-262 patterns and typed boolean constants."""
     match part:
         case {"pattern": str(pattern), **rest}:
             return {**portable(rest), "pattern": pattern.replace(r"\Z", "$")}
+        case {"enum": [bool(value)], **rest}:  # client generators drop schemas with untyped boolean enums
+            return {**rest, "type": "boolean", "const": value}
         case dict():
             return {key: portable(each) for key, each in part.items()}
         case list():

@@ -163,7 +163,7 @@ def test_handler_and_document_agree_on_what_is_a_message(path: str) -> None:
             is_taken = True
         except msgspec.ValidationError:
             is_taken = False
-        found = list(faults(schema, message, DOCUMENT))
+        found = next(faults(schema, message, DOCUMENT), None)
         assert is_taken == (not found), (message, found)
         taken, refused = taken + is_taken, refused + (not is_taken)
     assert taken > 2, "and some of what is altered is still one"

@@ -115,7 +115,7 @@ def test_program_and_document_agree_on_what_is_a_body(path: str) -> None:
     for body in [BODIES[path], *altered(BODIES[path])]:
         told = refusal("POST", path, {}, json.dumps(body).encode()) or ""
         is_taken = not told.startswith("The body is not as it should be: ")
-        found = list(faults(asked, body, DOCUMENT))
+        found = next(faults(asked, body, DOCUMENT), None)
         assert is_taken == (not found), (body, told, found)
         refused += not is_taken
     assert refused > 10

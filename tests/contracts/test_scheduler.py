@@ -19,7 +19,7 @@ from tests.rigs.worker import claim
 HERE = Path(__file__).parent
 YAML = HERE.parents[1] / "contracts" / "openapi" / "scheduler.yaml"
 VECTORS: dict[str, Any] = json.loads((HERE / "webhook_vectors.json").read_text())
-FROZEN = "4be2e0527ba7671c10494d5121492a9a520e42c16206aac8c407ace64db1ce36"
+FROZEN = "ccf871e5feeb627053618b1443d0b2b13a985faf5472fb5963def258a66afb88"
 OF_THE_CONNECTION = {"host", "content-length", "content-type", "accept", "accept-encoding", "user-agent", "connection"}
 
 
@@ -29,8 +29,7 @@ def test_the_page_is_the_document() -> None:
 
 def test_the_contract_has_not_changed() -> None:
     assert hashlib.sha256(YAML.read_bytes()).hexdigest() == FROZEN, (
-        "tenants build on what this page promises, and ADR 0034 freezes it: take the change back, or, if only words became"
-        " clearer, put the new sum here"
+        "tenants depend on this frozen contract: revert the change, or update FROZEN if only the wording changed"
     )
 
 

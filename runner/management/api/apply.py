@@ -44,16 +44,16 @@ from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
 
 class PreviewForm(Struct, frozen=True, kw_only=True):
-    """What an apply would do, as `namespace/name` and pool names; `apply?dry_run=true` writes nothing.
+    """The result of `apply?dry_run=true`, as `namespace/name` and pool names. Nothing is written.
 
     Attributes:
-        differences: of each that would change, the keys whose values would.
-        revives: those that were deleted and would come back, enabled, under the id they had.
-        pools: those that would get another limit, new ones included.
-        new_pools: those of them that do not exist yet.
-        endpoints: those that would change, new ones included.
-        new_endpoints: those of them that do not exist yet.
-        warnings: calls that workers could not make now, or not all of them.
+        differences: the keys that would change, per object.
+        revives: deleted schedules that would be restored, enabled and with their previous ID.
+        pools: pools that would be created or get a different limit.
+        new_pools: pools that would be created.
+        endpoints: endpoints that would be created or changed.
+        new_endpoints: endpoints that would be created.
+        warnings: task calls that some or all workers cannot currently run.
     """
 
     dry_run: Literal[True] = True

@@ -25,13 +25,13 @@ _STREAMS: Final[tuple[StreamName, ...]] = get_args(StreamName)
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):
-    """A piece of what an attempt wrote.
+    """A chunk of an attempt's output.
 
     Attributes:
-        offset: where it begins; further on than asked for, if what lies between was not kept.
-        next: what to ask for to read on.
+        offset: byte offset of the chunk; greater than requested if the bytes in between were discarded.
+        next: offset of the next chunk.
         data: base64.
-        may_grow: the attempt may still write; without that, an empty piece is the end.
+        may_grow: the attempt may write more; if false, an empty chunk marks the end.
     """
 
     run_id: str

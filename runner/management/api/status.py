@@ -29,18 +29,17 @@ CLOCK_SEEN_S: Final = 10.0
 
 
 class VoterForm(Struct, frozen=True):
-    """One voter as the asked one sees it.
+    """A voter as seen by the responding voter.
 
     Attributes:
-        disk_id: the disk that speaks for it now; null while it is not connected.
-        suffrage: what its word is worth: `voter` counts, `catching_up` is accepted and does not count yet,
-            `not_accepted` waits for `fencepost voter replace`, `retired` was replaced; null while it is not connected.
-        disk_low: its disk is nearly full; while that is so of most voters, nothing new begins.
-        disk_full: its disk is full, as the leader hears: until there is space it neither leads, votes nor follows.
-        version: the highest cluster version that its program knows; null while it is not connected.
+        disk_id: its current disk identity; null while disconnected.
+        suffrage: `voter` counts toward the quorum, `catching_up` is accepted but does not count yet, `not_accepted`
+            awaits `fencepost voter replace`, `retired` was replaced; null while disconnected.
+        disk_low: its disk is nearly full; no new work starts while this is true of a majority.
+        disk_full: it reported a full disk to the leader; it cannot lead, vote or replicate until space is freed.
+        version: the highest cluster version that it supports; null while disconnected.
         tzdata: version of its time zone data; null if it is disconnected or does not report one.
-        clock_ahead_s: by how much its clock is ahead of the asked voter's; null for that one, and for one that was not
-            heard for a while.
+        clock_ahead_s: its clock offset from the responding voter; null for that voter and without recent contact.
     """
 
     name: str
@@ -56,11 +55,11 @@ class VoterForm(Struct, frozen=True):
 
 
 class PlacesForm(Struct, frozen=True):
-    """Places of a worker: how many there are, and how many are taken, as its last poll says.
+    """A worker's total and occupied slots, as of its last poll.
 
     Attributes:
-        kind: the kind of work that has them for itself; null for all that has none of its own.
-        pool: likewise of pools.
+        kind: the kind of work that the slots are reserved for; null for shared slots.
+        pool: the pool that the slots are reserved for; null for shared slots.
     """
 
     kind: str | None
@@ -70,13 +69,13 @@ class PlacesForm(Struct, frozen=True):
 
 
 class WorkerForm(Struct, frozen=True):
-    """One worker that polls the owner.
+    """A worker that polls the owner.
 
     Attributes:
-        drained: since when it is given no more work.
-        takes_nothing: it has no room although it runs nothing.
-        pools: those that it serves; null for all.
-        places: how many attempts it has at once, by kind and then by pool.
+        drained: when it was drained.
+        takes_nothing: it is idle but reports no free slots.
+        pools: pools that it serves; null for all.
+        places: its slots, by kind and then by pool.
     """
 
     name: str
@@ -89,14 +88,14 @@ class WorkerForm(Struct, frozen=True):
 
 
 class TroubledForm(Struct, frozen=True):
-    """A schedule, `NAMESPACE/NAME`, and what no success of it has followed yet: failed, unknown, missed or overdue."""
+    """A schedule (`NAMESPACE/NAME`) and its problem since the last success: failed, unknown, missed or overdue."""
 
     name: str
     by: str
 
 
 class HeldUpForm(Struct, frozen=True):
-    """An endpoint, `NAMESPACE/NAME`, that is off or failing, how many deliveries wait for it, and what to do, in words."""
+    """A disabled or failing endpoint (`NAMESPACE/NAME`), its backlog and a suggested fix."""
 
     name: str
     waiting: int
@@ -104,20 +103,20 @@ class HeldUpForm(Struct, frozen=True):
 
 
 class UncalledForm(Struct, frozen=True):
-    """An enabled schedule, `NAMESPACE/NAME`, whose call no worker can make now, and why, in words."""
+    """An enabled schedule (`NAMESPACE/NAME`) whose task no worker can currently run, and the reason."""
 
     name: str
     says: str
 
 
 class WorkersForm(Struct, frozen=True):
-    """What only the owner knows.
+    """Worker and clock status, known only to the owner.
 
     Attributes:
-        workers: who has polled it, and has a valid credential still.
-        unheard: names of workers with a valid credential that are not drained and have not polled since it took over.
-        refused: why it may not answer some workers, by name: they worked for another cluster or a later generation.
-        uncalled: the calls that no worker can make, `MOST_TROUBLED` at most.
+        workers: workers that have polled this owner and still have a valid credential.
+        unheard: undrained workers with a valid credential that have not polled this owner.
+        refused: reason per rejected worker: its ledger belongs to another cluster or a later generation.
+        uncalled: task calls that no worker can run; long lists are truncated.
         clock: `ok`, `clock_stepped` or `clock_behind`.
     """
 
@@ -129,7 +128,7 @@ class WorkersForm(Struct, frozen=True):
 
 
 class FreezeForm(Struct, frozen=True):
-    """The freeze in force: since when, by which principal, and why in its own words; null if it gave no reason."""
+    """The active freeze: start time, principal and reason (null if none was given)."""
 
     since: str
     by: str
@@ -137,7 +136,7 @@ class FreezeForm(Struct, frozen=True):
 
 
 class CallerForm(Struct, frozen=True):
-    """Whose credential the request carried; `namespaces` is null if it is for all."""
+    """The request's credential; `namespaces` is null if it is unrestricted."""
 
     name: str
     role: str
@@ -145,30 +144,30 @@ class CallerForm(Struct, frozen=True):
 
 
 class StatusForm(Struct, frozen=True, kw_only=True):
-    """The asked voter's own view.
+    """Cluster status as seen by the responding voter.
 
     Attributes:
-        caller: who asks.
-        cluster_version: what every voter's program knows; it grows once all voters are upgraded, and never falls.
+        caller: the request's credential.
+        cluster_version: the version that all voters support; it rises once all are upgraded and never falls.
         owner: name of the owning voter, or null if this one knows of none.
-        workers: null where only the owner knows.
-        unheard: as in `WorkersForm`; null likewise.
-        refused: as in `WorkersForm`; null likewise.
-        uncalled: as in `WorkersForm`; null likewise.
-        runs: state to instants.
-        waiting_pools: those in which a run waits for a worker, or for its turn.
-        tzdata: the version of the time zone data that this voter plans by.
-        clock: `ok`, `clock_stepped` or `clock_behind`; null where only the owner knows.
-        now: the instant of the newest command, which never goes back.
-        frozen: null unless nothing is materialised, claimed or permitted.
-        backup: when the newest backup was noted that somebody had taken and checked; null if none ever was.
-        timing: every length of time in force, seconds.
-        unresolved: attempts whose end a human has to resolve; `fencepost unknown` lists them.
-        troubled: enabled schedules that are not well, by name, the first `MOST_TROUBLED` of them.
-        held_up: endpoints that are off or failing while deliveries wait for them, the first `MOST_TROUBLED` of them.
-        untold: rules whose news may not have reached anybody, each with what to do.
-        trouble: why the asked voter is not ready, in words; null while it can do its part.
-        certificates: how many days those of the asked voter and of its `authority` still last.
+        workers: null unless this voter is the owner.
+        unheard: see `WorkersForm`; null unless this voter is the owner.
+        refused: see `WorkersForm`; null unless this voter is the owner.
+        uncalled: see `WorkersForm`; null unless this voter is the owner.
+        runs: number of occurrences per state.
+        waiting_pools: pools with a run waiting for a worker or for capacity.
+        tzdata: version of this voter's time zone database.
+        clock: `ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.
+        now: timestamp of the latest command; never decreases.
+        frozen: null unless the cluster is frozen.
+        backup: when the latest verified backup was recorded; null if there is none.
+        timing: effective timing settings, in seconds.
+        unresolved: attempts awaiting attestation; `fencepost unknown` lists them.
+        troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
+        held_up: disabled or failing endpoints with waiting deliveries; long lists are truncated.
+        untold: notification rules with unconfirmed deliveries, each with a suggested fix.
+        trouble: why this voter is not ready; null if it is ready.
+        certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
     """
 
     caller: CallerForm

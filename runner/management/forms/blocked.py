@@ -34,13 +34,13 @@ _STANDS: Final = MappingProxyType(
 
 
 class BlockedForm(Struct, frozen=True):
-    """What keeps a schedule from running until somebody resolves it.
+    """A condition that blocks a schedule until an operator resolves it.
 
     Attributes:
-        why: `blocked` by a run whose end nobody can confirm, `no_task` if no worker can make its call, or what the schedule
-            or the cluster is.
-        run_id: that run; null for the others.
-        says: the same in words, with the command that resolves it.
+        why: `blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its task, or the state of
+            the schedule or cluster.
+        run_id: the blocking run, if any.
+        says: explanation, with the command that resolves the condition.
     """
 
     why: Literal["deleted", "disabled", "shadow", "frozen", "blocked", "no_task"]

@@ -13,18 +13,18 @@ from fencepost.runner.ids import instant_text
 
 
 class CredentialForm(Struct, frozen=True, kw_only=True):
-    """One credential as `credentials` lists it.
+    """A credential, without its token.
 
     Attributes:
-        namespaces: those that it may touch; null for all.
-        pools: those that a worker may execute; null for all.
-        added: since when there is one; null where it stands in the voters' files.
-        by: which principal added it; null likewise.
-        joined: when its present value was taken up; null if nobody has it yet, and where it stands in the files.
-        older_until: until when the value before goes on as well; null if there is none.
-        invitation: `open` until the instant in `invited_until`; `ended` without anybody; `used`; `contested`: a second
-            host came with it. Null where it stands in the files.
-        open_attempts: those of its worker that have not ended; null for other roles.
+        namespaces: namespaces that it may access; null for all.
+        pools: pools that a worker may serve; null for all.
+        added: creation time; null if it is defined in the voters' configuration files.
+        by: principal that added it; null if it is defined in the configuration files.
+        joined: when the current token was activated; null before the first join or if defined in the files.
+        older_until: when the previous token expires; null if there is none.
+        invitation: `open` until `invited_until`, `ended` if it expired unused, `used`, or `contested` if a second host
+            presented it. Null if the credential is defined in the files.
+        open_attempts: the worker's unfinished attempts; null for other roles.
     """
 
     name: str

@@ -11,14 +11,15 @@ from fencepost.runner.ids import instant_text
 
 
 class DeliveryForm(Struct, frozen=True, kw_only=True):
-    """One delivery as `deliveries` lists it.
+    """A webhook delivery.
 
     Attributes:
-        scheduled_for: its instant; when it was triggered, for a triggered one.
-        tries: how often it was sent, or may have been.
-        last_answer: how the last try ended: `HTTP 503`, or why there is no answer; null before the first end.
-        next_try: not before this instant, while it waits; null too if there is none: its endpoint is off, or its deadline comes first.
-        deadline: until when it is tried.
+        scheduled_for: scheduled time, or trigger time of a manual run.
+        tries: number of requests that were or may have been sent.
+        last_answer: the last response, such as `HTTP 503`, or why there was none; null until a request finishes.
+        next_try: earliest time of the next request, while waiting; null if the endpoint is disabled or the deadline
+            comes first.
+        deadline: when retries stop.
     """
 
     namespace: str
@@ -37,7 +38,7 @@ class DeliveryForm(Struct, frozen=True, kw_only=True):
 
 
 class MissedRangeForm(Struct, frozen=True, kw_only=True):
-    """Neighbouring instants that were never sent, since their deadline had passed when they were looked at."""
+    """Consecutive occurrences that were never sent because their deadline passed before they were planned."""
 
     namespace: str
     schedule: str
@@ -55,7 +56,7 @@ class MissedRangeForm(Struct, frozen=True, kw_only=True):
 
 
 class MissedForm(Struct, frozen=True):
-    """Missed instants that a redelivery sends: the first and the last one, and how many."""
+    """Missed occurrences that a redelivery sends: first, last and count."""
 
     schedule_id: str
     first: str
@@ -64,12 +65,12 @@ class MissedForm(Struct, frozen=True):
 
 
 class RedeliveryForm(Struct, frozen=True, kw_only=True):
-    """What a redelivery would send; `dry_run` writes nothing.
+    """The result of a redelivery dry run. Nothing is written.
 
     Attributes:
-        count: how many deliveries in all.
-        more_from: one request takes no more; ask again for what is left, from this instant on. Null if that is all.
-        unclear: missed ranges that the schedule, as it is now, does not plan as they are on record: they stay.
+        count: total number of deliveries.
+        more_from: if the request limit was reached, the `since` for the next request; otherwise null.
+        unclear: missed ranges that are omitted because they do not match the schedule's current definition.
     """
 
     dry_run: Literal[True] = True

@@ -17,18 +17,18 @@ _MINUTE: Final = "minute" if PROBE_EVERY_MS == 60_000 else f"{PROBE_EVERY_MS / 1
 
 
 class EndpointForm(Struct, frozen=True, kw_only=True):
-    """One endpoint as `endpoints` lists it; a secret is shown by its name alone, and of headers the names alone.
+    """An endpoint and its health. Secrets and headers appear by name only.
 
     Attributes:
-        url: of an address only the host, since many hold a secret further on; `show NS/NAME` of a schedule has all of it.
-        state: `well`, `failing` (one run a minute tries it) or `off` (it said that it is gone).
-        failures: tries in a row that failed, lost ones aside.
-        http_status: how the last of them was answered; null if it was not.
-        under_way: tries at this moment, of `places`.
-        waiting: deliveries that wait for their next try.
-        next_try: while it fails: the earliest instant of the next one.
-        says: what to do about it; null while it does well.
-        used: a delivery to it is on record; if none is, nobody knows how it does.
+        url: the host only, because URLs often contain secrets; `show NS/NAME` prints the full URL.
+        state: `well`, `failing` (circuit breaker open: one probe per minute) or `off` (disabled after 410 Gone).
+        failures: consecutive failed attempts, excluding lost ones.
+        http_status: status of the last failed attempt; null without a response.
+        under_way: attempts in flight, limited by `places`.
+        waiting: deliveries waiting for their next attempt.
+        next_try: earliest time of the next probe, while failing.
+        says: suggested fix; null while healthy.
+        used: at least one delivery is recorded; otherwise the endpoint's health is unknown.
     """
 
     namespace: str

@@ -23,7 +23,7 @@ StartMs = Callable[[int], int]
 
 
 class PlannedForm(Struct, frozen=True):
-    """A planned instant, as `next` prints it too."""
+    """A planned occurrence."""
 
     at: str
     local: str
@@ -31,13 +31,13 @@ class PlannedForm(Struct, frozen=True):
 
 
 class ExplainedForm(PlannedForm, frozen=True):
-    """A planned instant, run or skipped, with the reason.
+    """A planned or skipped occurrence, with the reason.
 
     Attributes:
-        skipped: `dst_gap` or `excluded`, or what keeps its schedule from running (`BlockedForm`); null if it runs.
-            With `frozen` and `no_task` it waits, and may run later.
-        because: which rule applied and how, in words; null if none did.
-        starts: when it starts, where the schedule has jitter.
+        skipped: `dst_gap`, `excluded` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it
+            waits and may run later.
+        because: explanation of the rule that applied; null if none did.
+        starts: start time including jitter, if the schedule has any.
     """
 
     skipped: str | None
@@ -46,13 +46,13 @@ class ExplainedForm(PlannedForm, frozen=True):
 
 
 class UpcomingForm(Struct, frozen=True):
-    """A schedule that fires soon, and its next instant.
+    """A schedule that is due soon, and its next occurrence.
 
     Attributes:
         every_s: its interval, if it has one.
-        at: while the cluster is frozen, the newest one that would start if that ended now, if there is one.
-        skipped: as in `ExplainedForm`, and so is `because`.
-        starts: while the cluster is frozen, how many of its instants would start if that ended now.
+        at: during a freeze, the latest occurrence that unfreezing now would start, if any.
+        skipped: see `ExplainedForm`, also for `because`.
+        starts: during a freeze, the number of occurrences that unfreezing now would start.
     """
 
     namespace: str

@@ -10,14 +10,14 @@ from fencepost.worker.protocol import CommandTarget, WebhookTarget
 
 
 class NotifyForm(Struct, frozen=True, kw_only=True):
-    """One rule as `notify list` shows it.
+    """A notification rule.
 
     Attributes:
-        on: of which kinds of news it is told.
-        schedules: whose, a pattern of names.
-        program: that tells them in place of an endpoint; its arguments may hold secrets.
-        waiting: its notices that wait for their first or next try.
-        says: why somebody may not have been told, and what to do; null while all arrives.
+        on: event types that trigger it.
+        schedules: pattern of schedule names.
+        program: notification command, if there is no endpoint; arguments are omitted because they may hold secrets.
+        waiting: notifications waiting for an attempt.
+        says: why delivery is unconfirmed, with a suggested fix; null if all notifications arrived.
     """
 
     namespace: str

@@ -34,14 +34,14 @@ CatchUpPolicy: TypeAlias = Literal["latest", "all", "none"]
 
 
 class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """How often a confirmed failure is tried again, and when.
+    """Retry policy for confirmed failures.
 
     Attributes:
-        attempts: launches in all; null for 1 of a command, and for no limit of a webhook.
-        backoff_ms: the pause after the first failure.
-        factor: by how much each later pause is longer; at most three decimals count, and more are refused.
-        max_ms: the longest pause.
-        on_exit_codes: if given, only an attempt that exited with one of them is tried again; -N is signal N.
+        attempts: maximum number of launches; null means 1 for a command and unlimited for a webhook.
+        backoff_ms: delay after the first failure.
+        factor: multiplier for each later delay, with at most three decimal places.
+        max_ms: maximum delay.
+        on_exit_codes: if set, retry only on these exit codes; -N is signal N.
     """
 
     attempts: Annotated[int, Meta(ge=1)] | None = None
@@ -52,12 +52,12 @@ class RetryBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class TriggerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """One trigger; exactly one member is given.
+    """A trigger; set exactly one field.
 
     Attributes:
         cron: five cron fields, or six with the seconds first, read in the schedule's `timezone`.
-        every_s: elapsed seconds between fires.
-        at: instants, RFC 3339; without an offset they are read in `timezone`.
+        every_s: interval in elapsed seconds.
+        at: RFC 3339 timestamps; those without an offset are in `timezone`.
     """
 
     cron: str | None = None
@@ -66,11 +66,11 @@ class TriggerBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults
 
 
 class CatchUpBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """What becomes of an occurrence that is more than a minute late.
+    """Policy for occurrences that are more than a minute late (misfires).
 
     Attributes:
-        window_s: how late it may still run.
-        limit: of how many at most, under `all`.
+        window_s: maximum lateness at which an occurrence still runs.
+        limit: maximum number of late occurrences to run under `all`.
     """
 
     window_s: int = 3_600
@@ -82,23 +82,24 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`, `call`, `remote`.
 
     Attributes:
-        cron: as in `TriggerBody`, and so are `every_s` and `at`.
-        triggers: several: it is due whenever one of them is.
-        after: another schedule of the namespace: it is due whenever a planned run of that one has succeeded.
+        cron: see `TriggerBody`, also for `every_s` and `at`.
+        triggers: multiple triggers; the schedule is due whenever any of them is.
+        after: a schedule in the same namespace; this one is due whenever a scheduled run of that one succeeds.
         timezone: IANA name.
-        start: nothing is planned before this instant, written as in `at`.
-        end: nothing is planned after it.
-        max_runs: how many planned occurrences become runs in all; null for no limit.
-        exclude: when it does not run, as docs/reference/schedule-file.md has it; `calendar:NAME` is one of the body's.
-        jitter_ms: by how much a start may be delayed.
-        catch_up: goes with all but a webhook, as do `overlap` and `on_unknown`; null for the default.
-        deadline_s: goes with a webhook: until when each delivery is tried, from its instant on.
-        expect_s: how long after a success the next one is overdue; null for never.
-        max_concurrent: with overlap `allow`: how many runs are open at once.
-        queue_limit: with overlap `queue_all`: how many wait in line.
-        retention_s: for how long ended runs are kept.
-        keep: how many ended runs are kept, the newest ones; null for as many as `retention_s` keeps.
-        shadow: what it plans is put on record and never runs.
+        start: earliest scheduled time, in the format of `at`.
+        end: latest scheduled time.
+        max_runs: total number of occurrences that become runs; null for no limit.
+        exclude: excluded dates and windows (docs/reference/schedule-file.md); `calendar:NAME` refers to a calendar in
+            the same request.
+        jitter_ms: maximum start delay.
+        catch_up: null for the default. Like `overlap` and `on_unknown`, not valid for webhooks.
+        deadline_s: webhooks only: how long after its scheduled time a delivery is retried.
+        expect_s: time without a success after which the schedule is overdue; null to disable.
+        max_concurrent: with overlap `allow`, the maximum number of concurrent runs.
+        queue_limit: with overlap `queue_all`, the maximum number of queued runs.
+        retention_s: how long finished runs are retained.
+        keep: maximum number of finished runs to retain; null to limit by `retention_s` only.
+        shadow: record occurrences without launching them.
     """
 
     namespace: Name
@@ -135,14 +136,14 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
 
 
 class EndpointBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """Where webhooks and remote jobs of a namespace go.
+    """A destination for a namespace's webhooks and remote jobs.
 
     Attributes:
-        url: as it is sent to, or the name of a secret that holds it.
-        sign_with: names of the secrets that sign, the newest first; `[]` has to be written to send without a signature.
-        headers: sent beside those that are ours.
-        timeout_ms: the limit of one try, from before the connection to the end of the answer.
-        places: how many tries of it may be under way at once.
+        url: the URL, or the name of a secret that contains it.
+        sign_with: names of the signing secrets, newest first; an explicit `[]` sends unsigned requests.
+        headers: additional request headers.
+        timeout_ms: timeout of one request, from connecting to the end of the response.
+        places: maximum number of concurrent attempts.
     """
 
     namespace: Name
@@ -155,16 +156,16 @@ class EndpointBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
 
 
 class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
-    """A rule: who is told when something happens.
+    """A notification rule.
 
     Attributes:
-        namespace: whose schedules it is about; null for the cluster itself.
-        on: of which kinds of news.
-        schedules: of which schedules, a pattern of names with `*` and `?`.
-        endpoint: where the notices go, unless to a command; of a rule without a namespace `NAMESPACE/NAME`.
-        command: what tells them, with the text in `FENCEPOST_NOTICE` and its subject in `FENCEPOST_SUBJECT`.
-        body: `text` for people in a chat, `events` for programs.
-        pool: of the workers that send them.
+        namespace: namespace to watch; null for cluster events.
+        on: event types that trigger it.
+        schedules: pattern of schedule names, with `*` and `?`.
+        endpoint: destination, unless `command` is set; `NAMESPACE/NAME` in a rule without a namespace.
+        command: notification command; receives `FENCEPOST_NOTICE` (text) and `FENCEPOST_SUBJECT`.
+        body: `text` for chat services, `events` for programs.
+        pool: worker pool that sends the notifications.
     """
 
     namespace: Name | None = None
@@ -190,14 +191,14 @@ class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class PoolBody(PoolSpec, frozen=True, forbid_unknown_fields=True):
-    """A pool as its file states it: name and limit."""
+    """A pool's name and concurrency limit."""
 
 
 class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/apply: all or none of it takes effect; what it does not name is left alone.
+    """Body of POST /v1/apply. Applied atomically; objects that it omits are unchanged.
 
     Attributes:
-        calendars: a schedule keeps what it excludes as it is here; only applying it again changes that.
+        calendars: date lists, copied into the schedules that exclude them; reapply a schedule to update its copy.
     """
 
     pools: Annotated[tuple[PoolBody, ...], Meta(max_length=MAX_POOLS)] = ()
@@ -218,7 +219,7 @@ class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
     """Body of POST /v1/trigger.
 
     Attributes:
-        overlap: `allow`: it runs whatever else of the schedule is open, and no other run waits for it.
+        overlap: `allow` runs it concurrently with the schedule's unfinished runs, without blocking any.
     """
 
     overlap: Literal["allow"] | None = None
@@ -228,7 +229,7 @@ class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
     """Body of POST /v1/enable.
 
     Attributes:
-        catch_up: what was due while it was disabled is looked at as after a time without an owner.
+        catch_up: apply the catch-up policy to occurrences missed while disabled.
     """
 
     catch_up: bool = False
@@ -255,9 +256,9 @@ class BackfillBody(
     """Body of POST /v1/backfill.
 
     Attributes:
-        first: the first instant that may get a run, RFC 3339, UTC unless it says otherwise.
-        last: the last one.
-        dry_run: only say what would become of each.
+        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
+        last: end of the range, inclusive.
+        dry_run: report the effect on each occurrence without changing anything.
         include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
         force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
     """
@@ -291,12 +292,12 @@ class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=T
 
 
 class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/redeliver: one run, or all of an endpoint that failed or was missed from an instant on.
+    """Body of POST /v1/redeliver: one run, or an endpoint's failed and missed deliveries since a given time.
 
     Attributes:
-        endpoint: `NAMESPACE/NAME`; goes with `since`, RFC 3339, UTC unless it says otherwise.
-        delivered: also what succeeded.
-        dry_run: only say what would be sent; of an endpoint.
+        endpoint: `NAMESPACE/NAME`; requires `since` (RFC 3339, UTC unless it has an offset).
+        delivered: include successful deliveries.
+        dry_run: report the deliveries without sending them; requires `endpoint`.
     """
 
     run_id: RunId | None = None
@@ -307,15 +308,15 @@ class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/freeze, /v1/unfreeze and /v1/clock/accept: an object without anything in it."""
+    """Body of POST /v1/freeze, /v1/unfreeze and /v1/clock/accept: an empty object."""
 
 
 class BackupBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/backup.
 
     Attributes:
-        voter: whose tables are in the backup.
-        applied_index: the last log entry that they hold.
+        voter: the voter that was backed up.
+        applied_index: last log entry included in the backup.
     """
 
     voter: Name
@@ -336,7 +337,7 @@ class AddCredentialBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
     """Body of POST /v1/credentials/add.
 
     Attributes:
-        invitation: hex sha256 of the secret that one host may take it up with.
+        invitation: hex SHA-256 of the single-use invitation secret.
     """
 
     name: str
@@ -354,19 +355,19 @@ class RotateCredentialBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class RevokeCredentialBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/credentials/revoke; `older` ends only the value before the newest one."""
+    """Body of POST /v1/credentials/revoke; `older` revokes only the token from before the last rotation."""
 
     name: str
     older: bool = False
 
 
 class JoinBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/join, sent with the invitation's secret as its bearer.
+    """Body of POST /v1/join, sent with the invitation secret as the bearer token.
 
     Attributes:
-        digest: hex sha256 of the value that the host will present from now on, as its bearer.
-        host: what it calls itself.
-        certificate_request: in PEM, where the hosts of the cluster speak TLS with each other.
+        digest: hex SHA-256 of the bearer token that the host will use.
+        host: the host's self-reported name.
+        certificate_request: certificate signing request in PEM, if the cluster uses TLS.
     """
 
     digest: Digest
@@ -375,12 +376,12 @@ class JoinBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=Tr
 
 
 class AttestBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/attest: a named human's statement, with evidence, about what that human read.
+    """Body of POST /v1/attest: a named person's statement and evidence that an attempt has stopped.
 
     Attributes:
-        attempt: the attempt's n.
+        attempt: attempt number.
         row_revision: `row_revision` of that attempt as `GET /v1/runs/{id}` showed it.
-        despite_evidence: why the statement holds although the last word heard says that the work lives.
+        despite_evidence: reason for overriding a last report that the work is still running.
     """
 
     run_id: RunId
@@ -393,7 +394,7 @@ class AttestBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=
 
 
 class AttestedBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """One attempt that a statement covers, as `GET /v1/unknown` showed it."""
+    """An attempt covered by an attestation, as listed by `GET /v1/unknown`."""
 
     run_id: RunId
     attempt: Annotated[int, Meta(ge=1, le=MAX_ATTEMPT)]
@@ -401,11 +402,11 @@ class AttestedBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class AttestIncarnationBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/attest/incarnation: one statement about all that one lost process life left uncertain.
+    """Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost worker process.
 
     Attributes:
         attempts: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed; anything else is refused.
-        despite_evidence: why the statement holds although the last word heard says that some of it lives.
+        despite_evidence: reason for overriding a last report that some of the work is still running.
     """
 
     worker: Annotated[str, Meta(min_length=1, max_length=64)]
@@ -421,7 +422,7 @@ class ReplaceBody(Struct, frozen=True, forbid_unknown_fields=True):
     """Body of POST /v1/voters/replace.
 
     Attributes:
-        disk_id: the new disk, as `voter prepare` printed it; without it, the one that is linked to the owner.
+        disk_id: the new disk ID printed by `voter prepare`; defaults to the disk connected to the owner.
     """
 
     voter: Annotated[str, Meta(min_length=1, max_length=64)]

@@ -20,12 +20,12 @@ from fencepost.runner.schedule_spec import Retry
 
 
 class AttemptForm(Struct, frozen=True, kw_only=True):
-    """One attempt as `runs` lists it.
+    """Summary of an attempt.
 
     Attributes:
         permit: the fencing token, or null without a permit.
-        exit_code: of a command.
-        http_status: of the answer to a delivery.
+        exit_code: exit code of a command.
+        http_status: response status of a delivery.
     """
 
     n: int
@@ -42,17 +42,17 @@ class AttemptForm(Struct, frozen=True, kw_only=True):
 
 
 class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
-    """One attempt as `show` lists it.
+    """Details of an attempt.
 
     Attributes:
-        reason: why it is in its state, snake_case.
-        unresolved: Cancelling, and its worker is lost or cannot tell.
-        released: its outcome is unknown, and it holds nothing (on_unknown = release).
+        reason: reason code for its state.
+        unresolved: it is Cancelling, and its worker is lost or cannot observe it.
+        released: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
         claimed_at: when it was bound to its worker.
         admitted_at: when its permit was committed.
         tail: the end of its output, for work that did not succeed.
-        evidence: what was said of it and changed nothing.
-        row_revision: what an attestation must name, so that nobody attests what they did not read.
+        evidence: reports that were recorded without changing its state.
+        row_revision: revision that an attestation must match, which rejects attestations of stale data.
     """
 
     reason: str | None
@@ -66,16 +66,16 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
 
 
 class RunForm(Struct, frozen=True, kw_only=True):
-    """One run as `runs` lists it; `triggered_at` and a null `scheduled_for` for a manual one.
+    """Summary of a run. A manual run has `triggered_at` and a null `scheduled_for`.
 
     Attributes:
-        timezone: of its schedule, as it is now.
-        idempotency_key: what commands and endpoints know the occurrence by, the same on every attempt.
-        caught_up: the catch-up policy that let it run although it was late; null if it was in time.
-        late_s: how long after its instant it was put on record, seconds; null for a manual one.
-        beside: it runs beside its schedule's overlap slot.
-        pool: whose workers it is for.
-        endpoint: where a delivery goes; null for any other run.
+        timezone: the schedule's current time zone.
+        idempotency_key: identifies the occurrence to jobs and endpoints; the same on every attempt.
+        caught_up: the catch-up policy that allowed a late run; null if it was on time.
+        late_s: seconds from the scheduled time to the run's creation; null for a manual run.
+        beside: it runs concurrently, without taking the schedule's overlap slot.
+        pool: worker pool.
+        endpoint: destination of a delivery; null for other runs.
     """
 
     namespace: str
@@ -97,10 +97,10 @@ class RunForm(Struct, frozen=True, kw_only=True):
 
 
 class RangeForm(Struct, frozen=True, kw_only=True):
-    """Neighbouring planned instants that were skipped for one reason, as `runs` lists them.
+    """Consecutive occurrences that were skipped for the same reason.
 
     Attributes:
-        blocked_by: the open run that was in the way; null where no run was.
+        blocked_by: the unfinished run that blocked them, if any.
     """
 
     namespace: str
@@ -118,11 +118,11 @@ class RangeForm(Struct, frozen=True, kw_only=True):
 
 
 class SpanForm(Struct, frozen=True):
-    """How many instants of a span came to what.
+    """Occurrence counts for one time bucket.
 
     Attributes:
-        at: where the span begins.
-        states: run state to instants, 200 at most; a state that none is in is left out, and so is what was meant to be skipped.
+        at: start of the bucket.
+        states: occurrences per run state, capped at 200; omits empty states and intentional skips.
     """
 
     at: str
@@ -130,11 +130,11 @@ class SpanForm(Struct, frozen=True):
 
 
 class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from", "to_state": "to"}):
-    """One transition: actor, op, both states, the reason, and the evidence if there is more than the reason.
+    """An audit log entry: actor, operation, old and new state, reason and any evidence.
 
     Attributes:
-        schedule: NAMESPACE/NAME of the schedule of its run; null if it is of none, or the run is not kept any more.
-        run_state: what the run became when its attempt moved; null if it stayed as it was.
+        schedule: NAMESPACE/NAME of the run's schedule; null if there is no run or it was pruned.
+        run_state: the run's new state; null if unchanged.
     """
 
     revision: int
@@ -152,15 +152,15 @@ class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from",
 
 
 class UnknownForm(Struct, frozen=True, kw_only=True):
-    """One attempt that a human may attest, as `unknown` lists it.
+    """An attempt that recovery staff can attest.
 
     Attributes:
         state: `Unknown`, or `Cancelling` (whose stop stays unconfirmed).
-        worker: null, as `incarnation`, for a place that a restore made: no claim of it is on record.
-        released: it holds nothing (on_unknown = release), so nobody has to attest it.
-        since: when it came into its state; null if its trail is gone.
-        why: what is known of why, in words.
-        row_revision: what an attestation must name.
+        worker: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.
+        released: it holds no slot or capacity (on_unknown = release), so attestation is optional.
+        since: when it entered this state; null if its events were pruned.
+        why: explanation of the uncertainty.
+        row_revision: revision that an attestation must match.
     """
 
     namespace: str
@@ -183,17 +183,17 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
 
 
 class ShowForm(Struct, frozen=True, kw_only=True):
-    """One run with its trail.
+    """A run with its attempts and audit log.
 
     Attributes:
-        caught_up: as `RunForm` says, and so are `late_s` and `beside`.
-        endpoint: where a delivery goes; null for a command.
-        attempts_allowed: launches in all; null for no limit.
-        retry: the policy that it froze.
-        not_before: no claim before this instant.
+        caught_up: see `RunForm`, also for `late_s` and `beside`.
+        endpoint: destination of a delivery; null for a command.
+        attempts_allowed: maximum number of launches; null for no limit.
+        retry: the retry policy frozen into the run.
+        not_before: earliest time of a claim.
         events: newest first.
-        unknown_because: what is known and what is not, in words; null if nothing is uncertain.
-        waits_for: what a Pending run waits for, in words; null for any other run.
+        unknown_because: explanation of an uncertain outcome; null otherwise.
+        waits_for: why a Pending run is waiting; null in other states.
     """
 
     namespace: str

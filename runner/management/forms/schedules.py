@@ -26,7 +26,7 @@ _DEFAULT: Final = {field.encode_name: field.default for field in msgspec.structs
 
 
 class RunEndForm(msgspec.Struct, frozen=True):
-    """How a run ended, and when; of an Unknown one, when it was put on record."""
+    """A run's result and finish time; for an Unknown run, the time it was recorded."""
 
     run_id: str
     state: str
@@ -34,7 +34,7 @@ class RunEndForm(msgspec.Struct, frozen=True):
 
 
 class CountForm(msgspec.Struct, frozen=True):
-    """How many schedules there are, and of them those that are disabled, and those that no success has followed some trouble of."""
+    """Numbers of all, disabled and unhealthy schedules."""
 
     schedules: int
     disabled: int

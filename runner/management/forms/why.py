@@ -51,14 +51,14 @@ _DOUBTS: Final = MappingProxyType(
 
 
 class WhyForm(Struct, frozen=True):
-    """One planned instant.
+    """The outcome of one occurrence.
 
     Attributes:
         what: the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
             `earlier_definition`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will have one; `blocked` if something
             is in its way; `waits` while a run of the schedule that it runs after has not ended.
-        run_id: its run, or the one that was or is in its way; null if there is none.
-        says: the same in words, with the next command.
+        run_id: its run, or the blocking run; null if there is neither.
+        says: explanation, with a suggested command.
         launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
             while that is undecided.
     """
