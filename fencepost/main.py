@@ -316,6 +316,7 @@ def _client_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
         say=lambda text, _: _say(text),
         say_error=lambda text: _write(text, sys.stderr),
         warn=_warn,
+        deprecated=_warn,
         now_ms=lambda: time.time_ns() // 1_000_000,
         draw=_draw if sys.stdout is not None and sys.stdout.isatty() else plain,
         ask=_ask if _is_terminal() else None,

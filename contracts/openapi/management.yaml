@@ -3050,6 +3050,7 @@ components:
       - reason
       - unresolved
       - released
+      - superseded
       - claimed_at
       - admitted_at
       - tail
@@ -3103,6 +3104,9 @@ components:
           type: boolean
         released:
           description: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
+          type: boolean
+        superseded:
+          description: deprecated; always false.
           type: boolean
         claimed_at:
           description: when it was bound to its worker.
@@ -5904,6 +5908,7 @@ components:
       - attempt
       - state
       - released
+      - superseded
       - worker
       - incarnation
       - since
@@ -5934,6 +5939,9 @@ components:
           type: string
         released:
           description: it holds no slot or capacity (on_unknown = release), so attestation is optional.
+          type: boolean
+        superseded:
+          description: deprecated; always false.
           type: boolean
         worker:
           description: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.

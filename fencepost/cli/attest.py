@@ -8,6 +8,7 @@ from typing import Final, TypeVar
 
 import msgspec
 
+from fencepost import deprecated
 from fencepost.cli import output, run_text
 from fencepost.cli.client import Answer
 from fencepost.cli.parser import Commands, Parser, between, text_argument
@@ -159,7 +160,7 @@ def attestation(arguments: Namespace, shell: Shell) -> Attestation:
     """Return what is to be sent. Rows that were not given are read, and a person at a terminal confirms them.
 
     Raises:
-        Mistake: neither one attempt nor one incarnation is named, or both are; or no row is, and nobody can be asked.
+        Mistake: neither one attempt nor one incarnation is named, or both are; or a required revision is missing.
         Failure: there is no such attempt, nothing to attest, or the rows cannot be read.
     """
     one = (arguments.run, arguments.attempt)
@@ -172,18 +173,18 @@ def attestation(arguments: Namespace, shell: Shell) -> Attestation:
 
 
 def _of_one(arguments: Namespace, shell: Shell) -> Attestation:
-    arguments.run = run_to_change(arguments.run, arguments.key, shell)
+    run_id = run_to_change(arguments.run, arguments.key, shell)
     row_revision = arguments.row_revision
     if row_revision is None:
-        row = _attempt(arguments.run, arguments.attempt, shell)
+        row = _attempt(run_id, arguments.attempt, shell)
         if not run_text.is_attestable(msgspec.structs.asdict(row)):
-            raise Failure(f"attempt {row.n} of run {arguments.run} is {row.state}: there is nothing to attest")
+            raise Failure(f"attempt {row.n} of run {run_id} is {row.state}: there is nothing to attest")
         row_revision = row.row_revision
         said = "; ".join(row.evidence.splitlines()) or "nothing was said of it"
-        line = f"attempt {row.n} of run {arguments.run} on worker {row.worker} is {row.state}: {said}"
-        _confirm(shell, [line], f"--row-revision {row_revision}")
+        line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {said}"
+        _confirm(arguments, shell, [line], f"--row-revision {row_revision}")
     body = AttestBody(
-        run_id=arguments.run,
+        run_id=run_id,
         attempt=arguments.attempt,
         attester=arguments.attester,
         statement=arguments.statement,
@@ -201,7 +202,7 @@ def _of_all(arguments: Namespace, shell: Shell) -> Attestation:
         rows = _rows(arguments.worker, arguments.incarnation, shell)
         attests = tuple(_line(row) for row in rows)
         options = " ".join(f"--row {row.run_id}:{row.attempt}:{row.row_revision}" for row in rows)
-        _confirm(shell, attests, options)
+        _confirm(arguments, shell, attests, options)
         listed = [AttestedBody(row.run_id, row.attempt, row.row_revision) for row in rows]
     else:
         listed = [AttestedBody(*row) for row in arguments.rows]
@@ -220,17 +221,21 @@ def _of_all(arguments: Namespace, shell: Shell) -> Attestation:
     return Attestation("/v1/attest/incarnation", msgspec.json.encode(body), attests, repeat_with)
 
 
-def _confirm(shell: Shell, rows: Sequence[str], options: str) -> None:
-    """Let a person say that they mean the rows as they read now; a script has to name what was read.
+def _confirm(arguments: Namespace, shell: Shell, rows: Sequence[str], options: str) -> None:
+    """Ask at a terminal whether the current rows are meant. A script gets a warning; the owner still checks evidence.
 
     Raises:
-        Mistake: nobody can be asked.
+        Mistake: there is no terminal, and this attestation needs explicit revisions.
         Failure: the answer is no.
     """
     read_now = "; ".join(output.cell(row) for row in rows)
     if shell.ask is None:
-        raise Mistake(f"state what you read: {read_now}; if you made sure that nothing of it is alive, add {options}")
-    if not shell.ask("\n".join((*map(output.cell, rows), "Did you make sure that nothing of it is alive? [y/N]"))):
+        if shell.deprecated is None or not deprecated.may_bind_current_revision(arguments.despite):
+            raise Mistake(
+                f"a row revision is required: {read_now}; once you have verified that the work stopped, add {options}"
+            )
+        shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))
+    elif not shell.ask("\n".join((*map(output.cell, rows), "Did you make sure that nothing of it is alive? [y/N]"))):
         raise Failure("nothing was attested")
 
 

@@ -67,6 +67,7 @@ class Client:
         download: reads a path whose answer is a file, and has a function take that; the content is then the headers. None
             where a file has no place to go.
         repeats: a change that was not answered; the last voter is tried first then, since the first may hang.
+        page: `limit` and `after`; if given, `read_all` returns only that page.
     """
 
     voters: Mapping[str, Connect]
@@ -74,6 +75,7 @@ class Client:
     secret_of: Callable[[str], str] | None = None
     download: Callable[[str, Take], Answer] | None = None
     repeats: bool = False
+    page: Mapping[str, str] | None = None
 
     def read(self, path: str, query: Mapping[str, str] | None = None) -> Answer:
         """Ask for something; the first address that can answer does.
@@ -90,6 +92,8 @@ class Client:
 
         Blocks and raises as `read`, for each page.
         """
+        if self.page:
+            return self.read(path, {**(query or {}), **self.page})
         answer = self.read(path, query)
         rows, stale_index = answer.content, answer.stale_index
         while answer.next_page is not None and isinstance(rows, list):

@@ -40,6 +40,7 @@ class Shell:
         pause: waits so many seconds before a command that follows something looks again; None where none may follow.
         recovery: returns the configuration that attests, as the person would type it; None if it is not known.
         body: of an `apply` that brings its schedules along instead of naming a file.
+        deprecated: reports the use of a deprecated alias; None where aliases are not accepted.
     """
 
     connect: Callable[[], Client]
@@ -52,6 +53,7 @@ class Shell:
     pause: Callable[[float], None] | None = None
     recovery: Callable[[], str | None] = lambda: None
     body: bytes | None = None
+    deprecated: Callable[[str], None] | None = None
 
     @property
     def client(self) -> Client:

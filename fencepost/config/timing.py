@@ -5,6 +5,7 @@ import math
 from collections.abc import Mapping
 from typing import Any, Final, TypeVar
 
+from fencepost import deprecated
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.config.toml_file import TomlFile
@@ -27,11 +28,15 @@ def seconds_of(file: TomlFile, stated: Mapping[str, float], record: type[Timing]
     """
     right = {each.name for one in (record, *others) for each in dataclasses.fields(one)}
     for key, value in stated.items():
-        if key not in right:
+        current = deprecated.TIMING_KEYS.get(key, key)
+        if current != key and current in stated:
+            raise file.mistake(("timing", key), f"timing.{key} is the deprecated name of {current}; remove it")
+        if current not in right:
             raise file.mistake(("timing", key), f"unknown key {quoted(key)} in [timing]; {suggestion(key, right)}")
         if not (math.isfinite(value) and 0 < value <= LONGEST_S):
             raise file.mistake(
                 ("timing", key), f"timing.{key} is a number of seconds, more than 0, at most {LONGEST_S:.0f}"
             )
     mine = {each.name for each in dataclasses.fields(record)}
-    return record(**{key: value for key, value in stated.items() if key in mine})
+    renamed = {deprecated.TIMING_KEYS.get(key, key): value for key, value in stated.items()}
+    return record(**{key: value for key, value in renamed.items() if key in mine})

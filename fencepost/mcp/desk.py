@@ -74,7 +74,7 @@ class Desk:
 
     def _carried_out(self, command: str, arguments: Mapping[str, Any]) -> Result:
         line = json.dumps({**arguments, "command": command}).encode()
-        answer = msgspec.to_builtins(self._lines.carry_out(Line(1, line)))
+        answer = msgspec.to_builtins(self._lines.carry_out(Line(1, line), accept_aliases=False))
         result = {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
         return result | {name: marked(result[name]) for name in ("answer", "problem") if name in result}
 

@@ -5,19 +5,23 @@ from argparse import Namespace
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import cache, partial
+from http import HTTPStatus
 from pathlib import Path
 from types import MappingProxyType
 from typing import Final
 
 import msgspec
 
+from fencepost import deprecated
 from fencepost.cli import output
 from fencepost.cli.client import NEXT, STALE, Client, Connect, Exchange, Response
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import Help, Parser
 from fencepost.cli.shell import Shell
 from fencepost.cluster.errors import Unfit
+from fencepost.cluster.http.auth import load_token
 from fencepost.cluster.http.problem import Certainty
+from fencepost.deprecated import StdinAliases
 from fencepost.errors import Failure, Mistake, Uncertain
 from fencepost.process.line_splitter import MAX_LINE_BYTES, Line, Trouble
 from fencepost.runner.management.api.plain_line import is_one_plain_line
@@ -46,6 +50,7 @@ class Answer(msgspec.Struct, omit_defaults=True, kw_only=True):
         answer: what was asked for, in the forms of the management listener.
         problem: why there is no such answer, in the members of an HTTP problem.
         text: what a shell would have shown; of a line in plain words only.
+        deprecated: a warning for each deprecated alias that the line uses.
     """
 
     line: int
@@ -58,6 +63,7 @@ class Answer(msgspec.Struct, omit_defaults=True, kw_only=True):
     answer: object = None
     problem: Mapping[str, object] | None = None
     text: str | None = None
+    deprecated: list[str] | None = None
 
 
 class LineCommands:
@@ -74,14 +80,15 @@ class LineCommands:
         self._now_ms = now_ms
         self._parser = parser()
 
-    def carry_out(self, line: Line) -> Answer:
+    def carry_out(self, line: Line, *, accept_aliases: bool = True) -> Answer:
         """Return what became of a line; call it in a thread of its own.
 
         Blocks: as the same command of a shell does. Idempotent: a change is, by its key.
         """
         answer, said = Answer(line=line.number, certainty="done"), list[str]()
+        aliases = StdinAliases() if accept_aliases else None
         try:
-            self._run(line, answer, said)
+            self._run(line, answer, said, aliases)
             answer.problem = None  # of a voter that did not answer, where the next one did
         except Help as wanted:
             answer.answer = str(wanted).splitlines()
@@ -91,13 +98,16 @@ class LineCommands:
         except Uncertain as fault:
             answer.repeat = {"key": fault.key, **fault.also}
             _failed(answer, said, "unknown", f"{fault}; repeat with {fault.repeat_with()}")
+        if aliases is not None:
+            _add_old_members(answer, aliases)
+            said += aliases.warnings
         answer.text = "\n".join(said)
         return answer
 
-    def _run(self, line: Line, answer: Answer, said: list[str]) -> None:
+    def _run(self, line: Line, answer: Answer, said: list[str], aliases: StdinAliases | None) -> None:
         if line.trouble is not None:
             raise Mistake(_TROUBLE[line.trouble])
-        arguments, body = understood(self._parser, line.raw)
+        arguments, body = understood(self._parser, line.raw, aliases)
         answer.command = arguments.command
         if "do" not in arguments:
             raise Mistake(f"{arguments.command} is for a shell; a runner's standard input has no use for it")
@@ -109,19 +119,37 @@ class LineCommands:
             answer.answer = content
 
         shell = Shell(
-            connect=cache(partial(self._noted, arguments.config, answer)),
+            connect=cache(partial(self._noted, arguments.config, answer, aliases or StdinAliases())),
             say=say,
             say_error=said.append,
             warn=lambda warning: said.append(output.cell(warning)),
             now_ms=self._now_ms,
             body=body,
+            deprecated=None if aliases is None else aliases.warnings.append,
         )
         arguments.do(arguments, shell)
+        if aliases is not None and deprecated.reply_needs_key(arguments.command):
+            answer.key = answer.key or arguments.key or shell.key(arguments)
 
-    def _noted(self, config: Path | None, answer: Answer) -> Client:
+    def _noted(self, config: Path | None, answer: Answer, aliases: StdinAliases) -> Client:
         """Return the client of one line; the answer keeps what its requests and their responses say in headers."""
+        bearer = {}
+        if aliases.credential is not None:
+            if config is not None or not is_one_plain_line(aliases.credential):
+                raise Mistake("credential must be the path of a token file, and cannot be combined with config")
+            bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
         client = self._client(config)
-        return replace(client, voters={name: partial(_noting, way, answer) for name, way in client.voters.items()})
+        voters = {name: partial(_noting, way, answer, bearer) for name, way in client.voters.items()}
+        return replace(client, voters=voters, page=aliases.page)
+
+
+def _add_old_members(answer: Answer, aliases: StdinAliases) -> None:
+    status = HTTPStatus.SERVICE_UNAVAILABLE if answer.certainty == "unknown" else HTTPStatus.BAD_REQUEST
+    answer.command = aliases.command or answer.command
+    answer.more = answer.more and aliases.next_page(answer.more)
+    answer.repeat = answer.repeat and aliases.complete(answer.repeat)
+    answer.problem = answer.problem and deprecated.with_old_problem_members(answer.problem, status)
+    answer.deprecated = aliases.warnings or None
 
 
 def is_json(raw: bytes) -> bool:
@@ -129,7 +157,7 @@ def is_json(raw: bytes) -> bool:
     return raw.lstrip(b" \t\r").startswith(b"{")
 
 
-def understood(top: Parser, raw: bytes) -> tuple[Namespace, bytes | None]:
+def understood(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
     """Return the arguments that a line means, and the body that an `apply` in JSON brings along.
 
     Raises:
@@ -137,7 +165,7 @@ def understood(top: Parser, raw: bytes) -> tuple[Namespace, bytes | None]:
         Help: it asks for help.
     """
     if is_json(raw):
-        return _from_json(top, raw)
+        return _from_json(top, raw, aliases)
     if len(raw) > MAX_PLAIN_BYTES:
         raise Mistake(f"the line is longer than {MAX_PLAIN_BYTES} bytes; write it as JSON")
     try:
@@ -150,13 +178,15 @@ def understood(top: Parser, raw: bytes) -> tuple[Namespace, bytes | None]:
         words = shlex.split(text)
     except ValueError:
         raise Mistake("a quote is not closed, or a backslash ends the line") from None
-    return top.understood(words[1:] if words[:1] == ["fencepost"] else words), None
+    words = words[1:] if words[:1] == ["fencepost"] else words
+    return top.understood(words if aliases is None else aliases.translate_words(words)), None
 
 
-def _from_json(top: Parser, raw: bytes) -> tuple[Namespace, bytes | None]:
+def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
     """Return what `{"command": "cancel", "run": "R"}` means."""
     try:
         named = msgspec.json.decode(raw, type=dict[str, object])
+        named = named if aliases is None else aliases.translate_json(named)
         body = {name: named.pop(name) for name in _BODY if name in named and named.get("command") == "apply"}
         encoded = msgspec.json.encode(body)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError, OverflowError) as fault:
@@ -176,14 +206,14 @@ def _from_json(top: Parser, raw: bytes) -> tuple[Namespace, bytes | None]:
     return top.understood([*words, *found.words(named)]), encoded if body else None
 
 
-def _noting(connect: Connect, answer: Answer) -> Exchange | None:
+def _noting(connect: Connect, answer: Answer, bearer: Mapping[str, str]) -> Exchange | None:
     exchange = connect()
     if exchange is None:
         return None
 
     def noted(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
         answer.key, answer.problem = headers.get("Idempotency-Key"), None
-        response = exchange(method, target, body, headers)
+        response = exchange(method, target, body, {**headers, **bearer})
         _note(answer, response)
         return response
 

@@ -7,6 +7,7 @@ from typing import Final
 
 from msgspec import Struct
 
+from fencepost import deprecated
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock, Status
 from fencepost.runner.calendar import zones
@@ -344,7 +345,7 @@ def status_form(
         now=instant_text(head.now_ms),
         frozen=None if freeze is None else _freeze(freeze, principal),
         backup=None if backup_ms is None else instant_text(backup_ms),
-        timing=dict(timing),
+        timing=deprecated.with_old_timing_keys(timing),
         unresolved=attestable.unresolved(db),
         troubled=[
             TroubledForm(f"{namespace}/{name}", by)

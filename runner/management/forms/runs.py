@@ -9,6 +9,7 @@ from typing import Literal, TypedDict
 
 from msgspec import UNSET, Struct, UnsetType
 
+from fencepost import deprecated
 from fencepost.runner.checkpoint.apply.new_runs.new_run import exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, SkipRange
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -48,6 +49,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
         reason: reason code for its state.
         unresolved: it is Cancelling, and its worker is lost or cannot observe it.
         released: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
+        superseded: deprecated; always false.
         claimed_at: when it was bound to its worker.
         admitted_at: when its permit was committed.
         tail: the end of its output, for work that did not succeed.
@@ -58,6 +60,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     reason: str | None
     unresolved: bool
     released: bool
+    superseded: bool
     claimed_at: str
     admitted_at: str | None
     tail: str
@@ -158,6 +161,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         state: `Unknown`, or `Cancelling` (whose stop stays unconfirmed).
         worker: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.
         released: it holds no slot or capacity (on_unknown = release), so attestation is optional.
+        superseded: deprecated; always false.
         since: when it entered this state; null if its events were pruned.
         why: explanation of the uncertainty.
         row_revision: revision that an attestation must match.
@@ -172,6 +176,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     attempt: int
     state: str
     released: bool
+    superseded: bool
     worker: str | None
     incarnation: str | None
     since: str | None
@@ -306,6 +311,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         attempt=attempt.n,
         state=attempt.state.value,
         released=attempt.released,
+        superseded=deprecated.SUPERSEDED,
         worker=attempt.worker or None,
         incarnation=attempt.incarnation or None,
         since=_text(since_ms),
@@ -383,6 +389,7 @@ def _in_full(attempt: Attempt) -> AttemptInFull:
         reason=attempt.reason,
         unresolved=attempt.unresolved,
         released=attempt.released,
+        superseded=deprecated.SUPERSEDED,
         claimed_at=instant_text(attempt.claimed_ms),
         admitted_at=_text(attempt.admitted_ms),
         tail=attempt.tail,

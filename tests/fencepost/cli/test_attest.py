@@ -84,15 +84,28 @@ def test_a_person_at_a_terminal_reads_the_row_before_they_attest_it(
     assert (sent["row_revision"], sent["despite_evidence"]) == (12, "17687 is another program")
 
 
-def test_what_sits_at_no_terminal_names_the_row_that_was_read(
+def test_a_script_without_a_revision_is_warned_and_binds_the_current_one(tmp_path, capsys):
+    refusal = answers(409, {"detail": "Refused: it may be alive", "certainty": "not_done"})
+    with ScriptedVoter(answers(200, SHOWN), refusal, answers(200, LISTED), answers(200, DONE)) as voter:
+        config = operator(tmp_path, voter.url)
+        assert main([*ONE, "--config", config]) == 1
+        assert "is deprecated; use --row-revision 12" in capsys.readouterr().err
+        assert main([*WHOLE, "--config", config]) == 0
+        assert "is deprecated; use --row r1:1:12 --row r2:1:13" in capsys.readouterr().err
+    one, whole = (json.loads(request.body) for request in voter.heard[1::2])
+    assert (one["row_revision"], one.get("despite_evidence")) == (12, None)
+    assert [row["row_revision"] for row in whole["attempts"]] == [12, 13]
+
+
+def test_a_script_needs_an_explicit_revision_to_override_evidence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with ScriptedVoter(answers(200, SHOWN), answers(200, LISTED)) as voter:
         config = operator(tmp_path, voter.url)
-        assert main([*ONE, "--config", config]) == 2
+        assert main([*ONE, "--config", config, "--despite-evidence", "x"]) == 2
         assert "alive now: 17687" in (said := capsys.readouterr().err)
         assert "add --row-revision 12" in said
-        assert main([*WHOLE, "--config", config]) == 2
+        assert main([*WHOLE, "--config", config, "--despite-evidence", "x"]) == 2
         assert "add --row r1:1:12 --row r2:1:13" in capsys.readouterr().err
     assert all(request.line.startswith("GET") for request in voter.heard), "nothing was sent"
 

@@ -155,6 +155,8 @@ async def test_an_attestation_takes_the_statement_and_the_row_that_was_read() ->
     voter, _ = cluster()
     with_run(voter)
     async with agent(voter, allow_changes=True, recovery="rita.toml") as client:
+        for omitted in (False, []):
+            assert (await said(client, "attest", **ATTESTATION | {"row_revision": omitted}))["certainty"] == "not_done"
         for name in ATTESTATION:
             for wrong in ({name: None}, {name: ""}, *([{name: "  "}] if name in STATED else [])):
                 assert (await said(client, "attest", **ATTESTATION | wrong))["certainty"] == "not_done", wrong

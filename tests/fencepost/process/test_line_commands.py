@@ -168,7 +168,7 @@ async def test_all_of_a_lost_incarnation_is_attested_as_it_was_read_and_repeated
     put_attempt(voter.db, "r2", 1, "Unknown", revision=13)
     voter.owner.answer = OutcomeUnknown()
     words = "attest --worker w1 --incarnation a4 --attester Rita --statement off --evidence 'ticket 7'"
-    asked = await said(voter, f"{words} --config {RECOVERY}")
+    asked = await said(voter, f"{words} --config {RECOVERY} --despite-evidence x")
     assert (asked.certainty, "add --row r1:1:12 --row r2:1:13" in detail(asked)) == ("not_done", True)
     unnamed, words = words, f"{words} --row r1:1:12 --row r2:1:13"
     answer = await said(voter, f"{words} --config {RECOVERY}")
@@ -353,7 +353,7 @@ async def test_three_endings_are_never_mixed_and_what_may_be_repeated_says_how()
     voter.owner.answer = OutcomeUnknown()
     unknown = await said(voter, '{"command": "cancel", "run": "r1"}')
     assert unknown.certainty == "unknown"
-    assert unknown.repeat == {"key": unknown.key}
+    assert unknown.repeat == {"command": "cancel", "run": "r1", "key": unknown.key}
 
     voter.owner.answer = OpResult("done")
     follower.relay.loses = ReplyLost("cut off")
@@ -445,4 +445,7 @@ def test_the_refusal_of_one_voter_is_no_part_of_what_another_one_answers() -> No
 
     done, unknown = asked(lambda *_: Response(200, {}, b"{}")), asked(lost)
     assert (done.certainty, done.problem) == ("done", None)
-    assert (unknown.certainty, unknown.problem) == ("unknown", {"detail": detail(unknown)})
+    assert (unknown.certainty, unknown.problem) == (
+        "unknown",
+        {"status": 503, "title": "Service Unavailable", "detail": detail(unknown)},
+    )

@@ -1,0 +1,154 @@
+"""Every deprecated alias: interfaces of release 052dd86 that were later renamed or removed.
+
+docs/reference/deprecations.md lists them for users. The functions here are pure. They translate old input to its current
+form and add old fields to current output.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from types import MappingProxyType
+from typing import Final
+
+SUPERSEDED: Final = False
+"""The `superseded` field of an attempt. No command or route of any release could make it true."""
+
+TIMING_KEYS: Final = MappingProxyType({"tick_s": "commit_delay_s"})
+"""Old and current names of `[timing]` keys."""
+
+_STDIN_COMMANDS: Final = frozenset(
+    {
+        *("apply", "attest", "backfill", "cancel", "clock", "delete", "disable", "enable", "events", "freeze"),
+        *("next", "runs", "schedules", "show", "status", "trigger", "unfreeze", "unknown"),
+    }
+)
+_ATTEST_INCARNATION: Final = "attest-incarnation"
+_RENAMED_COMMANDS: Final = MappingProxyType({"list": "runs", "?": "help", _ATTEST_INCARNATION: "attest"})
+_FLAGS: Final = frozenset({"--catch-up", "--dry-run", "--explain", "--help", "--json", "--local"})
+_PROBLEM_MEMBERS: Final = frozenset({"type", "title", "status", "detail", "certainty", "reason", "again"})
+
+
+def warning(old: str, new: str) -> str:
+    """Return the warning for one use of an alias."""
+    return f"{old} is deprecated; use {new}"
+
+
+def with_old_timing_keys(timing: Mapping[str, float]) -> dict[str, float]:
+    """Return the `timing` object of a status reply, with each renamed key under both names."""
+    return {**timing, **{old: timing[new] for old, new in TIMING_KEYS.items() if new in timing}}
+
+
+def may_bind_current_revision(despite_evidence: str | None) -> bool:
+    """Return whether a script may attest without a row revision: not if it overrides evidence, which it must have read."""
+    return despite_evidence is None
+
+
+@dataclass(slots=True)
+class StdinAliases:
+    """Translates one line of a runner's standard input, and keeps what the command-line parser has no option for.
+
+    Anything malformed is passed through, so that the parser reports it.
+
+    Attributes:
+        command: the name to put in the reply, if it is not the parser's.
+        credential: path of a token file to authenticate with.
+        page: `limit` and `after` of a list that is otherwise returned whole.
+        request: the original members of a JSON line.
+    """
+
+    command: str | None = None
+    credential: str | None = None
+    page: dict[str, str] = field(default_factory=dict)
+    request: Mapping[str, object] = field(default_factory=dict)
+    warnings: list[str] = field(default_factory=list)
+
+    def translate_json(self, request: Mapping[str, object]) -> dict[str, object]:
+        """Return the members of a JSON line in their current form."""
+        self.request, members = request, dict(request)
+        if not isinstance(name := request.get("command"), str):
+            return members
+        members["command"] = command = self._rename(name)
+        for option in _old_options(command):
+            if type(members.get(option)) in {str, int, type(None)} and (value := members.pop(option, None)) is not None:
+                self._keep(command, option, str(value))
+        if command == "clock" and isinstance(members.get("action"), str):
+            members["command"] = f"clock {members.pop('action')}"
+            self.warnings.append(warning("`action`", '"command": "clock accept"'))
+        if name == _ATTEST_INCARNATION and "row" not in members:
+            match members.get("attempts"):
+                case None:
+                    members.pop("attempts", None)
+                case [*rows] if rows and all(isinstance(row, dict) for row in rows):
+                    members["row"] = [f"{r.get('run_id')}:{r.get('attempt')}:{r.get('row_revision')}" for r in rows]
+                    del members["attempts"]
+                case _:
+                    pass
+        return members
+
+    def translate_words(self, words: Sequence[str]) -> list[str]:
+        """Return the words of a plain line in their current form."""
+        if not words:
+            return []
+        command = self._rename(words[0])
+        if command not in _STDIN_COMMANDS:
+            return [command, *words[1:]]
+        places = {"events": ["--run"], _ATTEST_INCARNATION: ["--worker", "--incarnation"]}.get(words[0], [])
+        old_options = {f"--{option}" for option in _old_options(command)}
+        result, rest = [command], list(words[1:])
+        while rest and rest[0] != "--":
+            word = rest.pop(0)
+            option, equals, value = word.partition("=")
+            if option in old_options and (equals or rest):
+                old_options.remove(option)
+                self._keep(command, option[2:], value if equals else rest.pop(0))
+            elif option in {"--catch_up", "--dry_run", "--row_revision"}:
+                self.warnings.append(warning(option, option.replace("_", "-")))
+                result.append(option.replace("_", "-") + equals + value)
+            elif places and not word.startswith("-") and not _expects_value(result[-1]):
+                self.warnings.append(warning(f"a positional argument of `{words[0]}`", places[0]))
+                result.append(f"{places.pop(0)}={word}")
+            else:
+                result.append(word)
+        return result + rest
+
+    def next_page(self, more: Mapping[str, object]) -> dict[str, object]:
+        """Return the `more` member of a reply. For a JSON line it is a complete command."""
+        return self.complete({"after": more["before"]} if self.page else more)
+
+    def complete(self, added: Mapping[str, object]) -> dict[str, object]:
+        """Return members to add to a JSON line together with the line's own, so that they can also be sent alone."""
+        return {**self.request, **added}
+
+    def _rename(self, name: str) -> str:
+        if name in _RENAMED_COMMANDS:
+            self.warnings.append(warning(f"`{name}`", f"`{_RENAMED_COMMANDS[name]}`"))
+        self.command = {"?": "help", "help": "help", _ATTEST_INCARNATION: name}.get(name)
+        return _RENAMED_COMMANDS.get(name, name)
+
+    def _keep(self, command: str, option: str, value: str) -> None:
+        if option == "credential":
+            self.credential = value
+            self.warnings.append(warning("`credential`", "`config` with a client configuration"))
+        else:
+            self.page[option] = value
+            self.warnings.append(warning(f"`{option}`", f"`{command}` without it, which returns all rows"))
+
+
+def _old_options(command: str) -> tuple[str, ...]:
+    paging = ("limit", "after") if command in {"schedules", "unknown"} else ()
+    return ("credential", *paging) if command in _STDIN_COMMANDS else ()
+
+
+def _expects_value(word: str) -> bool:
+    return word.startswith("--") and "=" not in word and word not in _FLAGS
+
+
+def reply_needs_key(command: str) -> bool:
+    """Return whether a stdin reply has `key` even if no change was sent, as for a dry run of `backfill`."""
+    return command == "backfill"
+
+
+def with_old_problem_members(problem: Mapping[str, object], status: HTTPStatus) -> dict[str, object]:
+    """Return the `problem` of a stdin reply with `about`, and with `status` and `title` if no voter supplied them."""
+    about = {name: value for name, value in problem.items() if name not in _PROBLEM_MEMBERS}
+    return {"status": status.value, "title": status.phrase, **problem, **({"about": about} if about else {})}
