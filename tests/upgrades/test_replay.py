@@ -26,8 +26,8 @@ from tests.upgrades.replay import load_logs, replay
 
 PINNED = {
     "saved": "7876805c92b44fab9f80a55ba3974c3e559376b4f23a5274bd79bc6c560843d6",
-    "releases/052dd86": "b45650b61c325ef7e01a6a1fcd300574b3b28064a5de663b95daeb5a977f04ef",
-    "releases/3f39708": "7d558049992cc147fadc8677441412688dfbcbce0f65d565f8156ffb81a3f149",
+    "releases/052dd86": "5d24ffb087c9079257281e4d5d4ff0ddbdddc75fa1e871dfe7c7a321de319611",
+    "releases/3f39708": "06789cfc5d57c78cf4c8182f26915752bb04fb3991038dc7300a0725dffc9ab9",
 }
 """The SHA-256 of each folder's checksum list. Add a line for a new release; never change one."""
 

@@ -1,0 +1,128 @@
+"""Lists the public interfaces that a build declares, one per line. Runs as a script under any release.
+
+Private names locate the declarations. If one moves, adapt this file; the recorded lines must stay as they are.
+"""
+
+import argparse
+import dataclasses
+import importlib
+import inspect
+import re
+from pathlib import Path
+
+import msgspec
+
+import fencepost
+
+IS_052DD86 = Path(fencepost.__file__).with_name("arguments.py").exists()
+
+
+def load(current, old=None):
+    return importlib.import_module(old if IS_052DD86 else f"fencepost.{current}")
+
+
+def commands(parser, name="cli"):
+    yield name
+    positionals = [action for action in parser._actions if not action.option_strings]
+    for action in parser._actions:
+        if isinstance(action, argparse._SubParsersAction):
+            for word, below in action.choices.items():
+                yield from commands(below, f"{name} {word}")
+            continue
+        for argument in action.option_strings or [f"${positionals.index(action) + 1}"]:
+            line = f"{name} {argument}" + ("" if action.nargs == 0 else " VALUE")
+            yield line
+            yield from (f"{line}={choice}" for choice in action.choices or ())
+            if not action.required:
+                yield f"{line} (optional)"
+
+
+def keys(kind, path, renamed=None):
+    if isinstance(kind, type):
+        kind = msgspec.inspect.type_info(kind)
+    for each in getattr(kind, "fields", ()):
+        below = f"{path}.{(renamed or {}).get(each.encode_name, each.encode_name)}"
+        yield below
+        yield from keys(each.type, below, renamed)
+    yield from (f"{path}={value}" for value in getattr(kind, "values", ()))
+    inner = [getattr(kind, name) for name in ("type", "item_type", "value_type") if hasattr(kind, name)]
+    for each in (*inner, *getattr(kind, "types", ())):
+        yield from keys(each, path, renamed)
+
+
+def configuration():
+    files = load("config.files", "fencepost.config")
+    for name, form in (("voter", files._NodeForm), ("worker", files._WorkerForm), ("client", files._ClientForm)):
+        yield from keys(form, f"config {name}")
+    timing = load("config.timing", "fencepost.timing")
+    for name, form in (("voter", timing.RaftTiming), ("voter", timing.RunnerTiming), ("worker", timing.WorkerTiming)):
+        yield from (f"config {name}.timing.{each.name}" for each in dataclasses.fields(form))
+    if hasattr(timing, "deprecated"):
+        yield from (f"config voter.timing.{key}" for key in timing.deprecated.TIMING_KEYS)
+    schedules = load("schedules.schedule_file", "fencepost.file_forms")
+    yield from keys(schedules.FileForm if IS_052DD86 else schedules._FileForm, "config schedules")
+    if not IS_052DD86:
+        yield from keys(load("config.console_file")._ConsoleForm, "config console")
+        for name, form in schedules._FORMS.items():
+            yield from keys(form, f"config schedules.{name}", schedules.IN_A_FILE)
+
+
+def routes():
+    if IS_052DD86:  # it has no table of all routes
+        found = [(each.method, each.path) for each in load(None, "runner.management.asking").ENDPOINTS]
+        for name in ("runner.management.routes", "runner.admission.routes", "cluster.routes"):
+            source = inspect.getsource(load(None, name))
+            found += [(method or "POST", path) for method, path in re.findall(r'oute\((?:"(\w+)", )?"(/\S+)"', source)]
+    else:
+        found = [route for paths in load("runner.authorization").LISTENERS.values() for route in paths]
+    yield from (f"route {method} {path}" for method, path in found)
+    for name, form in vars(load("runner.management.forms.requests", "runner.management.bodies")).items():
+        if name in {"ApplyBody", "AttestBody", "AttestIncarnationBody", "BackfillBody", "EnableBody", "ManualBody"}:
+            yield from keys(form, f"request {name}")
+
+
+def python_api(name, value):
+    yield f"python {name}"
+    if inspect.isclass(value):
+        members = {*vars(value), *inspect.get_annotations(value)}
+        yield from (f"python {name}.{member}" for member in members if not member.startswith("_"))
+        if issubclass(value, BaseException):
+            return
+    for position, each in enumerate(inspect.signature(value).parameters.values()):
+        if each.name.startswith("_"):
+            continue
+        if each.kind is not each.KEYWORD_ONLY:
+            yield f"python {name}({position}: {each.name})"
+        if each.kind is not each.POSITIONAL_ONLY:
+            yield f"python {name}({each.name}=)"
+        if each.default is not each.empty:
+            yield f"python {name}({each.name} optional)"
+
+
+def declared():
+    parser = load("cli.commands", "fencepost.arguments").parser()
+    yield from commands(parser)
+    yield from (f"exit {code.name}={code.value}" for code in load("errors", "fencepost.faults").Exit)
+    yield from configuration()
+    yield from routes()
+    metrics = inspect.getsource(load("runner.management.api.metrics", "runner.management.metrics"))
+    yield from (f"metric {name}" for name in re.findall(r'"(fencepost_\w+)"', metrics))
+    if IS_052DD86:
+        return
+    for command in parser.commands:
+        for each in (command, *command.commands):
+            if each.get_default("do"):
+                yield from (f"stdin {each.prog} {name}" for name in each.schema()["properties"])
+    for name in fencepost.__all__:
+        yield from python_api(f"fencepost.{name}", getattr(fencepost, name))
+    sdk = importlib.import_module("fencepost_webhooks")
+    for name, value in vars(sdk).items():
+        if not name.startswith("_") and getattr(value, "__module__", None) == sdk.__name__:
+            yield from python_api(f"fencepost_webhooks.{name}", value)
+    for attests in (False, True):
+        for tool in load("mcp.tools").offered(allow_changes=True, attests=attests):
+            yield from (f"mcp {tool.name} {name}" for name in tool.definition(parser).input_schema["properties"])
+
+
+if __name__ == "__main__":
+    print("\n".join(declared()))  # noqa: T201

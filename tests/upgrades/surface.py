@@ -1,0 +1,183 @@
+"""Records the public surface of a release: `python -m tests.upgrades.surface COMMIT`. Snapshots are never replaced.
+
+surface-declared.txt lists what the build and its OpenAPI files declare. surface-observed.txt lists the exit codes, JSON
+fields, stdin replies, metrics and job environment variables that a running cluster of that build produced. Its lines
+quote the scenario below, so add to the scenario but do not reword it.
+"""
+
+import json
+import re
+import shlex
+import subprocess
+import sys
+import tempfile
+import urllib.request
+from pathlib import Path
+
+import yaml
+from prometheus_client.parser import text_string_to_metric_families
+
+from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, wait_for
+from tests.rigs.releases import export_source, release_build, run_python
+from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
+
+RELEASES = Path(__file__).parent / "releases"
+LOST = ("a", "b", "c")
+SCHEDULES = (
+    schedule("env", '["sh", "-c", "env > env.txt"]')
+    + schedule("daily", more='exclude = ["sun"]', when='cron = "0 9 * * *"')
+    + schedule("stuck", more='pool = "unserved"', when='every = "1s"')
+    + '[[pool]]\nname = "unserved"\nlimit = 1\n'
+    + "".join(schedule(name, HANG) for name in LOST)
+)
+SPAN = {"from": "2026-01-03T00:00:00Z", "to": "2026-01-05T00:00:00Z"}
+COMMANDS = (
+    *("status --json", "schedules --json", "runs --json", "events --json", "unknown --json", "show $a --json"),
+    *("next ops/daily --explain --json", "next '0 9 * * *' --json", "show ops/daily --json", "why ops/stuck --json"),
+    f"backfill ops/daily --from {SPAN['from']} --to {SPAN['to']} --dry-run --json",
+    *("apply -f schedules.toml --dry-run", "apply -f changed.toml --dry-run", "trigger ops/none", "trigger ops/a"),
+    f"attest $a 1 {shlex.join(STATEMENT)} --config cluster/recovery.toml",
+)
+ATTESTER = {"attester": "x", "statement": "y", "evidence": "z", "credential": "cluster/credentials/recovery.token"}
+LINES = (
+    *("?", "list --limit 1", "events $a", "schedules --limit 1", "enable ops/daily --catch_up", "clock accept"),
+    "status --credential cluster/credentials/operator.token",
+    *({"command": name} for name in ("help", "status", "freeze", "unfreeze", "clock accept", "nonsense")),
+    *({"command": name, "limit": 1} for name in ("list", "runs", "events", "schedules", "unknown")),
+    {"command": "schedules", "after": "ops/a"},
+    {"command": "show", "run": "$b"},
+    {"command": "next", "schedule": "ops/daily", "n": 1, "explain": True},
+    {"command": "clock", "action": "accept"},
+    *({"command": "backfill", "schedule": "ops/daily", **SPAN, "dry_run": dry} for dry in (True, False)),
+    *({"command": name, "schedule": "ops/env"} for name in ("trigger", "disable", "enable", "delete")),
+    {
+        "command": "apply",
+        "schedules": [{"namespace": "ops", "name": "x", "every_s": 999, "command": {"argv": ["true"]}}],
+    },
+    *({"command": "cancel", "run": run} for run in ("$pending", "$succeeded")),
+    {"command": "attest", "run": "$b", "attempt": 1, **ATTESTER},
+    {"command": "attest-incarnation", "worker": "worker1", "incarnation": "$incarnation", **ATTESTER},
+)
+
+
+def documented(source):
+    """Yield the parameters, status codes, headers, JSON fields and enum values of each OpenAPI operation."""
+    for path in sorted((source / "contracts" / "openapi").glob("*.yaml")):
+        document = yaml.load(path.read_text(), getattr(yaml, "CSafeLoader", yaml.SafeLoader))
+        for route, methods in (document.get("paths", {}) | document.get("webhooks", {})).items():
+            for method, operation in methods.items():
+                yield from _members(document, operation, f"{path.stem} {method} {route} ")
+
+
+def _members(document, node, path):
+    if isinstance(node, list):
+        for each in node:
+            yield from _members(document, each, path)
+    if not isinstance(node, dict):
+        return
+    if "$ref" in node:
+        *_, section, name = node["$ref"].split("/")
+        yield from _members(document, document["components"][section][name], path)
+    if "in" in node:
+        yield (path := f"{path}{node['in']}:{node['name']}")
+    yield from (f"{path}={value}" for value in node.get("enum", ()))
+    for group, separator in (("responses", ""), ("headers", " "), ("properties", ".")):
+        for name, each in node.get(group, {}).items():
+            yield f"{path}{separator}{name}"
+            is_error = group == "responses" and str(name) >= "400"  # all operations share these bodies
+            yield from _members(document, each, f"{path.split()[0]} error" if is_error else f"{path}{separator}{name}")
+    nested = ("parameters", "requestBody", "schema", "items", "additionalProperties", "anyOf", "oneOf", "allOf")
+    yield from _members(document, [*map(node.get, nested), *node.get("content", {}).values()], path)
+
+
+def fields(value, path):
+    yield path.rstrip()
+    if isinstance(value, list):
+        for each in value:
+            yield from fields(each, f"{path}[]")
+    elif isinstance(value, dict):
+        for name, each in value.items():
+            yield from fields(each, f"{path}.{name}")
+
+
+def observed(build, folder):
+    """Run one voter and one worker of a build through a fixed scenario, and yield what they produce."""
+    cluster = OldCluster(folder, build, voters=1)
+    cluster.voters = []  # started here, with pipes
+    with (cluster.dir / "node1.toml").open("a") as config:
+        config.write("\n[timing]\ncontact_s = 6\n")
+    command = [*FENCEPOST, "runner", "--config", "cluster/node1.toml"]
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    with subprocess.Popen(command, cwd=folder, env={**ENVIRON, "PYTHONPATH": str(build)}, **pipes) as voter:
+        cluster.processes["node1"] = voter
+        with cluster.running():
+            names = _prepare(cluster)
+
+            def expand(text):
+                return re.sub(r"\$(\w+)", lambda found: names[found[1]], text)
+
+            variables = re.findall(r"(?m)^FENCEPOST_\w+", (folder / "env.txt").read_text())
+            yield from (f"environment {name}" for name in variables)
+            yield from _metrics(cluster)
+            for line in COMMANDS:
+                done = cluster.call(*shlex.split(expand(line)), program=build)
+                if done.returncode == 0 and "--json" in line:
+                    yield from fields(json.loads(done.stdout), f"cli {line} -> ")
+                elif done.returncode != 2 and "--json" not in line:  # otherwise this build lacks the command
+                    yield f"cli {line} -> exit {done.returncode}"
+            for line in LINES:
+                text = line if isinstance(line, str) else json.dumps(line)
+                print(expand(text), file=voter.stdin, flush=True)
+                reply = json.loads(voter.stdout.readline())
+                if reply["certainty"] == "done" or re.search("nonsense|succeeded", text):
+                    yield f"stdin {text} -> {reply['certainty']}"
+                    yield from fields(reply, f"stdin {text} -> ")
+
+
+def _prepare(cluster):
+    (cluster.folder / "changed.toml").write_text(schedule("env"))
+    cluster.define(SCHEDULES)
+    cluster.told("trigger", "ops/env")
+    names = {"succeeded": cluster.wait_state("env", "Succeeded"), "pending": cluster.wait_state("stuck", "Pending")}
+    wait_for("a range", lambda: cluster.runs("--state", "Skipped")[0].get("count", 0) > 1)
+    cluster.told("disable", "ops/stuck")
+    names |= {name: cluster.launch(name) for name in LOST}
+    # A worker that has lost its data folder cannot report these jobs, so they become Unknown in every release.
+    cluster.kill("worker")
+    for name in LOST:
+        cluster.kill_job(names[name])
+    (cluster.dir / "data" / "worker1").rename(cluster.folder / "lost")
+    cluster.start("worker", program=cluster.build)
+    wait_for("Unknown attempts", lambda: len(cluster.json("unknown")) == len(LOST))
+    names["incarnation"] = lost = cluster.json("unknown")[0]["incarnation"]
+    wait_for("the new worker", lambda: {each["incarnation"] for each in cluster.json("status")["workers"]} - {lost})
+    return names
+
+
+def _metrics(cluster):
+    bearer = {"Authorization": f"Bearer {(cluster.dir / 'credentials' / 'operator.token').read_text().strip()}"}
+    request = urllib.request.Request(f"http://127.0.0.1:{cluster.base + 201}/metrics", headers=bearer)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as reply:
+        for family in text_string_to_metric_families(reply.read().decode()):
+            yield f"metric {family.name} {family.type}"
+            yield from (f"metric {each.name} label {label}" for each in family.samples for label in each.labels)
+
+
+def record(commit):
+    build = release_build(commit)
+    with tempfile.TemporaryDirectory() as scratch:
+        source = Path(scratch, "source")
+        export_source(commit, source)
+        done = run_python(f"{build}:{source}/sdk/python", ROOT / "tests" / "upgrades" / "declared_surface.py")
+        assert done.returncode == 0, done.stderr
+        found = {
+            "declared": {*done.stdout.splitlines(), *documented(source)},
+            "observed": {*observed(build, Path(scratch))},
+        }
+    for kind, lines in found.items():
+        with (RELEASES / commit / f"surface-{kind}.txt").open("x") as file:
+            file.writelines(f"{line}\n" for line in sorted(lines))
+
+
+if __name__ == "__main__":
+    record(sys.argv[1])

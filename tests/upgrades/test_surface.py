@@ -1,0 +1,50 @@
+"""Nothing that a release offered may disappear. Keep it as an alias in fencepost/deprecated.py; never edit a snapshot."""
+
+import pytest
+
+from tests.rigs.processes import ROOT
+from tests.upgrades.declared_surface import declared
+from tests.upgrades.surface import RELEASES, documented, observed
+
+
+def snapshot(release, kind):
+    return set((RELEASES / release / f"surface-{kind}.txt").read_text().splitlines())
+
+
+def assert_complete(kind, current):
+    releases = [folder.name for folder in RELEASES.iterdir() if folder.is_dir()]
+    # `FIELD=VALUE` is still valid if the field is no longer restricted to a list of values.
+    unrestricted = current - {line.partition("=")[0] for line in current if "=" in line}
+    missing = [
+        f"{release}: {line}"
+        for release in releases
+        for line in sorted(snapshot(release, kind) - current)
+        if line.partition("=")[0] not in unrestricted
+    ]
+    assert not missing, "\n".join(missing)
+
+
+def test_every_declared_interface_of_every_release_exists():
+    assert_complete("declared", {*declared(), *documented(ROOT)})
+
+
+@pytest.mark.host
+@pytest.mark.processes
+@pytest.mark.timeout(300)
+def test_a_running_cluster_produces_everything_that_every_release_did(tmp_path):
+    assert_complete("observed", set(observed(ROOT, tmp_path)))
+
+
+@pytest.mark.parametrize(
+    ("kind", "removed"),
+    [
+        ("declared", "config voter.timing.tick_s"),
+        ("observed", "cli attest .* exit 0"),
+        ("observed", "cli unknown .*superseded"),
+        ("observed", "stdin .*attest-incarnation.* done"),
+        ("observed", "stdin .*more.command"),
+    ],
+)
+def test_the_check_detects_what_release_3f39708_removed(kind, removed):
+    with pytest.raises(AssertionError, match=f"052dd86: {removed}"):
+        assert_complete(kind, snapshot("3f39708", kind))
