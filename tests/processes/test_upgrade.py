@@ -31,7 +31,8 @@ sign_with = []
 [[schedule]]
 namespace = "test"
 name = "hook"
-every = "1s"
+cron = "* * * * * *"
+timezone = "Asia/Tokyo"
 webhook = {{ endpoint = "receiver" }}
 """
 MANUAL = """
@@ -187,6 +188,20 @@ def upgrade_voters(cluster):
         wait_for(f"versions {versions}", lambda versions=versions: cluster.versions() == versions)
 
 
+def use_existing_features(cluster, name):
+    """Check that requests which the old release supports do not wait for the new cluster version."""
+    schedule = f"test/{name}"
+    definition = MANUAL.format(name=name, target='timezone = "Europe/Berlin"\ncommand.argv = ["false"]')
+    cluster.apply(definition)
+    cluster.run("backfill", schedule, "--from", "2024-02-01T00:00:00Z", "--to", "2024-03-01T00:00:00Z")
+    (run,) = cluster.runs("--schedule", schedule, "--state", "Failed")
+    cluster.run("rerun", run["run_id"])
+    cluster.run("disable", schedule)
+    cluster.apply(definition.replace("0 0 29", "0 1 29"))
+    cluster.run("enable", schedule)
+    cluster.run("delete", schedule)
+
+
 def test_rolling_upgrade_with_the_worker_first(tmp_path):
     with under_load(tmp_path) as cluster:
         cluster.restart("worker", ROOT)
@@ -218,11 +233,13 @@ def test_rolling_upgrade_with_the_voters_first(tmp_path):
 def test_rollback_before_the_last_voter(tmp_path):
     with under_load(tmp_path) as cluster:
         cluster.restart("node1", ROOT, from_snapshot=True)  # sent by an old leader
+        use_existing_features(cluster, "old-owner")
         cluster.restart("node2", ROOT)
         cluster.restart("worker", ROOT)
         cluster.restart("node3", cluster.old, from_snapshot=True)  # sent by a new leader
         assert cluster.versions() == (1, [1, 2, 2])
         assert "An upgrade is under way" in cluster.told("status").stdout
+        use_existing_features(cluster, "new-owner")
 
         (tmp_path / "put.toml").write_text(NEW_FEATURE)
         refused = cluster.told("apply", "-f", str(tmp_path / "put.toml"), patience_s=2)
