@@ -44,11 +44,11 @@ def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
 
 def _userinfo(file: TomlFile, path: Path) -> str:
     try:
-        text = read_secret(path)
+        text = read_secret(path).removeprefix("\ufeff").strip()
     except (Refused, ValueError) as fault:
         raise file.mistake(("proxy", "credential"), f"proxy.credential: {fault}") from None
     if re.fullmatch(r"[!-~]+:[ -~]*", text) is None:
-        problem = f"proxy.credential: {path} must contain one line, USER:PASSWORD, in ASCII without a byte order mark"
+        problem = f"proxy.credential: {path} must contain one line, USER:PASSWORD, in ASCII"
         raise file.mistake(("proxy", "credential"), problem)
     user, _, password = text.partition(":")
     return f"{quote(user, safe='')}:{quote(password, safe='')}@"

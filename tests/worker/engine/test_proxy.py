@@ -18,6 +18,7 @@ from fencepost.worker.engine.remote import RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook import WebhookEngine
 from tests.rigs.commands import HostClock
+from tests.rigs.processes import Cluster, running_cluster
 from tests.rigs.receiver import LOOPBACK, Receiver, delivery, keep_secret, sent
 from tests.rigs.remote_engines import job
 
@@ -167,3 +168,25 @@ def test_invalid_settings_are_rejected_without_revealing_the_password(tmp_path, 
 def test_a_wildcard_matches_whole_labels():
     hosts = ["A.example.com.", "a.b.example.com", "example.com", "badexample.com", "a.example.com.test"]
     assert [host for host in hosts if matches(host, ["*.example.com"])] == hosts[:2]
+
+
+@pytest.mark.host
+@pytest.mark.processes
+async def test_a_real_worker_sends_a_get_webhook_through_the_proxy(tmp_path, tinyproxy, destination):
+    cluster = Cluster(tmp_path, voters=1)
+    keep_secret(cluster.dir, "proxy", "worker:hunter2 \r\n")
+    config = cluster.dir / "worker.toml"
+    config.write_text(
+        f'{config.read_text()}\n[proxy]\n{tinyproxy}credential = "secrets/demo/proxy"\nhosts = ["localhost"]'
+    )
+    async with destination("http") as (server, peers):
+        with running_cluster(tmp_path, made=cluster):
+            cluster.apply(
+                f'[[endpoint]]\nnamespace = "a"\nname = "app"\nurl = "http://localhost:{server.port}/cron"\n'
+                'sign_with = []\n[[schedule]]\nnamespace = "a"\nname = "get"\ncron = "0 0 29 2 *"\n'
+                'webhook = { endpoint = "app", method = "GET" }'
+            )
+            done = await asyncio.to_thread(cluster.call, "trigger", "a/get", "--wait")
+            assert done.returncode == 0, done.stderr
+            assert 'method = "GET"' in cluster.told("show", "a/get").stdout
+    assert (peers, server.received[0].line.split()[:2]) == (["127.0.0.2"], ["GET", "/cron"])
