@@ -1,4 +1,4 @@
-"""The three outcomes of a proposal (docs/design/architecture.md, What a caller gets), and the errors that end a start or the process.
+"""The three outcomes of a proposal (docs/reference/run-states.md, Outcomes of a request), and the errors that end a start or the process.
 
 A write that has begun must succeed or end the process (`must_succeed`): memory never leads the disk, and a failed fsync is
 never tried again.

@@ -1,4 +1,4 @@
-"""How a command ends: the exit codes (docs/design/architecture.md, What a caller gets), and the errors that lead to them."""
+"""How a command ends: the exit codes (docs/reference/run-states.md, Outcomes of a request), and the errors that lead to them."""
 
 import errno
 from collections.abc import Mapping, Sequence

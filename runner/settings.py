@@ -1,4 +1,4 @@
-"""Every length of time that the owner keeps, in seconds (docs/design/architecture.md, Deadlines)."""
+"""Every length of time that the owner keeps, in seconds (docs/design/failover.md, Deadlines)."""
 
 from dataclasses import dataclass
 

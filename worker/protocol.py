@@ -1,4 +1,4 @@
-"""The messages between a worker and the owner, over the admission listener (docs/design/architecture.md, On the wire).
+"""The messages between a worker and the owner, over the admission listener (docs/reference/http-api.md).
 
 Bodies are msgspec structs, as JSON by default and as msgpack by `Content-Type: application/msgpack`. Every changing
 request is a list of at most `MAX_ITEMS` items with one `Answer` per item, in order. All instants are integers in

@@ -1,1 +1,1 @@
-"""What workers may ask of the owner: polls, permits, reports, fences (docs/design/architecture.md, On the wire)."""
+"""What workers may ask of the owner: polls, permits, reports, fences (docs/reference/http-api.md)."""

@@ -1,4 +1,4 @@
-"""The failure detector: which open attempts the owner fences or declares lost. Pure (docs/design/architecture.md, Deadlines).
+"""The failure detector: which open attempts the owner fences or declares lost. Pure (docs/design/failover.md, Deadlines).
 
 If so many workers fall silent at once that the owner is the likelier cause, leadership moves instead (`fell_together`).
 """

@@ -1,4 +1,4 @@
-"""The tables that pages print from the code: `python -m tests.house.design_tables` renews them."""
+"""Generate the state and permission tables in the manual: `python -m tests.house.design_tables`."""
 
 import re
 from collections.abc import Iterable
@@ -10,8 +10,10 @@ from fencepost.runner.checkpoint.states import attempt, attempt_commands, run
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Reason
 
 DOCS = Path(__file__).parents[2] / "docs"
-PAGE = DOCS / "design" / "architecture.md"
-PAGES = {PAGE: ["attempts", "runs"], DOCS / "reference" / "authentication.md": ["access"]}
+PAGES = {
+    DOCS / "design" / "state-machines.md": ["attempts", "runs"],
+    DOCS / "reference" / "authentication.md": ["access"],
+}
 """The tables of each page."""
 TABLE = re.compile(r"(<!-- printed: (\w+) -->\n).*?(?=<!-- end -->)", re.DOTALL)
 
@@ -33,7 +35,7 @@ def attempts() -> str:
         for state, to in pairs
         if (state, to) in attempt.MOVES
     )
-    return _table(("command", "attempt is", "becomes", "unless"), lines)
+    return _table(("Command", "From", "To", "Unless"), lines)
 
 
 def runs() -> str:
@@ -44,7 +46,7 @@ def runs() -> str:
         for state, to in pairs
         if (state, to) in run.MOVES
     )
-    return _table(("command", "run is", "becomes"), lines)
+    return _table(("Command", "From", "To"), lines)
 
 
 def access() -> str:
@@ -64,7 +66,7 @@ def _outcome(state: State | None, row: attempt.Row) -> tuple[str, str]:
         case attempt.Move(to, unless):
             return _becomes(state, to), _words(unless)
         case attempt.Regrant(unless):
-            return "unchanged: told of the same permit", _words(unless)
+            return "unchanged: returns the same permit", _words(unless)
         case attempt.Answer(Denied(reason)):
             return f"unchanged: denied, `{reason.value}`", ""
         case attempt.Answer():

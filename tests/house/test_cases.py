@@ -1,25 +1,16 @@
-"""The table of cases is true: every case taken up has tests, and the tests that it names exist."""
+"""Every regression case in behaviour.md lists tests that exist."""
 
 import re
 from pathlib import Path
 
-CASES = Path(__file__).parent
+TESTS = Path(__file__).parents[1]
 
 
-def rows() -> dict[str, list[tuple[str, str]]]:
-    """Return file and name of each test, by case."""
-    lines = [line.split("|") for line in (CASES / "cases.md").read_text().splitlines() if line.startswith("| C")]
-    return {cells[1].strip(): re.findall(r"`([a-z_/]+\.py)::(\w+)`", cells[3]) for cells in lines}
-
-
-def test_every_case_taken_up_has_a_row_and_every_row_a_case() -> None:
-    told = re.findall(r"^\*\*(C\d+)\*\*", (CASES / "behaviour.md").read_text(), re.MULTILINE)
-    assert sorted(told) == sorted(rows())
-
-
-def test_every_test_that_a_row_names_exists() -> None:
-    for case, tests in rows().items():
-        assert tests, f"{case} names no test"
+def test_every_case_lists_existing_tests():
+    cases = (TESTS / "house" / "behaviour.md").read_text().split("\n### ")[1:]
+    assert cases
+    for case in cases:
+        tests = re.findall(r"`([\w/]+\.py)::(\w+)`", case)
+        assert tests, case
         for file, name in tests:
-            text = (CASES.parent / file).read_text()
-            assert re.search(rf"^(async )?def {name}\(", text, re.MULTILINE), f"{case}: no {name} in {file}"
+            assert re.search(rf"^(async )?def {name}\(", (TESTS / file).read_text(), re.MULTILINE), (file, name)

@@ -1,4 +1,4 @@
-"""`docs/design/architecture.md`, the tables of other pages and the glossary say what the code says."""
+"""Generated tables, documented deadlines and the glossary match the code."""
 
 import re
 from itertools import chain
@@ -7,7 +7,7 @@ from pathlib import Path
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.runner.settings import Timing as OwnerTiming
 from fencepost.worker.timing import Timing as WorkerTiming
-from tests.house.design_tables import PAGE, PAGES, TABLE, renewed
+from tests.house.design_tables import DOCS, PAGES, TABLE, renewed
 
 GLOSSARY = Path(__file__).parents[2] / "docs" / "reference" / "glossary.md"
 
@@ -20,7 +20,7 @@ def test_the_printed_tables_are_those_of_the_code() -> None:
 
 
 def test_a_deadline_has_the_default_that_the_page_states() -> None:
-    stated = re.findall(r"^\| `(\w+_s)` \| ([\d.]+) s \|", PAGE.read_text(), re.MULTILINE)
+    stated = re.findall(r"^\| `(\w+_s)` \| ([\d.]+) s \|", (DOCS / "design" / "failover.md").read_text(), re.MULTILINE)
     assert len(stated) >= 10
     for key, default in stated:
         parts = [part for part in (RaftTiming(), OwnerTiming(), WorkerTiming()) if hasattr(part, key)]

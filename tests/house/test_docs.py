@@ -24,19 +24,13 @@ def test_the_vector_of_the_semantics_page() -> None:
     assert ids.idempotency_key(rows["schedule_id"], rows["occurrence"]) == rows["idempotency key"]
 
 
-def test_every_test_that_the_feature_status_names_exists() -> None:
-    text = (ROOT / "docs" / "reference" / "limitations.md").read_text()
-    cells = [line.rsplit("|", 2)[1] for line in text.splitlines() if line.startswith("| ")]
-    named = [path for cell in cells for path in re.findall(r"`(\w+/[^`]*)`", cell)]
-    assert named
-    assert not [path for path in named if not (ROOT / "tests" / path).exists()]
-
-
-def test_every_shipped_row_names_a_test() -> None:
-    text = (ROOT / "docs" / "reference" / "limitations.md").read_text()
-    rows = [line for line in text.splitlines() if re.search(r"\| shipped\b", line)]
+def test_every_guarantee_in_the_coverage_table_lists_existing_tests():
+    rows = re.findall(r"^\| (?!Guarantee )(.+?) \|(.*)\|$", (ROOT / "tests" / "coverage.md").read_text(), re.MULTILINE)
     assert rows
-    assert not [row for row in rows if "`" not in row.rsplit("|", 2)[1] and "by hand" not in row]
+    for guarantee, cell in rows:
+        paths = re.findall(r"`([^`]+)`", cell)
+        assert paths, guarantee
+        assert [path for path in paths if not (ROOT / "tests" / path).exists()] == []
 
 
 def test_every_package_has_its_page() -> None:

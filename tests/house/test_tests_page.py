@@ -1,4 +1,4 @@
-"""`tests/README.md`: every folder has its row, and the lines to copy are run."""
+"""`tests/README.md`: every package is listed, and the examples pass."""
 
 import re
 import shutil
@@ -12,21 +12,25 @@ TESTS = Path(__file__).parents[1]
 PAGE = (TESTS / "README.md").read_text()
 
 
-def test_every_room_of_the_product_has_its_folder_and_its_row() -> None:
+def test_every_subpackage_has_tests_and_a_row() -> None:
     rows = "\n".join(line for line in PAGE.splitlines() if line.startswith("| "))
-    rooms = {
-        f"{package}/{room.name}"
+    subpackages = {
+        f"{package}/{subpackage.name}"
         for package in ("cluster", "runner", "worker", "fencepost")
-        for room in (TESTS.parent / package).iterdir()
-        if (room / "__init__.py").exists() and not room.is_symlink()
+        for subpackage in (TESTS.parent / package).iterdir()
+        if (subpackage / "__init__.py").exists() and not subpackage.is_symlink()
     }
-    assert len(rooms) > 15
-    assert not [room for room in rooms if f"`{room}`" not in rows or not list((TESTS / room).glob("test_*.py"))]
+    assert len(subpackages) > 15
+    assert not [
+        subpackage
+        for subpackage in subpackages
+        if f"`{subpackage}`" not in rows or not list((TESTS / subpackage).glob("test_*.py"))
+    ]
 
 
 @pytest.mark.host
 @pytest.mark.processes
-def test_the_lines_to_copy_are_tests_that_pass(tmp_path: Path) -> None:
+def test_examples_pass(tmp_path: Path) -> None:
     blocks = re.findall(r"^```python\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
     for number, block in enumerate(blocks):
         (tmp_path / f"test_{number}.py").write_text(block)

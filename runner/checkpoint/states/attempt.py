@@ -1,4 +1,4 @@
-"""The state machine of an attempt: its moves, their guards and their effects (docs/design/architecture.md, Attempts).
+"""The state machine of an attempt: its moves, their guards and their effects (docs/design/state-machines.md, Attempts).
 
 `MOVES` is the truth. `step` refuses a pair that is not in it, and names the state. A command that was recorded before
 gets the answer that it got before, whatever the table says of it now.

@@ -1,4 +1,4 @@
-"""The request bodies of the management listener, as JSON (docs/design/architecture.md, On the wire).
+"""The request bodies of the management listener, as JSON (docs/reference/http-api.md).
 
 A schedule is written as in its file, with lengths of time as numbers: `every_s`, `retention_s`, `jitter_ms`, `timeout_ms`
 in the command, `backoff_ms` and `max_ms` in `retry`, `window_s` in `catch_up`.

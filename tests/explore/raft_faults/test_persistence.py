@@ -1,4 +1,4 @@
-"""The persistence cases of house/behaviour.md that no other test is the shape of; house/cases.md lists them all."""
+"""The persistence cases of house/behaviour.md that no other test is the shape of."""
 
 import hashlib
 import sqlite3

@@ -1,4 +1,4 @@
-"""What must hold in every state (docs/design/architecture.md, Invariants), judged by what engines saw and who was told what.
+"""What must hold in every state (docs/design/guarantees.md, Invariants), judged by what engines saw and who was told what.
 
 The checkpoint's own rows are read for what it claims; whether a claim is true is never asked of it.
 """

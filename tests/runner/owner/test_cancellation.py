@@ -1,6 +1,6 @@
 """The cancellation cases of house/behaviour.md, on virtual time: the real runner, and a worker that speaks the real protocol.
 
-What is about processes of a host is tested with processes; the table in house/cases.md says where.
+What is about processes of a host is tested with processes; house/behaviour.md lists those tests.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Most workers fall silent at once: leadership moves once, and only then is work lost (docs/design/architecture.md, Deadlines)."""
+"""Most workers fall silent at once: leadership moves once, and only then is work lost (docs/design/failover.md, Deadlines)."""
 
 import asyncio
 

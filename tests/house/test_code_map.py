@@ -1,4 +1,4 @@
-"""`CONTRIBUTING.md` answers with files and names that are there."""
+"""The code map in CONTRIBUTING.md refers to existing definitions."""
 
 import ast
 import re
@@ -22,14 +22,9 @@ def names_in(body: list[ast.stmt], above: str = "") -> set[str]:
     return found
 
 
-def test_every_name_stands_in_its_file() -> None:
+def test_every_entry_point_is_defined_in_its_file() -> None:
     named = re.findall(r"`([\w/]+\.py)::([\w.]+)`", PAGE)
+    assert len(named) >= 20
     assert not [
         f"{path}::{name}" for path, name in named if name not in names_in(ast.parse((ROOT / path).read_text()).body)
     ]
-
-
-def test_there_are_twenty_questions_and_each_is_answered_with_a_name() -> None:
-    rows = [line for line in PAGE.splitlines() if re.match(r"\| [A-Z]", line)]
-    assert len(rows) >= 20
-    assert not [row for row in rows if ".py::" not in row]
