@@ -22,6 +22,7 @@ from bench import (
     retained,
     schedules,
     soak,
+    task_starts,
     throughput,
     tls,
     waiting,
@@ -44,6 +45,7 @@ LONG_PARTS = (
     "soak",
     "retained",
     "waiting",
+    "task-starts",
 )
 
 
@@ -152,6 +154,9 @@ def _measure_long(wanted: Namespace, folder: Path) -> None:
     if "waiting" in parts:
         say("\n## Attempts that only wait")
         waiting.run(folder / "waiting", wanted.waiting, wanted.idle)
+    if "task-starts" in parts:
+        say(f"\n## Starting a task: median of {wanted.rounds} rounds")
+        task_starts.run(folder / "task-starts", wanted.rounds)
     if "schedules" in parts:
         say("\n## Many schedules: one pulse, and a takeover")
         schedules.run(folder, wanted.pulses)

@@ -1,7 +1,7 @@
 """One attempt on this worker: reserve, request the permit, consume it, submit, keep the receipt, observe, keep the result."""
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import dataclass
 
 from fencepost.log import get_logger
@@ -17,6 +17,7 @@ from fencepost.worker.engine.base import (
     Work,
     kept_of,
 )
+from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
 from fencepost.worker.frozen_target import NOT_ITS_OWN, target_digest
 from fencepost.worker.ledger.incarnation import Incarnation, draw_id
 from fencepost.worker.ledger.ledger import Key, Ledger
@@ -38,6 +39,7 @@ class InvocationContext:
     Attributes:
         changed: called after each step that made a report due.
         host: where this life runs, if that is known.
+        isolated_tasks: the names of the tasks that run in their own process.
     """
 
     life: Incarnation
@@ -49,6 +51,7 @@ class InvocationContext:
     timing: Timing
     changed: Callable[[], None]
     host: Host | None
+    isolated_tasks: Collection[str] = ()
 
 
 class Invocation:
@@ -62,6 +65,7 @@ class Invocation:
         self.key: Key = (claim.binding.run_id, claim.binding.attempt)
         self._claim = claim
         self.kind, self.pool = kind_of(claim.target), claim.binding.authority
+        self._is_isolated = is_isolated(claim, context.isolated_tasks)
         self._context = context
         self._reservation = draw_id(context.randomness)
         self._lock = asyncio.Lock()
@@ -72,12 +76,13 @@ class Invocation:
     def reservation(self) -> tuple[Key, Reserve]:
         """The ledger's command that notes the attempt; it has to be durable before `run` requests the permit."""
         claim = self._claim
-        return self.key, Reserve(claim.binding, self._reservation, self.kind, self._context.host, kept_of(claim))
+        kind, host = "command" if self._is_isolated else self.kind, self._context.host
+        return self.key, Reserve(claim.binding, self._reservation, kind, host, kept_of(claim), self._is_isolated)
 
     @property
     def outlives_worker(self) -> bool:
         """Whether its work goes on without this process (see `Watched`)."""
-        return self.kind in OUTLIVES_WORKER
+        return self._is_isolated or self.kind in OUTLIVES_WORKER
 
     async def run(self) -> None:
         """Carry the reserved attempt to its recorded end.
@@ -191,6 +196,7 @@ class Invocation:
         self._context.changed()
 
     async def _lost(self, why: str) -> None:
-        host = self._context.engine.prove(Trace(*self.key, execution_id=None, kind=self.kind))
+        kind = ISOLATED_TASK if self._is_isolated else self.kind
+        host = self._context.engine.prove(Trace(*self.key, execution_id=None, kind=kind))
         await self._context.ledger.step(*self.key, Lose(f"submission_unknown: {why}; {host.words}", host.alive))
         self._context.changed()

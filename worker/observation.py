@@ -88,7 +88,7 @@ class Resumed:
             changed: called after each step that made a report due.
         """
         self.key: Key = (row.binding.run_id, row.binding.attempt)
-        self.kind, self.pool = row.kind, row.binding.authority
+        self.kind, self.pool = "task" if row.isolated_task else row.kind, row.binding.authority
         self.outlives_worker = True
         self._work = work
         self._ledger = ledger

@@ -56,14 +56,14 @@ class Worker:
         pools: Collection[str] | None = None,
         serves: Collection[Kind] | None = None,
         tasks: Collection[TaskForm] = (),
+        isolated_tasks: Collection[str] = (),
         hands_over: bool = False,
         host: Host | None = None,
     ) -> None:
         """Take over an open ledger, whose worker this is; the caller closes it after `run`.
 
-        It takes as many attempts at once as it has `places` for: of `pools` that its credential is for, and of the kinds in
-        `serves` (None: all), with `tasks` as what it can call. When it is told to end, it waits for running work, or
-        `hands_over` what can go on to its next life. `host` is where it runs, if that is known.
+        It fills the slots in `places` with work from `pools` of the kinds in `serves` (None: all). At shutdown it waits
+        for running work, or with `hands_over` leaves work that can outlive it to the next incarnation.
 
         Raises:
             ValueError: there are not between 1 and `MAX_PLACES` places (a configuration fault: stops start-up).
@@ -101,7 +101,7 @@ class Worker:
         )
         self._lookout = Lookout(ledger, engine, host, changed=self._reporter.wake)
         self._context = InvocationContext(
-            life, ledger, engine, self._permits, clock, randomness, timing, changed=self._reporter.wake, host=host
+            life, ledger, engine, self._permits, clock, randomness, timing, self._reporter.wake, host, isolated_tasks
         )
 
     @property

@@ -15,8 +15,10 @@ from fencepost.config.files import load_worker
 from fencepost.log import ROOT, get_logger
 from fencepost.process.certificates import admission_of
 from fencepost.process.system import SystemClock
+from fencepost.process.task_engines import task_engines
 from fencepost.worker import errors
 from fencepost.worker.engine import host
+from fencepost.worker.engine.isolated_tasks import check_importable, isolated_names
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_copy
@@ -47,16 +49,20 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
         tasks = signatures(registered())
         if not tasks:
             raise Unfit("this program has no task: import the modules with `@task` before")
+        check_importable(tasks)
         ledger, folder = open_copy(settings.data_dir, credential=settings.name, clock=clock, randomness=randomness)
     except errors.Unfit as unfit:
         raise Unfit(str(unfit)) from unfit
     engine = TaskEngine(tasks, clock, folder)
     try:
-        async with admission_of(settings, folder.name, clock) as admission:
+        async with (
+            task_engines(tasks, engine, clock, folder) as engines,
+            admission_of(settings, folder.name, clock) as admission,
+        ):
             worker = Worker(
                 places=settings.places,
                 ledger=ledger,
-                engine=engine,
+                engine=engines,
                 admission=admission,
                 clock=clock,
                 randomness=randomness,
@@ -64,6 +70,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 pools=settings.pools,
                 serves=KINDS,
                 tasks=[each.form for each in tasks.values()],
+                isolated_tasks=isolated_names(tasks),
                 host=Host(host.machine(), host.boot_id()),
             )
             _log.info(

@@ -17,9 +17,10 @@ from fencepost.process.shutdown import end_now, on_signal, or_end_now, report
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.process.task_modules import found_tasks
 from fencepost.worker import errors
-from fencepost.worker.engine import cgroup, host
+from fencepost.worker.engine import cgroup, forks, host
 from fencepost.worker.engine.command import CommandEngine
-from fencepost.worker.engine.engines import Engines
+from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
+from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable
 from fencepost.worker.engine.remote import Pace, RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import Signature
@@ -27,7 +28,7 @@ from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.copies import open_copy
-from fencepost.worker.ledger.file import legacy_lineage
+from fencepost.worker.ledger.file import LOCK, legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.places import KINDS
@@ -54,7 +55,6 @@ def run(
     """
     if not structlog.is_configured():  # under manage.py, the project may have configured it
         log_to_stderr(worker=config.name)
-    collect_rarely()
     make_room(config.places, KINDS if config.serves is None else config.serves)
     may_run_as(config.users)
     here = Host(host.machine(), host.boot_id(), _own_cgroup() if own_cgroup else None)
@@ -64,9 +64,13 @@ def run(
         lineage = None if config.copies else legacy_lineage(config.data_dir)
         if lineage is not None and not asyncio.run(await_migrated_voters(config, lineage, clock)):
             return 0
+        check_importable(tasks)
         ledger, folder = _opened(config, clock, randomness)
     except errors.Unfit as unfit:
         raise Unfit(str(unfit)) from unfit
+    if not tasks:  # user code may rely on the collector to close connections and files
+        collect_rarely()
+    forks.reset_signals_in_children()
     try:
         hands_over = hands_over and os.getpid() != 1
         asyncio.run(_work(config, ledger, folder, tasks, here, clock, randomness, hands_over=hands_over))
@@ -112,10 +116,15 @@ async def _work(
             RemoteEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock, pace=pace) as remote,
             admission_of(config, folder.name if config.copies else "", clock) as admission,
         ):
+            isolated = IsolatedTaskEngine(tasks, commands, clock, folder, folder / LOCK if config.copies else None)
             worker = Worker(
                 places=config.places,
                 ledger=ledger,
-                engine=Engines(commands, {"webhook": webhooks, "task": calls, "remote": remote}),
+                engine=Engines(
+                    commands,
+                    {"webhook": webhooks, "task": calls, "remote": remote, ISOLATED_TASK: isolated},
+                    isolated.names,
+                ),
                 admission=admission,
                 clock=clock,
                 randomness=randomness,
@@ -123,6 +132,7 @@ async def _work(
                 pools=config.pools,
                 serves=config.serves,
                 tasks=[each.form for each in tasks.values()],
+                isolated_tasks=isolated.names,
                 hands_over=hands_over,
                 host=here,
             )

@@ -1,15 +1,21 @@
 """The engines of one worker behind one contract: each kind of target has its own."""
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from typing import Final
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import Engine, HostEngine, Proof, Trace, Work
 from fencepost.worker.outcome import Outcome
-from fencepost.worker.places import Kind
-from fencepost.worker.protocol import Claim, StreamName, kind_of
+from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 
+ISOLATED_TASK: Final = "isolated_task"
+"""The engine name for tasks with `isolation="process"`. To the owner, and for slots, their kind is `task`."""
 _STRANGE: Final = "this program does not know work of this kind: start the newer one that launched it"
+
+
+def is_isolated(claim: Claim, isolated_tasks: Collection[str]) -> bool:
+    """Return whether a claim calls one of the named tasks."""
+    return isinstance(claim.target, TaskTarget) and claim.target.task in isolated_tasks
 
 
 class Engines:
@@ -18,14 +24,18 @@ class Engines:
     Commands alone keep something on this host. So what a worker asks of its host is asked of their engine.
     """
 
-    def __init__(self, commands: HostEngine, others: Mapping[Kind, Engine]) -> None:
+    def __init__(
+        self, commands: HostEngine, others: Mapping[str, Engine], isolated_tasks: Collection[str] = ()
+    ) -> None:
         """Take over the engine of commands, and one for each other kind; the caller closes them."""
         self._host = commands
+        self._isolated_tasks = isolated_tasks
         self._engines = dict[str, Engine]([*others.items(), ("command", commands)])
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
         """Start the work of a claim by the engine of its kind (see `base.Engine`)."""
-        return await self._engines[kind_of(claim.target)].submit(capability, claim)
+        kind = ISOLATED_TASK if is_isolated(claim, self._isolated_tasks) else kind_of(claim.target)
+        return await self._engines[kind].submit(capability, claim)
 
     def reattach(self, trace: Trace) -> Work | None:
         """Take up the work of an earlier life, where its engine can (see `base.Engine`)."""

@@ -16,7 +16,7 @@ from typing import Final, Protocol, Self
 
 import msgspec
 
-from fencepost.worker.engine import host
+from fencepost.worker.engine import forks, host
 from fencepost.worker.engine.record import RECORD_BYTES, STOP, Limits, Record, whole
 
 _NURSERY: Final = (
@@ -260,7 +260,7 @@ class Keepers:
             done.callback(os.close, file)
             undo.callback(os.unlink, name)
             os.posix_fallocate(file, 0, RECORD_BYTES)
-            ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+            ours, theirs = _socket_pair()
             done.callback(theirs.close)
             undo.callback(ours.close)
             ours.setblocking(False)  # noqa: FBT003 - it takes no name
@@ -286,7 +286,7 @@ class Keepers:
 
     def _started(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         """Start a nursery. Raises OSError."""
-        ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+        ours, theirs = _socket_pair()
         ours.setblocking(False)  # noqa: FBT003 - it takes no name
         words = [_ROOT, str(theirs.fileno()), json.dumps(astuple(self._limits)), str(_OPEN_FILES)]
         try:
@@ -310,9 +310,19 @@ class Keepers:
         """Let the nursery end; its keepers go on."""
         if self._nursery is not None:
             process, way = self._nursery
+            with suppress(OSError):
+                way.shutdown(socket.SHUT_RDWR)  # works even if a child forked by C code holds a duplicate
             way.close()
             process.wait()
             self._nursery = None
+
+
+def _socket_pair() -> tuple[socket.socket, socket.socket]:
+    """Return connected sockets that forked children do not keep open: each side detects the other's exit by EOF."""
+    pair = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
+    for each in pair:
+        forks.close_in_children(each, socket.socket.close)
+    return pair
 
 
 def read(path: Path) -> Record | None:

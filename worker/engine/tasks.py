@@ -11,8 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-import structlog
-
+from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import instrumentation
 from fencepost.worker.engine.base import NotNow, Proof, Refused, Trace
@@ -36,7 +35,7 @@ _FIRST_POLL_S: Final = 0.001
 _MAX_POLL_S: Final = 0.25
 _NOT_CALLED: Final = "the attempt was stopped, or its permit expired, before the task was called"
 
-_log = structlog.get_logger("worker.tasks")
+_log = get_logger("worker.tasks")
 
 
 class TaskEngine:

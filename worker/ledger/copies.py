@@ -36,4 +36,4 @@ def open_copy(data_dir: Path, *, credential: str, clock: Clock, randomness: Rand
 
 
 def _open(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger:
-    return Ledger.open(folder, worker=f"{credential}/{folder.name}", clock=clock, randomness=randomness)
+    return Ledger.open(folder, worker=f"{credential}/{folder.name}", clock=clock, randomness=randomness, is_copy=True)

@@ -5,6 +5,7 @@ from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import ENDS_WITH_WORKER, LIVES_ON_HOST, Engine, HostEngine, Trace, Work
+from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import End, KeepReceipt, LedgerRow, Lose, RowState
@@ -108,7 +109,7 @@ def trace_of(row: LedgerRow) -> Trace:
         run_id=row.binding.run_id,
         attempt=row.binding.attempt,
         execution_id=row.receipt.execution_id if row.receipt is not None else None,
-        kind=row.kind,
+        kind=ISOLATED_TASK if row.isolated_task else row.kind,
         claim=row.claim,
         consumed_ms=row.consumed_ms,
     )

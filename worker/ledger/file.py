@@ -44,6 +44,13 @@ _SCHEMA: Final = (
     "CREATE INDEX lost ON attempt (run_id, attempt) WHERE state = 'lost'",
 )
 
+LOCK: Final = "lock"
+_LOCKS: Final = ((LOCK, fcntl.LOCK_EX),)
+_COPY_LOCKS: Final = (("copy.lock", fcntl.LOCK_EX), (LOCK, fcntl.LOCK_SH))
+"""A copy shares `LOCK` with its isolated tasks, so that version 0.1 skips the ledger while one of them runs.
+
+An embedded worker of that version would report every unfinished task in the ledger as dead.
+"""
 COLUMNS: Final = "run_id, attempt, state, answered_ms, body, sum"
 _SEALED: Final = "SELECT name, value FROM ledger WHERE name != 'sum' ORDER BY name"
 
@@ -59,7 +66,7 @@ class Opened:
     """A file that this process alone uses, and what it says of itself.
 
     Attributes:
-        lock: handle of the folder's lock; closing it lets others in.
+        locks: descriptors that lock the folder until they are closed.
         ledger_id: drawn when the file was made.
         life: how often it was opened, this time included.
         unanswered: the rows whose last report was not finally answered, by run and attempt (run ids grow with time).
@@ -68,7 +75,7 @@ class Opened:
     """
 
     db: sqlite3.Connection
-    lock: int
+    locks: Sequence[int]
     ledger_id: str
     life: int
     lineage: Lineage
@@ -77,17 +84,19 @@ class Opened:
     answered: int
 
 
-def open_file(data_dir: Path, worker: str, randomness: Randomness) -> Opened:
+def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> Opened:
     """Open the ledger of a data directory, or make it. Raises Unfit, as `Ledger.open` does."""
     path = data_dir / "ledger.db"
-    lock = _lock(data_dir)
     with ExitStack() as undoing:
-        undoing.callback(os.close, lock)
+        locks = []
+        for name, mode in _COPY_LOCKS if is_copy else _LOCKS:
+            locks.append(_lock(data_dir, name, mode))
+            undoing.callback(os.close, locks[-1])
         try:
             _inspect(path, worker)
             _make_private(path)
             db = undoing.enter_context(closing(sqlite3.connect(path, isolation_level=None)))
-            opened = _prepare(db, lock, worker, randomness)
+            opened = _prepare(db, locks, worker, randomness)
             _sync_folder(data_dir)
         except msgspec.ValidationError as fault:
             raise Unfit(
@@ -106,7 +115,7 @@ def legacy_lineage(data_dir: Path) -> Lineage | None:
     # `open_file` reports a ledger that cannot be read.
     with suppress(sqlite3.Error, OSError, ValueError), ExitStack() as held:
         if path.exists():
-            held.callback(os.close, _lock(data_dir))
+            held.callback(os.close, _lock(data_dir, LOCK, fcntl.LOCK_EX))
             db = held.enter_context(_read_only(path))
             if 0 < db.execute("PRAGMA user_version").fetchone()[0] < FORMAT:
                 values = dict(db.execute("SELECT name, value FROM ledger"))
@@ -160,15 +169,15 @@ def _row_sum(run_id: str, attempt: int, state: str, answered_ms: int | None, bod
     return crc32(body.encode(errors="replace"), crc32(of.encode(errors="replace")))
 
 
-def _lock(data_dir: Path) -> int:
+def _lock(data_dir: Path, name: str, mode: int) -> int:
     """Take the lock of a data directory, which is made (mode 0700) if only it is missing, not its parent."""
     try:
         data_dir.mkdir(mode=0o700, exist_ok=True)
-        lock = os.open(data_dir / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        lock = os.open(data_dir / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as fault:
         raise Unfit(f"data_dir {data_dir} cannot be used: {fault.strerror}") from fault
     try:
-        fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        fcntl.flock(lock, mode | fcntl.LOCK_NB)
     except OSError as fault:
         os.close(lock)
         raise Unfit(f"data_dir {data_dir} is in use by another process: stop that one first") from fault
@@ -224,7 +233,7 @@ def _inspect(path: Path, worker: str) -> None:
             )
 
 
-def _prepare(db: sqlite3.Connection, lock: int, worker: str, randomness: Randomness) -> Opened:
+def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomness: Randomness) -> Opened:
     """Set the connection to sync every commit, and make the tables if there are none."""
     db.execute("PRAGMA journal_mode = WAL")
     db.execute("PRAGMA synchronous = FULL")
@@ -251,7 +260,7 @@ def _prepare(db: sqlite3.Connection, lock: int, worker: str, randomness: Randomn
     (answered,) = db.execute("SELECT COUNT(*) FROM attempt WHERE answered_ms IS NOT NULL").fetchone()
     db.execute("COMMIT")
     lineage = Lineage(said["cluster_id"], int(said["generation"]))
-    return Opened(db, lock, said["id"], int(said["life"]), lineage, unanswered, lost, answered)
+    return Opened(db, locks, said["id"], int(said["life"]), lineage, unanswered, lost, answered)
 
 
 def _sync_folder(folder: Path) -> None:

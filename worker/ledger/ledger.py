@@ -16,6 +16,7 @@ from typing import Final, Self
 import msgspec
 
 from fencepost.worker.capability import MINT, LaunchCapability
+from fencepost.worker.engine import forks
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.file import COLUMNS, Opened, open_file, seal, sound, stored
 from fencepost.worker.ledger.lineage import Lineage
@@ -51,7 +52,8 @@ class Ledger:
         self.lineage = file.lineage
         self.answered = file.answered
         self._db = file.db
-        self._lock = file.lock
+        self._locks = list(file.locks)
+        forks.close_in_children(self, Ledger._close_locks)
         self._clock = clock
         self._unanswered = {(row.binding.run_id, row.binding.attempt): row for row in file.unanswered}
         self._lost = {(row.binding.run_id, row.binding.attempt): row for row in file.lost}
@@ -59,21 +61,24 @@ class Ledger:
         self._followers: list[set[Key]] = []
 
     @classmethod
-    def open(cls, data_dir: Path, *, worker: str, clock: Clock, randomness: Randomness) -> Self:
+    def open(cls, data_dir: Path, *, worker: str, clock: Clock, randomness: Randomness, is_copy: bool = False) -> Self:
         """Open the ledger of a data directory, or make it.
 
         Raises:
             Unfit: the directory cannot be used, another process uses it, or the ledger is another worker's, of a
                 newer format, or not a ledger; nothing in it was changed.
         """
-        return cls(open_file(data_dir, worker, randomness), clock, worker)
+        return cls(open_file(data_dir, worker, randomness, is_copy=is_copy), clock, worker)
 
     def close(self, *, keep_lock: bool = False) -> None:
         """Close the file and let go of the lock, or keep that until this process has ended. Idempotent."""
         self._db.close()
-        if self._lock >= 0 and not keep_lock:
-            os.close(self._lock)
-            self._lock = -1
+        if not keep_lock:
+            self._close_locks()
+
+    def _close_locks(self) -> None:
+        while self._locks:
+            os.close(self._locks.pop())
 
     def row(self, run_id: str, attempt: int) -> LedgerRow | None:
         """Return one row, or None: then this ledger proves nothing of that attempt."""

@@ -49,6 +49,8 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         quiet: the host proved that nothing of it is alive, nor can begin.
         answer: the final answer to its last report, None while that is still repeated.
         answered_ms: when that came, or when the owner was last asked whether it still keeps the run.
+        isolated_task: the work is a task under a keeper. Its `kind` is `command`, so that version 0.1, which ignores
+            this field, resumes it instead of reporting it dead.
     """
 
     binding: Binding
@@ -70,6 +72,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
     quiet: bool = False
     answer: str | None = None
     answered_ms: int | None = None
+    isolated_task: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +84,7 @@ class Reserve:
     kind: KindName = "command"
     host: Host | None = None
     claim: Claim | None = None
+    isolated_task: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +245,7 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
             kind=command.kind,
             host=command.host,
             claim=command.claim,
+            isolated_task=command.isolated_task,
         )
         return fresh, Done()
     # News of what is lost waits for the answer to what was said of it before, which would pass for an answer to the news.

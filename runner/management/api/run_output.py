@@ -17,6 +17,7 @@ from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.reads import visible_run
 from fencepost.runner.management.api.replies import answered, unavailable
 from fencepost.runner.management.api.request_kinds import ReadOutput
+from fencepost.runner.management.forms.explain import has_keeper
 from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.output_requests import NotRead
 from fencepost.worker.protocol import LARGEST, StreamName
@@ -96,14 +97,19 @@ async def output(node: Member, owner: Owner, wanted: ReadOutput, principal: Prin
 def _attempt(db: sqlite3.Connection, wanted: ReadOutput, principal: Principal) -> Attempt:
     """Return the attempt that is meant: the newest one, unless one is named."""
     run = visible_run(db, principal, wanted.run_id)
-    if run.needs is not None:
-        what = "What a remote job writes stays with its engine"
-        if run.needs != REMOTE:
-            what = f"What task {run.needs} prints goes where its program logs"
-        raise Problem(409, "Conflict", f"{what}; `fencepost show` has what it told at its end.", "not_done")
+    if run.needs == REMOTE:
+        detail = "What a remote job writes stays with its engine; `fencepost show` has its result."
+        raise Problem(409, "Conflict", detail, "not_done")
     found = queries.attempts(db, wanted.run_id)
     launched = [each for each in found if each.token is not None and wanted.attempt in {None, each.n}]
     if not launched:
         which = "Nothing of this run was" if wanted.attempt is None else f"Attempt {wanted.attempt} of this run was not"
         raise Problem(409, "Conflict", f"{which} launched, so it wrote nothing.", "not_done")
-    return launched[-1]
+    attempt = launched[-1]
+    if run.needs is not None and attempt.execution_id is not None and not has_keeper(attempt):
+        detail = (
+            f"Task {run.needs} writes to its application's log, and `fencepost show` has its result."
+            ' Set isolation="process" on the task to capture its output.'
+        )
+        raise Problem(409, "Conflict", detail, "not_done")
+    return attempt

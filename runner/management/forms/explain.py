@@ -1,5 +1,6 @@
 """What is known of an uncertain run and what is not, in words that recovery staff can act on."""
 
+import re
 from collections.abc import Sequence
 from types import MappingProxyType
 from typing import Final
@@ -131,14 +132,19 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
 
     Of a command and a remote job such a life may still find the real end; of a function nobody can.
     """
-    is_call = run.needs not in {None, REMOTE}
+    is_call = run.needs not in {None, REMOTE} and not has_keeper(attempt)
     return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
 
 
 def _may_be_found_again(run: Run, attempt: Attempt) -> bool:
     """Return whether the next life of the worker can find the real end: of what goes on without it, and was not looked for yet."""
-    goes_on = run.needs == REMOTE or (run.needs is None and run.endpoint is None)
+    goes_on = run.needs == REMOTE or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
     return goes_on and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
+
+
+def has_keeper(attempt: Attempt) -> bool:
+    """Return whether the execution ID has the form BOOT/PID/START of a command or an isolated task."""
+    return re.fullmatch(r"[0-9a-f-]{36}/\d+/\d+", attempt.execution_id or "") is not None
 
 
 def _is_uncertain(attempt: Attempt) -> bool:

@@ -3,12 +3,12 @@
 from collections.abc import Collection
 from typing import Any
 
-from fencepost.runner.checkpoint.ops import Materialise
+from fencepost.runner.checkpoint.ops import Materialise, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import CallTrouble, trouble_of
-from fencepost.worker.protocol import Target, TaskTarget
+from fencepost.worker.protocol import Accept, Target, TaskTarget
 from fencepost.worker.task_form import Parameter, TaskForm
 from tests.rigs.live_management import LiveOwner, change, live_cluster, permitted
 from tests.rigs.management import TENANT, decoded
@@ -140,6 +140,8 @@ async def test_who_looks_for_what_a_function_printed_is_told_where_it_is() -> No
     owner, _, live = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [CALL]}, 1)
     run_id = await permitted(owner, live, "close", 2)
+    accept = Accept(run_id=run_id, attempt=1, incarnation="a4", ledger="l1", execution_id="process 7", started_ms=1)
+    live.commit(ReportOp("w1", accept))
     reply = await owner.ask("GET", f"/v1/runs/{run_id}/output")
     assert reply.status == 409
-    assert "goes where its program logs" in decoded(reply)["detail"]
+    assert "writes to its application's log" in decoded(reply)["detail"]

@@ -114,6 +114,13 @@ def test_of_a_function_whose_process_is_dead_no_report_is_awaited() -> None:
         assert "A report of its worker would still resolve it" in (other or "")
 
 
+def test_an_isolated_task_is_explained_like_a_command() -> None:
+    command, attempt = unknown()
+    kept = replace(attempt, reason="worker_out_of_contact", execution_id="3b0c5a52-6f0e-4c1d-9a57-0e2f6d1c8b44/71/905")
+    for each in (kept, replace(kept, last_word="gone")):
+        assert unknown_because(replace(command, needs="billing.close"), [each]) == unknown_because(command, [each])
+
+
 def test_the_worker_is_started_again_first_where_that_can_still_tell() -> None:
     run, attempt = unknown()
     lost, first = (

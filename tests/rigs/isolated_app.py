@@ -1,0 +1,99 @@
+"""An application with isolated tasks. Tests copy it to `jobs.py`; importing it registers hooks process-wide."""
+# ruff: noqa: T201
+
+import asyncio
+import atexit
+import ctypes
+import gc
+import multiprocessing
+import os
+import resource
+import signal
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+from pathlib import Path
+
+from fencepost import around_task, task
+
+SETUP_RAN_FIRST = "SETUP_RAN" in os.environ
+if "EXIT_ON_IMPORT" in os.environ:
+    sys.exit(0)
+
+
+@around_task
+@contextmanager
+def announce(run):
+    print("before", run.task)
+    yield
+    print("after")
+
+
+@task("describe", isolation="process")
+def describe(run, path: Path):
+    print(run.id, run.attempt, run.fencing_token, run.instant.isoformat(), run.deadline is not None)
+    print(path.suffix, os.environ["DATABASE_URL"], SETUP_RAN_FIRST)
+    return 42
+
+
+@task("die", isolation="process")
+def die(_run, how):
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    match how:
+        case "segfault":
+            ctypes.string_at(0)
+        case "sigkill":
+            os.kill(os.getpid(), signal.SIGKILL)
+        case "raise":
+            raise ValueError(os.fsdecode(b"caf\xe9"))
+
+
+if "CRASH_AT_EXIT" in os.environ:
+    atexit.register(os.kill, os.getpid(), signal.SIGKILL)
+
+
+@task("deaf", isolation="process")
+def deaf(_run, folder: Path):
+    with (folder / "started").open("a") as file:
+        print(os.getpid(), file=file)
+    while not (folder / "release").exists():
+        time.sleep(0.01)
+    return "released"
+
+
+@task("abandon", isolation="process")
+def abandon(run, folder: Path):
+    ThreadPoolExecutor().submit(deaf, run, folder)
+
+
+@task("polite", isolation="process")
+def polite(run, folder: Path):
+    (folder / "started").write_text(f"{os.getpid()}\n")
+    while not run.cancelled:
+        time.sleep(0.01)
+    raise InterruptedError
+
+
+@task("awaiting", isolation="process")
+async def awaiting(_run, folder: Path):
+    (folder / "started").write_text(f"{os.getpid()}\n")
+    await asyncio.Event().wait()
+
+
+@task("pool")
+@task("isolated-pool", isolation="process")
+def pool(_run):
+    """Leaving the block sends SIGTERM to a child that may just have been forked, by this thread or the pool's."""
+    for limit in (None, 1, None, 1):
+        with multiprocessing.get_context("fork").Pool(1, maxtasksperchild=limit) as workers:
+            if limit:
+                workers.map(abs, [1, 2], chunksize=1)
+            workers.apply_async(time.sleep, (60,))
+    return gc.get_threshold()[0]
+
+
+@task("fork")
+async def fork(run, folder: Path):
+    if os.fork() == 0:
+        deaf(run, folder)

@@ -1,0 +1,150 @@
+"""Tasks with `isolation="process"`, under a real keeper."""
+
+import asyncio
+import shutil
+import sys
+from contextlib import nullcontext
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+
+from fencepost.worker import task as registry
+from fencepost.worker.engine import host
+from fencepost.worker.engine.base import Refused, Trace
+from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable, task_outcome
+from fencepost.worker.engine.record import Limits
+from fencepost.worker.engine.signature import signatures
+from fencepost.worker.errors import Unfit
+from fencepost.worker.outcome import Outcome
+from tests.rigs import commands
+from tests.rigs.tasks import submit, until
+
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("nothing_left", "application")]
+
+
+@pytest.fixture
+def application(tmp_path, monkeypatch):
+    for name in ("_tasks", "_isolated", "_hooks", "_setups"):
+        monkeypatch.setattr(registry, name, {})
+    shutil.copy(Path(commands.__file__).with_name("isolated_app.py"), tmp_path / "isolated_jobs.py")
+    (tmp_path / "isolated_setup.py").write_text("import os\ndef setup(): os.environ['SETUP_RAN'] = '1'")
+    monkeypatch.syspath_prepend(tmp_path)
+    import_module("isolated_jobs")
+    registry.process_setup(import_module("isolated_setup").setup)
+    yield
+    del sys.modules["isolated_jobs"], sys.modules["isolated_setup"]
+
+
+def engine(folder, grace_s=30.0):
+    keepers = commands.engine(folder, Limits(stop_grace_s=grace_s))
+    return IsolatedTaskEngine(signatures(registry.registered()), keepers, commands.HostClock(), folder)
+
+
+async def run(folder, name, **args):
+    return await (await submit(engine(folder), name, folder.name, **args)).observe()
+
+
+async def started(folder):
+    path = folder / "started"
+    await until(lambda: path.exists() and path.read_text().endswith("\n"))
+    return host.key_of(int(path.read_text()))
+
+
+async def test_the_process_gets_run_arguments_environment_setup_and_hooks(folder, monkeypatch):
+    monkeypatch.setenv("DATABASE_URL", "postgres:///app")
+    outcome = await run(folder, "describe", path="in.csv", timeout_ms=60_000)
+    assert (outcome.succeeded, outcome.evidence) == (True, "returned 42")
+    assert commands.output(folder).read_text().splitlines() == [
+        "before describe",
+        f"{folder.name} 1 7 2026-01-01T00:00:00+00:00 True",
+        ".csv postgres:///app True",
+        "after",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("how", "reason", "code", "evidence", "stderr"),
+    [
+        ("segfault", "exit", -11, "killed by signal 11", "in die"),
+        ("sigkill", "exit", -9, "killed by signal 9", None),
+        ("raise", "raised", None, r"raised ValueError: caf\udce9", "in die"),
+    ],
+)
+async def test_a_crash_fails_the_attempt(folder, how, reason, code, evidence, stderr):
+    outcome = await run(folder, "die", how=how)
+    assert (outcome.succeeded, outcome.reason, outcome.exit_code) == (False, reason, code)
+    assert outcome.evidence.startswith(evidence)
+    assert stderr is None or stderr in commands.output(folder, "err").read_text()
+
+
+@pytest.mark.parametrize(("variable", "succeeded"), [("CRASH_AT_EXIT", True), ("EXIT_ON_IMPORT", False)])
+async def test_the_function_decides_the_outcome_not_the_interpreter(folder, monkeypatch, variable, succeeded):
+    monkeypatch.setenv(variable, "1")
+    assert (await run(folder, "die", how="return")).succeeded is succeeded
+
+
+@pytest.mark.parametrize(
+    ("name", "grace_s", "evidence"),
+    [
+        ("deaf", 0.05, "signal 9"),
+        ("abandon", 0.05, "signal 9"),
+        ("polite", 30, "InterruptedError"),
+        ("awaiting", 30, "CancelledError"),
+    ],
+)
+async def test_cancellation_stops_the_process(folder, name, grace_s, evidence):
+    work = await submit(engine(folder, grace_s), name, folder.name, folder=str(folder))
+    process = await started(folder)
+    work.stop()
+    outcome = await work.observe()
+    assert (outcome.succeeded, outcome.before_stop, host.is_alive(process)) == (False, False, False)
+    assert evidence in outcome.evidence
+
+
+async def test_a_timeout_stops_the_process(folder):
+    work = await submit(engine(folder, 0.05), "deaf", folder.name, timeout_ms=300, folder=str(folder))
+    assert (await work.observe()).reason == "timeout"
+    assert commands.living(folder) == []
+
+
+async def test_the_next_incarnation_collects_the_result(folder):
+    work = await submit(engine(folder), "deaf", folder.name, folder=str(folder))
+    await started(folder)
+    commands.opened.close()
+    successor, trace = engine(folder), Trace(folder.name, 1, work.receipt.execution_id)
+    assert successor.prove(trace).alive
+    assert successor.ended_since(trace) is None
+    (folder / "release").touch()
+    outcome = await asyncio.wait_for(successor.reattach(trace).observe(), 30)
+    assert (outcome.succeeded, outcome.evidence) == (True, "returned 'released'")
+    assert successor.ended_since(trace) == outcome
+
+
+async def test_invalid_arguments_start_no_process(folder):
+    with pytest.raises(Refused, match="argument `path`"):
+        await run(folder, "describe", path=3)
+    assert commands.keepers(folder) == []
+
+
+def test_code_that_the_process_could_not_import_is_rejected_at_startup():
+    check_importable(signatures(registry.registered()))
+    registry.around_task(lambda _: nullcontext())
+    with pytest.raises(Unfit, match=r"cannot import the hook .*lambda"):
+        check_importable(signatures(registry.registered()))
+    exec("task('a', isolation='process')(lambda run: None)", {"__name__": "__main__", "task": registry.task})
+    with pytest.raises(Unfit, match=r"task a has .*: define it at the top level"):
+        check_importable(signatures(registry.registered()))
+
+
+@pytest.mark.parametrize("content", [b"", b'{"succeeded": tr', b"[]", b'{"evidence": "\xff"}', b"\0" * 9])
+def test_the_exit_status_decides_if_the_result_file_is_damaged(tmp_path, content):
+    (tmp_path / "result.json").write_bytes(content)
+    process = Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=1)
+    assert task_outcome(process, tmp_path) == process
+
+
+def test_returning_after_the_keeper_signalled_a_timeout_is_a_failure(tmp_path):
+    (tmp_path / "result.json").write_text('{"succeeded": true, "evidence": "returned -15", "tail": ""}')
+    outcome = task_outcome(Outcome(succeeded=False, reason="timeout", exit_code=0, ended_ms=1), tmp_path)
+    assert (outcome.succeeded, outcome.reason, outcome.evidence) == (False, "timeout", "returned -15")

@@ -1,0 +1,249 @@
+"""An in-process attempt has no outcome while work that it handed off is still running."""
+# ruff: noqa: ASYNC220
+
+import asyncio
+import multiprocessing
+import socket
+import subprocess
+import threading
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from importlib import import_module
+
+import anyio.to_process
+import pytest
+from anyio.to_thread import run_sync
+from starlette.concurrency import run_in_threadpool
+from structlog.testing import capture_logs
+
+from fencepost import detached
+from fencepost.worker.engine import loop_watchdog, tasks
+from tests.rigs.tasks import outcome_of, start, until
+
+
+class Job:
+    """Work that runs until released, as a function, a coroutine or a shell script."""
+
+    def __init__(self, folder):
+        self.started, self.release, self.finished = (folder / name for name in ("started", "release", "finished"))
+        self.script = f": >{self.started}; until [ -e {self.release} ]; do sleep 0.01; done; : >{self.finished}"
+        self.pool = ThreadPoolExecutor(2)
+        self.cleanups = [self.release.touch, self.pool.shutdown]
+
+    def block(self):
+        self.started.touch()
+        while not self.release.exists():
+            threading.Event().wait(0.002)
+        self.finished.touch()
+
+    async def wait(self):
+        self.started.touch()
+        await until(self.release.exists)
+        self.finished.touch()
+
+
+@pytest.fixture
+def job(tmp_path):
+    made = Job(tmp_path)
+    yield made
+    for cleanup in made.cleanups:
+        cleanup()
+
+
+async def nested_executor(job):
+    await asyncio.wrap_future(job.pool.submit(job.pool.submit, job.block))
+
+
+async def process_pool(job):
+    pool = ProcessPoolExecutor(1, multiprocessing.get_context("spawn"))
+    job.cleanups.append(pool.shutdown)
+    await asyncio.get_running_loop().run_in_executor(pool, subprocess.call, ["sh", "-c", job.script])
+
+
+async def asyncio_subprocess(job):
+    job.process = await asyncio.create_subprocess_shell(job.script)
+
+
+async def killed_shell(job):
+    job.process = await asyncio.create_subprocess_shell(f"({job.script}); true")
+    try:
+        await job.process.wait()
+    finally:
+        job.process.kill()
+
+
+async def popen(job):
+    job.cleanups.append(subprocess.Popen(["sh", "-c", job.script]).wait)
+
+
+async def thread(job):
+    threading.Thread(target=job.block).start()
+
+
+HANDOFFS = [
+    pytest.param(lambda job: asyncio.to_thread(job.block), id="to_thread"),
+    pytest.param(lambda job: asyncio.get_running_loop().run_in_executor(job.pool, job.block), id="executor"),
+    pytest.param(lambda job: run_sync(job.block), id="anyio"),
+    pytest.param(lambda job: run_sync(job.block, abandon_on_cancel=True), id="anyio_abandoned"),
+    pytest.param(lambda job: run_in_threadpool(job.block), id="starlette"),
+    pytest.param(lambda job: asyncio.shield(job.wait()), id="shield"),
+    pytest.param(
+        lambda job: import_module("asgiref.sync").sync_to_async(job.block)(), id="asgiref", marks=pytest.mark.host
+    ),
+    pytest.param(process_pool, marks=pytest.mark.host),
+    nested_executor,
+    asyncio_subprocess,
+    killed_shell,
+    popen,
+    thread,
+]
+
+
+async def outcome_after_release(job, call, outcome):
+    """Check that the attempt is still open after its function finished, then release the job."""
+    await until(lambda: job.started.exists() and call._body.done())
+    done, _ = await asyncio.wait([outcome], timeout=0.02)
+    job.release.touch()
+    result = await asyncio.wait_for(outcome, 30)
+    assert not done, "the attempt ended while its work was running"
+    assert job.finished.exists()
+    if hasattr(job, "process"):
+        await job.process.wait()
+    return result
+
+
+async def cancel_during(folder, job, handoff):
+    async def work(_):
+        await handoff(job)
+        await asyncio.Event().wait()
+
+    call, outcome = await start(folder, work)
+    await until(lambda: job.started.exists() and (handoff not in SPAWNS or hasattr(job, "process")))
+    call.stop()
+    return await outcome_after_release(job, call, outcome)
+
+
+SPAWNS = (asyncio_subprocess, killed_shell)
+
+
+@pytest.mark.parametrize("handoff", HANDOFFS)
+async def test_a_cancelled_attempt_waits_for_its_work(tmp_path, job, handoff):
+    assert not (await cancel_during(tmp_path, job, handoff)).before_stop
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("handoff", HANDOFFS)
+def test_tracking_works_on_uvloop(tmp_path, job, handoff):
+    assert not import_module("uvloop").run(cancel_during(tmp_path, job, handoff)).before_stop
+
+
+async def test_a_timed_out_attempt_waits_for_its_work(tmp_path, job):
+    async def work(_):
+        future = job.pool.submit(job.block)
+        while not future.running():  # without yielding, so that the timeout cannot come first
+            threading.Event().wait(0.001)
+        await asyncio.wrap_future(future)
+
+    assert (await outcome_after_release(job, *await start(tmp_path, work, timeout_ms=1))).reason == "timeout"
+
+
+async def test_a_failed_gather_waits_for_the_other_coroutines(tmp_path, job):
+    async def fail():
+        raise ValueError
+
+    async def work(_):
+        await asyncio.gather(job.wait(), fail())
+
+    assert (await outcome_after_release(job, *await start(tmp_path, work))).reason == "raised"
+
+
+@pytest.mark.parametrize("handoff", [nested_executor, asyncio_subprocess])
+async def test_success_waits_for_executor_jobs_and_asyncio_subprocesses(tmp_path, job, handoff):
+    async def work(_):
+        await handoff(job)
+
+    assert (await outcome_after_release(job, *await start(tmp_path, work))).succeeded
+
+
+async def test_success_names_background_work_without_waiting(tmp_path, job):
+    outcome = await outcome_of(tmp_path, lambda _: threading.Thread(target=job.block, name="mailer").start())
+    assert (outcome.succeeded, outcome.evidence) == (True, "left running: thread mailer")
+
+
+async def test_a_timed_out_socket_read_fails_despite_detached_and_library_work(tmp_path, job):
+    library = {"__name__": "dbpool", "asyncio": asyncio}
+    exec(compile("def open(job): return asyncio.ensure_future(job.wait())", "/site-packages/db.py", "exec"), library)
+    background = []
+
+    async def work(_):
+        background.append(library["open"](job))
+        with detached():
+            job.pool.submit(job.block)
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            ours.setblocking(False)
+            await asyncio.get_running_loop().sock_recv(ours, 1)
+
+    assert (await outcome_of(tmp_path, work, timeout_ms=10)).reason == "timeout"
+    assert background[0].cancel()
+
+
+async def test_leftover_asyncio_tasks_are_cancelled_after_the_grace_period(tmp_path, monkeypatch):
+    monkeypatch.setattr(tasks, "STOP_GRACE_S", 0.01)
+
+    async def work(_):
+        await asyncio.wait([asyncio.create_task(asyncio.sleep(600))])
+
+    assert (await outcome_of(tmp_path, work, timeout_ms=10)).reason == "timeout"
+
+
+async def test_an_anyio_job_that_never_got_a_thread_is_not_awaited(tmp_path, job):
+    async with (limiter := anyio.CapacityLimiter(1)):
+
+        async def work(_):
+            await run_sync(job.block, limiter=limiter)
+
+        assert (await outcome_of(tmp_path, work, timeout_ms=10)).reason == "timeout"
+    assert not job.started.exists()
+
+
+@pytest.mark.host
+def test_idle_anyio_worker_processes_are_not_awaited(tmp_path):
+    async def work(_):
+        return await anyio.to_process.run_sync(abs, -3)
+
+    assert asyncio.run(outcome_of(tmp_path, work)).evidence == "returned 3"
+
+
+async def test_the_applications_task_factory_still_creates_tasks(tmp_path):
+    class Traced(asyncio.Task):
+        pass
+
+    async def work(_):
+        async with anyio.create_task_group() as group:
+            group.start_soon(anyio.sleep_forever)
+            group.cancel_scope.cancel()
+        child = asyncio.create_task(asyncio.sleep(0))
+        await child
+        return type(child).__name__
+
+    asyncio.get_running_loop().set_task_factory(lambda loop, coro, **options: Traced(coro, loop=loop, **options))
+    assert (await outcome_of(tmp_path, work)).evidence == "returned 'Traced'"
+
+
+@pytest.mark.parametrize("in_child", [False, True])
+async def test_a_task_that_blocks_the_loop_is_named_while_it_blocks(tmp_path, monkeypatch, in_child):
+    monkeypatch.setattr(loop_watchdog, "BLOCKED_S", 0.01)
+    monkeypatch.setattr(tasks, "_log", tasks.get_logger("test"))
+
+    async def block():
+        for _ in range(2000):
+            if not logs:
+                threading.Event().wait(0.005)
+
+    async def work(_):
+        await (asyncio.gather(block()) if in_child else block())
+
+    with capture_logs() as logs:
+        outcome = await outcome_of(tmp_path, work)
+    assert (logs[0]["event"], logs[0]["task"], logs[0]["run_id"]) == ("task_blocks_event_loop", "work", "r1")
+    assert outcome.evidence.startswith("blocked the event loop at ")

@@ -1,0 +1,196 @@
+"""The engine for `isolation="process"`: runs `task_process` as a command under a keeper."""
+
+import json
+import os
+import signal
+import sys
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Annotated, Final
+
+import msgspec
+from msgspec.structs import replace
+
+from fencepost.worker.capability import LaunchCapability
+from fencepost.worker.engine.base import NotNow, Proof, Refused, Trace
+from fencepost.worker.engine.command import CommandEngine, CommandWork
+from fencepost.worker.engine.output_folder import OutputFolder
+from fencepost.worker.engine.signature import BadArguments, Signature
+from fencepost.worker.engine.task_process import REQUEST, RESULT, Request, resolve
+from fencepost.worker.errors import Unfit
+from fencepost.worker.outcome import Outcome, Receipt
+from fencepost.worker.ports import Clock
+from fencepost.worker.protocol import MAX_TAIL_BYTES, Claim, CommandTarget, TaskTarget
+from fencepost.worker.task import Function, isolated_modules, registered_hooks, registered_setups
+
+_BOOTSTRAP: Final = (
+    "import sys; _, _, folder, *sys.path[:] = sys.argv; del sys.argv[1:];"
+    " from fencepost.worker.engine.task_process import main; main(folder)"
+)
+_SCRIPTS: Final = frozenset({"__main__", "__mp_main__"})
+
+
+class _StoredResult(msgspec.Struct):
+    succeeded: bool
+    evidence: str
+    tail: Annotated[str, msgspec.Meta(max_length=MAX_TAIL_BYTES)]
+
+
+def isolated_names(tasks: Mapping[str, Signature]) -> frozenset[str]:
+    """Return the names of the tasks that run in their own process."""
+    return frozenset(tasks.keys() & isolated_modules().keys())
+
+
+def check_importable(tasks: Mapping[str, Signature]) -> None:
+    """Raise Unfit if a new process could not import an isolated task, a hook or a setup function."""
+    for name in sorted(isolated_names(tasks)):
+        _imports_of(name)
+
+
+class IsolatedTaskEngine:
+    """Implements `base.Engine`.
+
+    Attributes:
+        names: the isolated tasks.
+    """
+
+    def __init__(
+        self,
+        tasks: Mapping[str, Signature],
+        commands: CommandEngine,
+        clock: Clock,
+        data_dir: Path,
+        lock: Path | None = None,
+    ) -> None:
+        """Serve the isolated ones among `tasks`. `data_dir` is that of `commands`; `lock` is as in `Request`."""
+        self.names = isolated_names(tasks)
+        self._tasks = tasks
+        self._commands = commands
+        self._clock = clock
+        self._output = OutputFolder(data_dir.absolute() / "output")
+        self._lock = None if lock is None else str(lock.absolute())
+
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> "IsolatedWork":
+        """Start the task's process with the worker's interpreter, import path and environment (see `base.Engine`)."""
+        target, key = claim.target, (claim.binding.run_id, claim.binding.attempt)
+        assert isinstance(target, TaskTarget), "engines get targets of their kind"
+        folder = self._output.place(*key)
+        try:
+            self._write_request(target, folder)
+        except Refused:
+            capability.spend(*key)
+            raise
+        argv = (sys.executable, "-u", "-c", _BOOTSTRAP, target.task, str(folder), *map(str, sys.path))  # name: for ps
+        command = CommandTarget(argv, env={**os.environ}, timeout_ms=target.timeout_ms)
+        return IsolatedWork(await self._commands.submit(capability, replace(claim, target=command)), folder)
+
+    def reattach(self, trace: Trace) -> "IsolatedWork | None":
+        """Resume observing a process that an earlier incarnation started (see `base.Engine`)."""
+        work = self._commands.reattach(trace)
+        return None if work is None else IsolatedWork(work, self._output.place(trace.run_id, trace.attempt))
+
+    def ended_since(self, trace: Trace) -> Outcome | None:
+        """Return an outcome that the keeper recorded late (see `base.Engine`)."""
+        outcome = self._commands.ended_since(trace)
+        return None if outcome is None else task_outcome(outcome, self._output.place(trace.run_id, trace.attempt))
+
+    def prove(self, trace: Trace) -> Proof:
+        """Report which processes of the attempt are alive (see `base.Engine`)."""
+        return self._commands.prove(trace)
+
+    def _write_request(self, target: TaskTarget, folder: Path) -> None:
+        try:
+            self._tasks[target.task].arguments(target.args)
+            module, setups, hooks = _imports_of(target.task)
+        except BadArguments as fault:
+            raise Refused(f"task {target.task} does not take these arguments: {fault}") from fault
+        except Unfit as fault:
+            raise Refused(str(fault)) from fault
+        request = Request(
+            task=target.task,
+            args=target.args,
+            module=module,
+            setups=setups,
+            hooks=hooks,
+            deadline_ms=None if target.timeout_ms is None else self._clock.wall_ms() + target.timeout_ms,
+            lock=self._lock,
+        )
+        try:
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+            with suppress(FileExistsError), (folder / REQUEST).open("x", encoding="ascii") as file:
+                json.dump(request, file)
+        except OSError as fault:
+            raise NotNow(f"cannot write to {folder}: {fault.strerror}") from fault
+
+
+@dataclass(frozen=True, slots=True)
+class IsolatedWork:
+    """A running task process: implements `base.Work`."""
+
+    _command: CommandWork
+    _folder: Path
+
+    @property
+    def receipt(self) -> Receipt | None:
+        """Boot ID, PID and start time, as for a command."""
+        return self._command.receipt
+
+    def stop(self) -> None:
+        """Have the keeper terminate the process tree."""
+        self._command.stop()
+
+    async def observe(self) -> Outcome:
+        """Wait until the whole process tree has exited."""
+        return task_outcome(await self._command.observe(), self._folder)
+
+    def release(self) -> None:
+        """Free the keeper."""
+        self._command.release()
+
+
+def task_outcome(process: Outcome, folder: Path) -> Outcome:
+    """Combine the outcome of the process with the function's result.
+
+    The result takes precedence: a crash during interpreter shutdown must not cause finished work to be retried.
+    A timeout always fails, because the function may have returned only because its subprocesses were terminated.
+    """
+    notes = [process.evidence]
+    if process.exit_code is not None and process.exit_code < 0:
+        notes.insert(0, f"killed by signal {-process.exit_code} ({signal.strsignal(-process.exit_code)})")
+    try:
+        result = msgspec.json.decode((folder / RESULT).read_bytes(), type=_StoredResult)
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        return replace(process, evidence="; ".join(filter(None, notes)))
+    reason = "timeout" if process.reason == "timeout" else None if result.succeeded else "raised"
+    return replace(
+        process,
+        succeeded=reason is None,
+        reason=reason,
+        exit_code=None,
+        tail=result.tail,
+        evidence="; ".join(filter(None, (result.evidence, *notes))),
+    )
+
+
+def _imports_of(task: str) -> tuple[str, list[str], list[str]]:
+    """Return a task's module, and references to the setup functions and hooks. Raises Unfit."""
+    module = isolated_modules()[task]
+    if module in _SCRIPTS:
+        raise Unfit(
+            f'task {task} has isolation="process": define it at the top level of a module, not in the main script'
+        )
+    setups = [_reference(task, each) for each in registered_setups()]
+    return module, setups, [_reference(task, each) for each in registered_hooks()]
+
+
+def _reference(task: str, function: Function) -> str:
+    with suppress(AttributeError, ImportError):
+        reference = f"{function.__module__}:{function.__qualname__}"
+        if function.__module__ not in _SCRIPTS and resolve(reference) == function:
+            return reference
+    raise Unfit(
+        f'task {task} has isolation="process", but its process cannot import the hook {function!r}:'
+        " define the hook at the top level of a module, not in the main script"
+    )

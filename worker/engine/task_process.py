@@ -1,0 +1,124 @@
+"""The process of one isolated task: imports the application, calls the function and records the result.
+
+The worker writes `REQUEST` to the attempt's output folder and this process writes `RESULT` there. The exit status alone
+also tells success from failure. The two sides may be different versions, so these files may only gain optional fields.
+"""
+
+import atexit
+import faulthandler
+import fcntl
+import json
+import os
+import signal
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from functools import partial
+from importlib import import_module
+from operator import attrgetter
+from pathlib import Path
+from typing import Final, NoReturn, TypedDict
+
+from fencepost.worker.engine import forks, task_result
+from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.task_hooks import call_async, call_blocking
+from fencepost.worker.engine.task_result import Result
+from fencepost.worker.task import Function, Hook, Run, registered, registered_hooks
+
+REQUEST: Final = "request.json"
+RESULT: Final = "result.json"
+
+
+class Request(TypedDict):
+    """One call. The run's identity is in the same environment variables that a command receives.
+
+    Attributes:
+        module: importing it registers the task.
+        setups: `module:name` of each `process_setup` function; `hooks` likewise.
+        lock: a file to hold a shared lock on while the task runs (see `ledger.file`).
+    """
+
+    task: str
+    args: dict[str, object]
+    module: str
+    setups: list[str]
+    hooks: list[str]
+    deadline_ms: int | None
+    lock: str | None
+
+
+def main(folder: str) -> NoReturn:
+    """Run the request in a folder, then exit."""
+    faulthandler.enable()
+    forks.reset_signals_in_children()
+    request: Request = json.loads(Path(folder, REQUEST).read_bytes())
+    run = _run_of(request)
+    try:
+        result = _call(request, run)
+    except BaseException as fault:  # noqa: BLE001 - even exit status 0 during an import means the task did not run
+        result = task_result.from_exception(fault, run, exit_succeeds=False)
+    record = partial(_write_result, Path(folder, RESULT), result, os.getpid())
+    if result.succeeded:
+        atexit.register(record)  # runs once the task's threads and executors have finished
+    else:
+        record()
+    sys.exit(0 if result.succeeded else 1)
+
+
+def resolve(reference: str) -> Function:
+    """Import `module:name`."""
+    module, _, name = reference.partition(":")
+    found: Function = attrgetter(name)(import_module(module))
+    return found
+
+
+def _run_of(request: Request) -> Run:
+    deadline_ms = request["deadline_ms"]
+    return Run(
+        id=os.environ["FENCEPOST_RUN_ID"],
+        instant=datetime.fromisoformat(os.environ["FENCEPOST_SCHEDULED_FOR"]),
+        idempotency_key=os.environ["FENCEPOST_IDEMPOTENCY_KEY"],
+        fencing_token=int(os.environ["FENCEPOST_FENCING_TOKEN"]),
+        attempt=int(os.environ["FENCEPOST_ATTEMPT"]),
+        deadline=None if deadline_ms is None else datetime.fromtimestamp(deadline_ms / 1000, UTC),
+        task=request["task"],
+    )
+
+
+def _call(request: Request, run: Run) -> Result:
+    """Load and call the task. SIGTERM kills the process while it loads, and cancels the task afterwards."""
+    if request["lock"] is not None:
+        fcntl.flock(os.open(request["lock"], os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
+    for setup in request["setups"]:
+        resolve(setup)()
+    import_module(request["module"])
+    if run.task not in registered():
+        raise LookupError(
+            f"importing {request['module']} did not register task {run.task}; define it at module level, and restart"
+            " the worker after changing its code"
+        )
+    hooks = list(dict.fromkeys([*map(resolve, request["hooks"]), *registered_hooks()]))
+    task = signatures({run.task: registered()[run.task]})[run.task]
+    function = partial(task.function, run, **task.arguments(request["args"]))
+    if task.is_async:
+        return _call_on_new_loop(function, run, hooks)
+    signal.signal(signal.SIGTERM, lambda *_: run.cancel())
+    return call_blocking(function, run, hooks)
+
+
+def _call_on_new_loop(function: Callable[[], object], run: Run, hooks: list[Hook]) -> Result:
+    import asyncio  # noqa: PLC0415 - slow to import, and blocking tasks do not need it
+
+    with asyncio.Runner() as runner:
+        loop = runner.get_loop()
+        body = loop.create_task(call_async(function, run, hooks))
+        loop.add_signal_handler(signal.SIGTERM, body.cancel)  # delivered through the wakeup descriptor
+        signal.signal(signal.SIGTERM, lambda *_: run.cancel())  # works even while the task blocks the loop
+        return loop.run_until_complete(body)
+
+
+def _write_result(path: Path, result: Result, pid: int) -> None:
+    if os.getpid() == pid:
+        with suppress(OSError):  # on a full disk, the exit status decides
+            path.write_text(json.dumps(result._asdict()), encoding="ascii")
