@@ -28,6 +28,8 @@ def add_apply(commands: Commands) -> None:
     what = "delete schedules and notification rules missing from the files; affects only namespaces used in the files"
     apply.add_argument("--prune", action="store_true", help=what)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
+    what = "run a past `at` even if another schedule already ran the same target at that time"
+    apply.add_argument("--force", action="store_true", help=what)
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:
@@ -41,14 +43,18 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
         if left_out and not arguments.yes:
             _confirm(left_out, shell)
         key = shell.key(arguments)
-        done = shell.change(Namespace(key=key, because=arguments.because), "/v1/apply", body)
+        done = shell.change(Namespace(key=key, because=arguments.because), _path(arguments), body)
     except Unfitting as fault:
         raise Unfitting(f"{', '.join(map(str, arguments.file))}: {fault}") from fault
     return _ended(left_out, key, shell) if left_out else done
 
 
+def _path(arguments: Namespace) -> str:
+    return "/v1/apply?force=true" if arguments.force else "/v1/apply"
+
+
 def _rehearsed(arguments: Namespace, shell: Shell, body: bytes, left_out: Sequence[str]) -> Exit:
-    answer = shell.client.rehearse("/v1/apply", body, shell.key(arguments))
+    answer = shell.client.rehearse(_path(arguments), body, shell.key(arguments))
     shell.warn_if_stale(answer)
     preview = answer.content
     ends: list[Part] = [Bad(f"would end {name}") for name in left_out]

@@ -15,6 +15,7 @@ from fencepost.errors import Exit, Mistake
 from fencepost.runner.management.forms.requests import (
     BackfillBody,
     CancelBody,
+    DisableBody,
     EmptyBody,
     EnableBody,
     ManualBody,
@@ -40,9 +41,12 @@ def add_changes(commands: Commands) -> None:
     enable.add_argument(
         "--catch-up", action="store_true", help="apply the catch-up policy to occurrences missed while paused"
     )
-    _of_schedule(commands, "disable", "Pause a schedule. Unfinished runs continue.", _disable_or_delete)
+    disable = _of_schedule(commands, "disable", "Pause a schedule. Unfinished runs continue.", _disable)
+    disable.add_argument(
+        "--until", metavar="TIME", help="resume at this time, without catch-up (ISO 8601; UTC unless it has an offset)"
+    )
     what = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
-    _of_schedule(commands, "delete", what, _disable_or_delete)
+    _of_schedule(commands, "delete", what, _delete)
     _add_backfill(commands)
     cancel = add_change(
         commands, "cancel", "Cancel a run. It stays Cancelling until the work is confirmed stopped.", _cancel
@@ -52,6 +56,9 @@ def add_changes(commands: Commands) -> None:
     rerun = add_change(commands, "rerun", what, _rerun)
     rerun.add_argument("run", metavar="RUN", type=text_argument, help=WHAT)
     rerun.add_argument("--succeeded", action="store_true", help="allow rerunning a run that succeeded")
+    rerun.add_argument(
+        "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"
+    )
     rerun.add_argument("--wait", action="store_true", help=_WAIT)
     why = "override a last report that the work is still running; the reason goes into the audit log"
     rerun.add_argument("--despite-evidence", dest="despite", metavar="TEXT", type=text_argument, help=why)
@@ -147,14 +154,29 @@ def _enable(arguments: Namespace, shell: Shell) -> Exit:
     return shell.change(arguments, "/v1/enable", msgspec.json.encode(body))
 
 
-def _disable_or_delete(arguments: Namespace, shell: Shell) -> Exit:
+def _disable(arguments: Namespace, shell: Shell) -> Exit:
+    name = schedule_name(arguments.schedule)
+    until = None if arguments.until is None else instant(arguments.until, "--until")
+    return shell.change(arguments, "/v1/disable", msgspec.json.encode(DisableBody(name.namespace, name.name, until)))
+
+
+def _delete(arguments: Namespace, shell: Shell) -> Exit:
     body = msgspec.json.encode(schedule_name(arguments.schedule))
-    return shell.change(arguments, f"/v1/{arguments.command}", body)
+    return shell.change(arguments, "/v1/delete", body)
 
 
 def _add_backfill(commands: Commands) -> None:
-    backfill = _of_schedule(commands, "backfill", "Create runs for past occurrences that have no record.", _backfill)
+    backfill = _of_schedule(
+        commands,
+        "backfill",
+        "Run past occurrences that never launched. Keeps their scheduled times and idempotency keys.",
+        _backfill,
+    )
     add_span(backfill)
+    what = "also run skipped occurrences; excluded and shadow ones are left alone"
+    backfill.add_argument("--include-skipped", action="store_true", help=what)
+    what = "also run occurrences that MAY ALREADY HAVE RUN: pruned, before a restore, or served by an earlier trigger"
+    backfill.add_argument("--force", action="store_true", help=what)
     backfill.add_argument(
         "--dry-run", action="store_true", help="show the effect on each occurrence without changing anything"
     )
@@ -170,6 +192,8 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
             first=instant(arguments.first, "--from"),
             last=instant(arguments.last, "--to"),
             dry_run=arguments.dry_run,
+            include_skipped=arguments.include_skipped,
+            force=arguments.force,
         )
     )
     if not arguments.dry_run:
@@ -184,7 +208,7 @@ def _cancel(arguments: Namespace, shell: Shell) -> Exit:
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     run_id = run_to_change(arguments.run, arguments.key, shell)
-    body = RerunBody(run_id, arguments.succeeded, arguments.despite)
+    body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
     pause = _pause(arguments, shell)
     before = () if pause is None else ended_attempts(run_id, shell)
     done, _ = shell.changed(arguments, "/v1/rerun", msgspec.json.encode(body), aside=arguments.wait)

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Final
 
-from fencepost.cli.change_text import named, outcome
+from fencepost.cli.change_text import backfill_hints, named, outcome
 from fencepost.cli.output import Bad, Near, Page, Part, Table, cell, state
 from fencepost.runner.management.forms.blocked import WAITING
 from fencepost.schedules.duration import in_words
@@ -30,7 +30,12 @@ def schedules(rows: Sequence[Row]) -> Page:
     blocked = [(f"{row['namespace']}/{row['name']}", row["blocked"]) for row in rows if row["blocked"]]
     frozen = [Bad(f"Nothing runs: {what['says']}") for _, what in blocked if what["why"] == "frozen"]
     told = [Bad(f"{name}: {what['says']}") for name, what in blocked if what["why"] in _STUCK]
-    return [table, *([""] if told or frozen else []), *frozen[:1], *told]
+    paused = [
+        cell(f"{row['namespace']}/{row['name']}: disabled until {row['disabled_until']}")
+        for row in rows
+        if row.get("disabled_until")
+    ]
+    return [table, *([""] if told or frozen or paused else []), *frozen[:1], *told, *paused]
 
 
 _STUCK: Final = {"blocked": "blocked", "no_task": "no task"}
@@ -170,9 +175,11 @@ def backfill(answer: Row) -> Page:
     """Return what a backfill would do."""
     if "creates" not in answer:
         return outcome(answer)
-    lines = [f"would create {cell(at)}" for at in answer["creates"]]
+    lines: list[Part] = [f"would create {cell(at)}" for at in answer["creates"]]
     lines += [f"would leave {named(each)}" for each in answer["left"]]
-    return lines or [NOTHING_PLANNED]
+    lines += [f"would leave {named(each)}" for each in answer.get("unresolved", ())]
+    lines += [*(Bad(f"warning: {cell(each)}") for each in answer.get("warnings", ())), *backfill_hints(answer)]
+    return lines if answer["creates"] else [Bad("no run would be created"), *(lines or [NOTHING_PLANNED])]
 
 
 def _trigger(row: Row) -> str:

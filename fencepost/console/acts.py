@@ -110,7 +110,21 @@ def _of_schedule(form: Mapping[str, str]) -> Mapping[str, object]:
 def _span(form: Mapping[str, str]) -> Mapping[str, object]:
     """Return from when to when a backfill goes, with the schedule; a time without an offset is of the zone that the form names."""
     first, last = (instant_of_text(form[name], form.get("in")) for name in ("from", "to"))
-    return {**_of_schedule(form), "from": first, "to": last}
+    return {**_of_schedule(form), "from": first, "to": last, **_checked(form, "include_skipped", "force")}
+
+
+def _checked(form: Mapping[str, str], *names: str) -> Mapping[str, object]:
+    """Return the checkboxes that are set. Unset ones are omitted, so that voters of an older release accept the body."""
+    return {name: True for name in names if form.get(name) == "true"}
+
+
+def _pause(form: Mapping[str, str]) -> Mapping[str, object]:
+    until = {"until": instant_of_text(form["until"], form.get("in"))} if form.get("until") else {}
+    return {**_of_schedule(form), **until}
+
+
+def _rerun(form: Mapping[str, str]) -> Mapping[str, object]:
+    return {**_of_run(form), **_checked(form, "force")}
 
 
 async def _rehearsed(asked: Asked) -> Mapping[str, object]:
@@ -126,6 +140,8 @@ async def _rehearsed(asked: Asked) -> Mapping[str, object]:
         "asks_span": False,
         "creates": told["creates"],
         "left": told["left"],
+        "unresolved": told.get("unresolved", ()),
+        "warnings": told.get("warnings", ()),
         "count": len(told["creates"]),
         "trouble": heard.trouble,
     }
@@ -180,7 +196,12 @@ def _not_started(answer: Mapping[str, Any]) -> str:
 
 
 def _made(answer: Mapping[str, Any]) -> str:
-    return f"{len(answer.get('created') or ())} runs are on record, and start one after another."
+    count = len(answer["runs"])
+    return "1 run is queued." if count == 1 else f"{count} runs are queued, oldest first."
+
+
+def _none_made(answer: Mapping[str, Any]) -> str:
+    return "" if answer.get("runs") else "No run was created: no occurrence in this period is left to run."
 
 
 def _cancelled(answer: Mapping[str, Any]) -> str:
@@ -256,13 +277,13 @@ def _attested(form: Mapping[str, str]) -> Mapping[str, object]:
 ACTS: Final = (
     Act("cancel", "/v1/cancel", "acts/cancel.html", _of_run, _run, _cancelled),
     Act("attest", "/v1/attest", "acts/attest.html", _attested, _attempt, _freed),
-    Act("rerun", "/v1/rerun", "acts/rerun.html", _of_run, _run),
+    Act("rerun", "/v1/rerun", "acts/rerun.html", _rerun, _run),
     Act("redeliver", "/v1/redeliver", "acts/rerun.html", _of_run, _run),
     Act("cancel-all", "/v1/cancel", "acts/cancel-all.html", _of_run, _open_runs, several="run_id"),
     Act("rerun-all", "/v1/rerun", "acts/rerun-all.html", _of_run, _ended_runs, several="run_id"),
     Act("trigger", "/v1/trigger", "acts/trigger.html", _of_schedule, _may_start, _started, undone=_not_started),
-    Act("backfill", "/v1/backfill", "acts/backfill.html", _span, _rehearsed, _made),
-    Act("disable", "/v1/disable", "acts/disable.html", _of_schedule),
+    Act("backfill", "/v1/backfill", "acts/backfill.html", _span, _rehearsed, _made, undone=_none_made),
+    Act("disable", "/v1/disable", "acts/disable.html", _pause),
     Act("enable", "/v1/enable", "acts/enable.html", _of_schedule),
     Act("disable-all", "/v1/disable", "acts/disable-all.html", _of_schedule, _schedules, several="schedule"),
     Act("enable-all", "/v1/enable", "acts/enable-all.html", _of_schedule, _schedules, several="schedule"),

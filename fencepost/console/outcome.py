@@ -5,8 +5,9 @@ import hashlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, Literal
+from typing import Any, Final, Literal
 
+from fencepost.cli.change_text import replay_command
 from fencepost.console.account import Account
 from fencepost.console.acts import Act
 from fencepost.console.words import without_commands
@@ -23,11 +24,13 @@ class Outcome:
     Attributes:
         lead: in a few words.
         says: what that means, or why.
+        skipped: after an attestation, the occurrences skipped meanwhile, with the command that runs them.
     """
 
     kind: Literal["done", "not_done", "unknown"]
     lead: str
     says: str = ""
+    skipped: tuple[Mapping[str, Any], ...] = ()
 
 
 async def outcome_of(act: Act, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
@@ -85,4 +88,5 @@ async def _one(act: Act, fields: Mapping[str, str], key: str, account: Account) 
         return Outcome("unknown", "Not known.", without_commands(str(fault)))
     if why := act.undone(answer.content):
         return Outcome("not_done", "Not run.", why)
-    return Outcome("done", "Done.", act.told(answer.content))
+    skipped = tuple({**each, "command": replay_command(each)} for each in answer.content.get("skipped", ()))
+    return Outcome("done", "Done.", act.told(answer.content), skipped)

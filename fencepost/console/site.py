@@ -203,6 +203,7 @@ class Site:
         if outcome.kind == "not_done":
             key = self.fresh_key()  # whoever tries again asks anew; the old key may be answered with the old refusal
         facts = {"act": act, "fields": form, "key": key, "outcome": outcome, "with_credential": credential is not None}
+        facts["asked"] = self._asked(request, session)
         return _html(self.drawing.page("outcome.html", {**self._everywhere(request), **facts}))
 
     async def _outcome(

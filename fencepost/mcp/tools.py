@@ -37,6 +37,7 @@ class Tool:
         words: what an agent is told of it; `{}` stands for the command's own description.
         takes: the only arguments that it has here, all demanded, each with what is said of it where that is not what the
             command says; None for all of the command.
+        without: arguments of the command that agents do not get.
         changes: whether it changes anything.
         repeatable: a second call with the same arguments changes nothing more.
     """
@@ -45,6 +46,7 @@ class Tool:
     command: str
     words: str = "{}"
     takes: Mapping[str, str | None] | None = None
+    without: frozenset[str] = frozenset()
     changes: bool = False
     repeatable: bool = True
 
@@ -53,7 +55,7 @@ class Tool:
         command = top.command(self.command)
         assert command is not None  # the tools below name commands that there are
         schema = command.schema()
-        known: dict[str, Any] = {k: v for k, v in schema["properties"].items() if k not in _FOR_PEOPLE}
+        known: dict[str, Any] = {k: v for k, v in schema["properties"].items() if k not in _FOR_PEOPLE | self.without}
         demanded = schema["required"]
         if self.takes is not None:
             demanded = list(self.takes)
@@ -120,7 +122,13 @@ CHANGING: Final = (
         changes=True,
         words="{} `done` means that the request is recorded, not that the work has stopped; check with `show`.",
     ),
-    Tool(name="disable", command="disable", changes=True, words="{} Only a person can enable it again."),
+    Tool(
+        name="disable",
+        command="disable",
+        without=frozenset({"until"}),
+        changes=True,
+        words="{} Only a person can enable it again.",
+    ),
     Tool(name="freeze", command="freeze", changes=True, words="{} Intended for incidents. Only a person can unfreeze."),
 )
 

@@ -44,7 +44,7 @@ def _found(db: sqlite3.Connection, named: str, principal: Principal, answer: Cal
         schedule = visible_schedule(db, principal, (namespace, name))
         latest = queries.latest_run(db, schedule.schedule_id)
         if latest is None:
-            detail = f"Nothing of {named} ran or is to run; `fencepost why {named}` tells more."
+            detail = f"No run of {named} is retained; `fencepost why {named}` explains its occurrences."
             raise Problem(404, "Not Found", detail, "not_done")
         return answered(db, latest)
     if queries.run(db, named) is not None or ENDING.fullmatch(named) is None:

@@ -22,6 +22,16 @@ INSTANTS = {"from": "2026-01-01T00:00:00Z", "to": "2026-01-02T10:00:00Z"}
     [
         (["trigger", "demo/close", "--overlap", "allow"], "/v1/trigger", NAME | {"overlap": "allow"}),
         (["enable", "demo/close", "--catch-up"], "/v1/enable", NAME | {"catch_up": True}),
+        (
+            ["backfill", "demo/close", *SPAN, "--include-skipped", "--force"],
+            "/v1/backfill",
+            NAME | INSTANTS | {"include_skipped": True, "force": True},
+        ),
+        (
+            ["disable", "demo/close", "--until", "2027-01-01T09:00+01:00"],
+            "/v1/disable",
+            NAME | {"until": "2027-01-01T08:00:00Z"},
+        ),
         (["backfill", "demo/close", *SPAN], "/v1/backfill", NAME | INSTANTS),
         (["clock", "accept"], "/v1/clock/accept", {}),
     ],
@@ -168,4 +178,7 @@ def test_a_list_of_schedules_shows_every_kind_of_trigger() -> None:
             "pools": [],
         }
     ) == ["would change a/b: overlap, jitter"]
-    assert schedule_text.backfill({"creates": [], "left": []}) == ["nothing is planned in that time"]
+    assert schedule_text.backfill({"creates": [], "left": []}) == [
+        "no run would be created",
+        "nothing is planned in that time",
+    ]
