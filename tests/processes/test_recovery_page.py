@@ -1,5 +1,6 @@
 """docs/recovery.md is followed word by word, on real voters and a worker that dies, hangs, is lost and comes back."""
 
+import hashlib
 import json
 import os
 import re
@@ -7,6 +8,7 @@ import shlex
 import shutil
 import signal
 import subprocess
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -16,7 +18,7 @@ import pytest
 
 from fencepost.worker.engine import host
 from tests.rigs.processes import ROOT, Cluster, wait_for
-from tests.rigs.side_effects import LINE, UNTIL_LET_GO, let_go
+from tests.rigs.side_effects import LINE, UNTIL_LET_GO, instants_between, launches, let_go
 from tests.rigs.stdin import Desk
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
@@ -122,6 +124,8 @@ class Page:
                 )
                 return done.stdout
         assert done.returncode == 0, (words, done.stdout, done.stderr)
+        if offered := re.search(r"fencepost backfill \S+ --from (\S+) --to (\S+) --include-skipped", done.stdout):
+            self.known["FROM"], self.known["TO"] = offered.groups()
         return done.stdout
 
     def launch(self, *names: str) -> None:
@@ -129,12 +133,16 @@ class Page:
         for name in names:
             done = self.cluster.told("trigger", f"billing/{name}")
             assert done.returncode == 0, done.stderr
-        rows = wait_for("the runs to be accepted", lambda: self._accepted(len(names)))
+        self.await_accepted(len(names))
+
+    def await_accepted(self, count):
+        rows = wait_for("the runs to be accepted", lambda: self._accepted(count))
         attempt = rows[0]["attempts"][-1]
         self.known = {
             "RUN": rows[0]["run_id"],
             "WORKER": attempt["worker"],
             "INCARNATION": attempt["incarnation"],
+            **dict.fromkeys(("FROM", "TO"), "2000-01-01T00:00:00Z"),  # until an attestation lists skipped occurrences
         }
 
     def _accepted(self, count: int) -> list[dict[str, object]] | None:
@@ -211,3 +219,39 @@ def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
             page.signal("worker", signal.SIGCONT)
         cluster.stop()
         desk.close()
+
+
+@pytest.mark.host
+def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    cluster = Cluster(tmp_path)
+    keys = "echo $FENCEPOST_SCHEDULED_FOR $FENCEPOST_IDEMPOTENCY_KEY >> keys.log"
+    script = f"{keys}; {LINE}; if mkdir first; then {UNTIL_LET_GO}; fi"
+    try:
+        cluster.start(*cluster.voters, "worker")
+        cluster.wait_for_owner()
+        cluster.apply(SCHEDULE.format(name="close", script=script).replace('every = "1h"', 'cron = "*/3 * * * * *"'))
+        page = Page(cluster, None)
+        page.await_accepted(1)
+        wait_for("the job to start", (tmp_path / "first").exists)
+        page.kill_keeper()
+        wait_for("three skips", lambda: any((row.get("count") or 0) >= 3 for row in cluster.runs()))
+        for kind, steps in dict(sections())["4. Resolve an Unknown run"]:
+            for command, promised in steps:
+                page.follow(kind, command, promised)
+
+        shown = json.loads(cluster.told("show", page.known["RUN"], "--json").stdout)
+        killed, *skipped = instants_between(shown["scheduled_for"], page.known["TO"], 3)
+        assert len(skipped) >= 3
+        assert cluster.told("disable", "billing/close").returncode == 0
+        wait_for("the queue to drain", lambda: {row["state"] for row in cluster.runs()} <= {"Succeeded", "Skipped"})
+        page.follow("console", page.followed[-1], ["no run was created"])
+        counts = Counter(at for at, _, _ in launches(tmp_path, "close").elements())
+        assert counts.pop(killed) == 2, "the killed attempt, and the rerun that the runbook asks for"
+        assert counts.keys() >= set(skipped)
+        assert set(counts.values()) == {1}
+        for at, key in map(str.split, (tmp_path / "keys.log").read_text().splitlines()):
+            assert key == hashlib.sha256(f"{shown['schedule_id']}{at}".encode()).hexdigest()
+    finally:
+        let_go(tmp_path)
+        cluster.stop()

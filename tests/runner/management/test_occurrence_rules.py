@@ -15,7 +15,9 @@ from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.claimable import Walk, claimable
 from fencepost.runner.ids import instant_text
 from fencepost.runner.planning.due_schedules import before_edit
+from fencepost.runner.schedule_spec import After, At
 from fencepost.worker.protocol import Finish
+from tests.rigs.checkpoint import owned_book, spec
 from tests.rigs.console import console
 from tests.rigs.live_management import NAME, live_cluster
 from tests.rigs.management import NOW_MS, RECOVERY, TENANT, TOKENS, decoded
@@ -79,7 +81,7 @@ class Site:
                 self.live.commit(ops.CloseOp(run_id))
             for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
                 self.live.commit(ops.EndPause(schedule_id))
-            for row in queries.schedules(self.db):
+            for row in (row for row in queries.schedules(self.db) if not isinstance(row.spec.trigger, After)):
                 for op in before_edit(row, queries.head(self.db), now_ms, self.live.version)[0]:
                     assert self.live.commit(op).kind == "done"
             if work:
@@ -173,6 +175,23 @@ async def test_expired_runs_are_replayed_with_the_current_command(site):
     await site.apply(HOURLY | FIXED)
     await site.backfill(1, 1, include_skipped=True)
     assert (site.drain(), site.commands) == ([1], ["fixed", "report"])
+
+
+async def test_rerun_launches_a_skipped_run_and_backfill_does_not_repeat_it(site):
+    await site.apply(HOURLY | {"catch_up": {"window_s": 60}})
+    site.advance(1, 1.5)
+    await site.post("rerun", {"run_id": (await site.why(1, 1))[0]["run_id"]})
+    assert site.drain() == [1]
+    assert left(await site.backfill(1, 1, include_skipped=True)) == {1: "has_run"}
+
+
+async def test_cancel_previous_never_displaces_a_backfilled_run(site):
+    await site.apply(HOURLY | {"overlap": "cancel_previous"})
+    attempt = site.block(1)
+    await site.backfill(-1, 0)
+    site.advance(2)
+    site.finish(attempt)
+    assert site.drain() == [1, -1, 0, 2]
 
 
 async def test_only_the_ends_of_a_range_survive_a_change_of_trigger(site):
@@ -358,6 +377,12 @@ async def test_renaming_a_finished_one_shot_needs_the_override(site, pruned):
     await site.apply(renamed, force="true")
     site.advance(1.3, work=True)
     assert site.launched == {"tick": [1], "other": [1], "renamed": [1]}
+
+
+def test_the_state_machine_refuses_a_one_shot_whose_twin_became_due_after_the_request_was_checked():
+    book = owned_book(spec(trigger=At((1_000,))))
+    book.a_run(1_000)
+    assert book.apply(spec("renamed", trigger=At((1_000,)))).reason == "already_ran"
 
 
 async def test_a_tenant_learns_nothing_about_one_shots_in_other_namespaces(site):
