@@ -1,12 +1,13 @@
 """From the body of an apply to the op that the checkpoint decides, and to what it would change."""
 
+import dataclasses
 import sqlite3
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Literal
 
-from msgspec import UNSET, Struct
+from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
@@ -16,6 +17,7 @@ from fencepost.runner.checkpoint.apply import after, quota
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import ALREADY_RAN, repeated_one_shot
 from fencepost.runner.checkpoint.ops import Apply, Operation
+from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
@@ -89,12 +91,12 @@ class Wanted:
     schedules: tuple[ScheduleSpec, ...]
     endpoints: tuple[EndpointSpec, ...]
     bounded: bool = False
-    force: bool = False
+    force: bool | UnsetType = UNSET
 
     def op(self, operation: Operation, draw_id: DrawId) -> Apply:
         """Return the op, each schedule with a fresh id in case its name was never seen."""
         schedules = tuple(replace(each, schedule_id=draw_id()) for each in self.schedules)
-        return Apply(operation, self.pools, schedules, self.endpoints, self.bounded, force=self.force or UNSET)
+        return Apply(operation, self.pools, schedules, self.endpoints, self.bounded, force=self.force)
 
 
 def check(body: ApplyBody, principal: Principal) -> None:
@@ -205,32 +207,34 @@ def _preview(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) ->
         full = quota.refusal(db, growths)
         if full is not None:
             raise Problem(CONFLICT, TITLES[CONFLICT], sentence(quota.NAMESPACE_FULL, full.detail), "not_done")
-    warnings = _warnings(what, rows, calls) + _check_past(db, what, rows, now_ms)
-    return _previewed(what, limits, head, rows, sent_to, warnings)
+    past, repeated = _check_past(db, what, rows, now_ms)
+    if repeated is not None:
+        raise Problem(CONFLICT, TITLES[CONFLICT], sentence(ALREADY_RAN, repeated.detail), "not_done")
+    return _previewed(what, limits, head, rows, sent_to, _warnings(what, rows, calls) + past)
 
 
 def _ahead(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) -> Steps[Change]:
     rows = _rows(db, what)
-    warnings = _warnings(what, rows, calls) + _check_past(db, what, rows, now_ms)
-    return _looked_ahead(what, queries.head(db), rows, warnings)
+    past, repeated = _check_past(db, what, rows, now_ms)
+    if repeated is not None:
+        # The state machine refuses it. Setting the field keeps it from cluster version 1, which would not.
+        what = dataclasses.replace(what, force=False)
+    return _looked_ahead(what, queries.head(db), rows, _warnings(what, rows, calls) + past)
 
 
-def _check_past(db: sqlite3.Connection, what: Wanted, rows: Sequence[Schedule | None], now_ms: int) -> list[str]:
-    """Return a warning for each schedule with a past `at` that would be due immediately.
-
-    Raises:
-        Problem: 409: another schedule ran the same target at that time. The state machine checks this again.
-    """
-    head, warnings = queries.head(db), list[str]()
+def _check_past(
+    db: sqlite3.Connection, what: Wanted, rows: Sequence[Schedule | None], now_ms: int
+) -> tuple[list[str], OpResult | None]:
+    """Return a warning for each past `at` that would be due immediately, and the refusal if one repeats a run."""
+    head, warnings, repeated = queries.head(db), list[str](), None
     head = replace(head, now_ms=max(head.now_ms, now_ms))
     for spec, row in zip(what.schedules, rows, strict=True):
-        repeated = None if what.force else repeated_one_shot(db, head, spec, row, bounded=what.bounded)
-        if repeated is not None:
-            raise Problem(CONFLICT, TITLES[CONFLICT], sentence(ALREADY_RAN, repeated.detail), "not_done")
         if past := first_watermark.past_instants(spec, row, head):
             times = instant_text(past[0]) + (f" (and {len(past) - 1} more)" if past[1:] else "")
             warnings.append(f"{spec.namespace}/{spec.name}: at {times} is in the past, so it is due immediately")
-    return warnings
+            if repeated is None and not what.force:
+                repeated = repeated_one_shot(db, head, spec, row, bounded=what.bounded)
+    return warnings, repeated
 
 
 def _warnings(what: Wanted, rows: Sequence[Schedule | None], calls: Calls) -> list[str]:

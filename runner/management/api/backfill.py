@@ -131,10 +131,10 @@ def _plan(
     found = yield from _planned(span, schedule, now_ms)
     unplanned = {each.at_ms for each in found.unplanned}
     planned = sorted({*found.instants, *unplanned})
-    everything = sorted(recorded.union(planned))
+    slices = yield from calendar_evidence.slices_of(schedule, skips, span.first_ms, span.last_ms)
+    everything = sorted(recorded.union(planned, *(each.instants for each in slices)))
     if len(everything) > MAX_WAITING:
         raise too_many(span, everything[MAX_WAITING])
-    slices = yield from calendar_evidence.slices_of(schedule, skips, planned)
     op = Backfill(
         _UNSENT,
         span.namespace,

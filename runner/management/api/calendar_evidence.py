@@ -3,11 +3,13 @@
 import sqlite3
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from itertools import islice
 from typing import Final
 
-from fencepost.runner.calendar import Timing, next_occurrence, timing_of
+from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timing_of
 from fencepost.runner.calendar.exclusions import NONE
 from fencepost.runner.calendar.tally import pieces
+from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import SkipSlice
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible
@@ -20,18 +22,32 @@ STEP: Final = 20
 """Calendar lookups between which the event loop gets a turn."""
 
 
-def slices_of(schedule: Schedule, skips: Iterable[SkipRange], planned: Sequence[int]) -> Steps[tuple[SkipSlice, ...]]:
-    """Locate consecutive occurrences in the skip ranges whose ends and count the calendar reproduces."""
-    timing, found = _unbounded(schedule), list[SkipSlice]()
+def slices_of(
+    schedule: Schedule, skips: Iterable[SkipRange], first_ms: int, last_ms: int
+) -> Steps[tuple[SkipSlice, ...]]:
+    """Return the part within a span of each skip range that the calendar reproduces; stops beyond `MAX_WAITING`."""
+    timing, found, limit = _unbounded(schedule), list[SkipSlice](), MAX_WAITING + 1
     for skip in skips:
-        inside = tuple(at_ms for at_ms in planned if skip.first_ms <= at_ms <= skip.last_ms)
-        if inside and is_reproducible(schedule, skip) and _next_ms(timing, skip.first_ms - 1) == skip.first_ms:
-            offset, previous_ms = yield from _count(timing, skip.first_ms - 1, inside[0] - 1)
-            later, last_ms = yield from _count(timing, inside[-1], skip.last_ms)
-            if (offset + len(inside) + later, last_ms or inside[-1]) == (skip.count, skip.last_ms):
-                found.append(SkipSlice(skip.first_ms, offset, previous_ms, inside, _next_ms(timing, inside[-1])))
+        if is_reproducible(schedule, skip) and _next_ms(timing, skip.first_ms - 1) == skip.first_ms:
+            within = replace(timing, end_ms=min(last_ms, skip.last_ms))
+            inside: list[int] = []
+            for each in islice(occurrences(within, max(first_ms, skip.first_ms) - 1), limit):
+                inside.append(each.at_ms)
+                if len(inside) % STEP == 0:
+                    yield
+            if inside and (sliced := (yield from _slice(timing, skip, tuple(inside)))) is not None:
+                found.append(sliced)
+                limit -= len(inside)
         yield
     return tuple(found)
+
+
+def _slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> Steps[SkipSlice | None]:
+    offset, previous_ms = yield from _count(timing, skip.first_ms - 1, inside[0] - 1)
+    later, last_ms = yield from _count(timing, inside[-1], skip.last_ms)
+    if (offset + len(inside) + later, last_ms or inside[-1]) != (skip.count, skip.last_ms):
+        return None
+    return SkipSlice(skip.first_ms, offset, previous_ms, inside, _next_ms(timing, inside[-1]))
 
 
 def shifted(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) -> frozenset[int]:

@@ -113,7 +113,7 @@ def _worked_out(
         raise refused(str(fault)) from fault
 
     def compare(skips: Sequence[SkipRange]) -> Steps[Read]:
-        slices = yield from calendar_evidence.slices_of(line[-1], skips, list(planned))
+        slices = yield from calendar_evidence.slices_of(line[-1], skips, span.first_ms, span.last_ms)
         calendar = _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
         return Read(
             partial(_told, span=span, revisions=_revisions(line), calendar=calendar, newest=newest), of_calls=True

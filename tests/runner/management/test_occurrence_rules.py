@@ -153,6 +153,14 @@ async def test_skipped_occurrences_run_once_in_any_order_of_backfills(site):
     assert queries.counts(site.db)["Skipped"] == 1
 
 
+async def test_moving_the_start_does_not_hide_skipped_occurrences(site):
+    await site.apply(HOURLY)
+    site.finish(site.block(6))
+    await site.apply(HOURLY | {"start": at(5)})
+    await site.backfill(1, 6, include_skipped=True)
+    assert site.drain() == [1, 2, 3, 4, 5, 6]
+
+
 async def test_a_range_may_grow_between_planning_and_commit(site, monkeypatch):
     await site.apply(HOURLY)
     attempt = site.block(4)
