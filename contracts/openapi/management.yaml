@@ -994,6 +994,7 @@ paths:
         - operator
       parameters:
       - $ref: '#/components/parameters/dry_run'
+      - $ref: '#/components/parameters/force'
       - $ref: '#/components/parameters/because'
       - $ref: '#/components/parameters/key_of_change'
       requestBody:
@@ -1164,7 +1165,7 @@ paths:
         content:
           application/json:
             schema:
-              $ref: '#/components/schemas/ScheduleName'
+              $ref: '#/components/schemas/DisableBody'
       responses:
         '200':
           description: Success.
@@ -1256,7 +1257,7 @@ paths:
   /v1/backfill:
     post:
       operationId: backfill
-      summary: Create runs for past occurrences that have no record
+      summary: Run past occurrences that never launched
       description: Returns 422 if the range has more than 1000 occurrences. Returns 403 for a namespace outside
         the credential's scope.
       security:
@@ -2468,6 +2469,14 @@ components:
       schema:
         type: string
         pattern: ^[^/]+/[^/]+$
+    force:
+      name: force
+      in: query
+      required: false
+      description: Run a past `at` even if another schedule ran the same target at that time.
+      schema:
+        type: boolean
+        default: false
     explain:
       name: explain
       in: query
@@ -3246,6 +3255,10 @@ components:
           type: array
           items:
             type: string
+        skipped:
+          type: array
+          items:
+            $ref: '#/components/schemas/SkippedMeanwhile'
     AttestedAttempt:
       description: An attested attempt and its run's new state.
       type: object
@@ -3373,6 +3386,16 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/LeftForm'
+        before_creation:
+          type: integer
+        unresolved:
+          type: array
+          items:
+            $ref: '#/components/schemas/UnresolvedForm'
+        warnings:
+          type: array
+          items:
+            type: string
     BackupBody:
       description: Body of POST /v1/backup.
       type: object
@@ -3722,6 +3745,26 @@ components:
         deadline:
           description: when retries stop.
           type: string
+    DisableBody:
+      description: Body of POST /v1/disable.
+      type: object
+      required:
+      - namespace
+      - name
+      additionalProperties: false
+      properties:
+        namespace:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        name:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        until:
+          description: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
+          type:
+          - string
+          - 'null'
+          default: null
     Drained:
       description: Whether the worker is drained.
       type: object
@@ -4099,6 +4142,10 @@ components:
           type: array
           items:
             type: string
+        skipped:
+          type: array
+          items:
+            $ref: '#/components/schemas/SkippedMeanwhile'
     Invited:
       description: The credential's scope and the invitation's expiry time.
       type: object
@@ -5438,6 +5485,8 @@ components:
           - 'null'
         row_revision:
           type: integer
+        disabled_until:
+          type: string
         recent:
           description: states of its latest occurrences, oldest first, excluding intentional skips.
           type: array
@@ -5492,6 +5541,8 @@ components:
         unchanged:
           description: it was already in this state.
           type: boolean
+        until:
+          type: string
     SecretName:
       description: A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never
         stored or shown.
@@ -5614,6 +5665,26 @@ components:
           type:
           - string
           - 'null'
+        restored:
+          description: present if its result comes from a backup, so that a later rerun may be missing.
+          type: boolean
+    SkippedMeanwhile:
+      description: Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them.
+      type: object
+      required:
+      - schedule
+      - from
+      - to
+      - count
+      properties:
+        schedule:
+          type: string
+        from:
+          type: string
+        to:
+          type: string
+        count:
+          type: integer
     SpanForm:
       description: Occurrence counts for one time bucket.
       type: object

@@ -104,7 +104,7 @@ class Client:
 
     def rehearse(self, path: str, body: bytes, key: str) -> Answer:
         """Ask what a change would do; changes nothing, so that it is tried everywhere, as a read is."""
-        return self._taken(asking(self._in_turn, "POST", f"{path}?dry_run=true", body, key))
+        return self._taken(asking(self._in_turn, "POST", with_query(path, dry_run="true"), body, key))
 
     def ask(self, path: str, body: bytes) -> Answer:
         """Send a body that changes nothing; the client tries every voter, as for a read."""
@@ -233,3 +233,8 @@ def _pieces(answer: http.client.HTTPResponse) -> Iterator[bytes]:
         raise Lost(f"no whole answer ({type(fault).__name__})") from fault
     if answer.length:  # a bounded read does not raise when the end is missing
         raise Lost("no whole answer (it was cut off)")
+
+
+def with_query(path: str, **parameters: str) -> str:
+    """Append query parameters to a path that may already have some."""
+    return f"{path}{'&' if '?' in path else '?'}{urlencode(parameters)}"

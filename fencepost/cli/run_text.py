@@ -130,6 +130,8 @@ def run(answer: Row, recovery: str | None = None) -> Page:
     page: list[Part] = [Table((), list(_sheet(answer)))]
     if answer.get("waits_for"):
         page += ["", f"Waits for: {answer['waits_for']}"]
+    if answer.get("restored"):
+        page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
     if answer["unknown_because"]:
         first, *more = _paragraphs(answer["unknown_because"])
         page += ["", Bad(f"Unknown because: {first}") if is_unknown else f"Not known because: {first}", *more]

@@ -7,10 +7,9 @@ from functools import cache, partial
 from pathlib import Path
 from secrets import SystemRandom
 from typing import Any, Final, TypeAlias, TypeVar
-from urllib.parse import urlencode
 
 from fencepost.cli import change_text, output
-from fencepost.cli.client import Answer, Client
+from fencepost.cli.client import Answer, Client, with_query
 from fencepost.cli.next import instant_ms
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.config.nearest import quoted
@@ -151,7 +150,7 @@ def _change(do: Do, arguments: Namespace, shell: Shell) -> Exit:
 
 def worded(arguments: Namespace, path: str) -> str:
     """Return the path of a change with why the person wants it, if they said so."""
-    return path if arguments.because is None else f"{path}?{urlencode({'because': arguments.because})}"
+    return path if arguments.because is None else with_query(path, because=arguments.because)
 
 
 def add_span(command: Parser) -> None:

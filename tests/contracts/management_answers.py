@@ -4,7 +4,7 @@ from typing import Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.runner.management.api.backfill import LeftForm
+from fencepost.runner.management.api.backfill import LeftForm, UnresolvedForm
 from fencepost.runner.management.forms.blocked import BlockedForm
 from fencepost.runner.management.forms.next_instants import PlannedForm
 from fencepost.runner.management.forms.schedules import RunEndForm
@@ -75,6 +75,7 @@ class ScheduleForm(Struct):
     pruned_until: str | None
     slot_run_id: str | None
     row_revision: int
+    disabled_until: str | UnsetType = UNSET
     recent: list[str] | UnsetType = UNSET
     endpoint: str | UnsetType = UNSET
     task: str | UnsetType = UNSET
@@ -137,6 +138,7 @@ class ScheduleSwitched(Decided):
     enabled: bool
     open_runs: int
     unchanged: bool
+    until: str | UnsetType = UNSET
 
 
 class EndpointDeleted(Decided):
@@ -180,6 +182,9 @@ class Backfilled(Decided):
     schedule_id: str
     runs: list[str]
     left: list[LeftForm]
+    before_creation: int | UnsetType = UNSET
+    unresolved: list[UnresolvedForm] | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 class RunMoved(Decided):
@@ -248,6 +253,15 @@ class AttestedAttempt(Struct):
     run_state: str
 
 
+class SkippedMeanwhile(Struct, rename={"first": "from", "last": "to"}):
+    """Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them."""
+
+    schedule: str
+    first: str
+    last: str
+    count: int
+
+
 class Attested(Decided):
     """The attested attempt and its run's new state.
 
@@ -260,6 +274,7 @@ class Attested(Decided):
     state: Literal["Quiesced"]
     run_state: str
     attesting_does_not: list[str]
+    skipped: list[SkippedMeanwhile] | UnsetType = UNSET
 
 
 class IncarnationAttested(Decided):
@@ -273,6 +288,7 @@ class IncarnationAttested(Decided):
     incarnation: str
     attested: list[AttestedAttempt]
     attesting_does_not: list[str]
+    skipped: list[SkippedMeanwhile] | UnsetType = UNSET
 
 
 class Replaced(Struct):

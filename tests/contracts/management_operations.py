@@ -212,7 +212,7 @@ OPERATIONS: Final = {
             "Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges in "
             "docs/reference/schedule-file.md."
         ),
-        takes=("dry_run",),
+        takes=("dry_run", "force"),
         refusals="409 422",
         stale=True,
     ),
@@ -224,13 +224,13 @@ OPERATIONS: Final = {
         description="Applying the same name restores it.",
     ),
     ("POST", "/v1/enable"): _change("enable", "Resume a schedule", bodies.EnableBody, answers.ScheduleSwitched),
-    ("POST", "/v1/disable"): _change("disable", "Pause a schedule", bodies.ScheduleName, answers.ScheduleSwitched),
+    ("POST", "/v1/disable"): _change("disable", "Pause a schedule", bodies.DisableBody, answers.ScheduleSwitched),
     ("POST", "/v1/trigger"): _change(
         "trigger", "Run a schedule now, or send a test notification", bodies.ManualBody, answers.Triggered
     ),
     ("POST", "/v1/backfill"): _change(
         "backfill",
-        "Create runs for past occurrences that have no record",
+        "Run past occurrences that never launched",
         bodies.BackfillBody,
         answers.Backfilled,
         BackfillForm,

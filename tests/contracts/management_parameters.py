@@ -58,6 +58,7 @@ PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
     "dry_run": ("dry_run", "Report the changes without applying them.", _FLAG),
     "defined": ("schedule", "NAMESPACE/NAME: only changes to this schedule's definition.", _PAIR),
     "endpoint": ("endpoint", "NAMESPACE/NAME: only deliveries to this endpoint.", _PAIR),
+    "force": ("force", "Run a past `at` even if another schedule ran the same target at that time.", _FLAG),
     "explain": ("explain", "Include skipped occurrences and the rule behind each occurrence.", _FLAG),
     "from": ("from", f"{_INSTANT}. Start of the range; defaults to one day before `to`.", _TEXT),
     "incarnation": ("incarnation", "Filter by worker incarnation.", _TEXT),

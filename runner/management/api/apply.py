@@ -176,7 +176,7 @@ def _wanted(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Wan
     found += map(_rule, body.notify)
     endpoints = tuple(map(_endpoint, body.endpoints))
     return Wanted(
-        tuple(PoolSpec(each.name, each.limit) for each in body.pools), tuple(found), endpoints, bounded, force
+        tuple(PoolSpec(each.name, each.limit) for each in body.pools), tuple(found), endpoints, bounded, force or UNSET
     )
 
 

@@ -16,6 +16,7 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import beside_limit
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists, slot_queue
 from fencepost.runner.checkpoint.tables.cursors import RunMark
 from fencepost.runner.checkpoint.tables.history import count_spans
@@ -120,7 +121,11 @@ def meets(db: sqlite3.Connection, row: Schedule) -> str | None:
     holder = None if row.slot_run_id is None else queries.run(db, row.slot_run_id)
     if holder is None:
         return None
-    return f"skipped if {in_the_way(holder)}" if row.spec.overlap == "skip" else in_the_way(holder)
+    return (
+        f"skipped if {in_the_way(holder)}"
+        if row.spec.overlap == "skip" and holder.backlog is None
+        else in_the_way(holder)
+    )
 
 
 def endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
@@ -335,7 +340,8 @@ def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls
     run = visible_run(db, principal, run_id)
     events = told(principal, queries.events(db, run_id=run_id, limit=MOST_ROWS))
     attempts, zones = told(principal, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
-    return show_form(run, attempts, events, _waits_for(db, run, calls), zones[run.schedule_id])
+    form = show_form(run, attempts, events, _waits_for(db, run, calls), zones[run.schedule_id])
+    return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 
 
 def unknown(

@@ -199,6 +199,7 @@ class ShowForm(Struct, frozen=True, kw_only=True):
         events: newest first.
         unknown_because: explanation of an uncertain outcome; null otherwise.
         waits_for: why a Pending run is waiting; null in other states.
+        restored: present if its result comes from a backup, so that a later rerun may be missing.
     """
 
     namespace: str
@@ -226,6 +227,7 @@ class ShowForm(Struct, frozen=True, kw_only=True):
     events: list[EventForm]
     unknown_because: str | None
     waits_for: str | None
+    restored: bool | UnsetType = UNSET
 
 
 class _Occurrence(TypedDict):
