@@ -96,6 +96,7 @@ async def test_a_client_finds_tools_that_read_and_no_others_unless_changes_are_a
                 assert hints.destructive_hint == (not hints.read_only_hint)
                 assert hints.idempotent_hint == (name != "trigger")
                 assert not {"config", "json", "wait", "follow"} & tool.input_schema["properties"].keys()
+                assert name != "disable" or "until" not in tool.input_schema["properties"], "it would enable a schedule"
 
 
 async def test_a_client_reads_and_cancels() -> None:

@@ -56,6 +56,6 @@ async def test_of_several_none_is_taken_and_all_are_listed(owner: Voter) -> None
 async def test_a_schedule_stands_for_its_latest_run(owner: Voter) -> None:
     put_run(owner.db, "01a281ff-0000-8111-92d6-00000000000a", spec(), NOW_MS + 3, "Skipped")
     assert await asked(owner, "demo/tick") == OPEN, "what was skipped did not run"
-    assert "Nothing of ops/idle ran" in await asked(owner, "ops/idle", 404)
+    assert "No run of ops/idle is retained" in await asked(owner, "ops/idle", 404)
     assert "There is no schedule" in await asked(owner, "ops/nothing", 404)
     assert "There is no schedule" in await asked(owner, "ops/idle", 404, principal=TENANT)
