@@ -21,11 +21,10 @@ def test_every_subpackage_has_tests_and_a_row() -> None:
         if (subpackage / "__init__.py").exists() and not subpackage.is_symlink()
     }
     assert len(subpackages) > 15
-    assert not [
-        subpackage
-        for subpackage in subpackages
-        if f"`{subpackage}`" not in rows or not list((TESTS / subpackage).glob("test_*.py"))
-    ]
+    for subpackage in subpackages:
+        assert f"`{subpackage}`" in rows
+        process_test = TESTS / "processes" / f"test_{Path(subpackage).name}.py"
+        assert any((TESTS / subpackage).glob("test_*.py")) or process_test.exists(), subpackage
 
 
 @pytest.mark.host

@@ -1,4 +1,4 @@
-"""What management answers of runs, attempts and events (docs/design/architecture.md, On the wire), and how rows become it.
+"""What management answers of runs, attempts and events (docs/reference/http-api.md), and how rows become it.
 
 Instants are texts; a key whose value is `UNSET` is left out. Argument lists and environments of commands are in none of
 these forms: they may hold secrets.
