@@ -2,28 +2,29 @@
 PYTHON ?= python3
 VENV := .venv
 READY := $(VENV)/.ready
-JOBS ?= 4
+JOBS ?= 3
+MARKS ?= not host and not slow
 
 .PHONY: help demo test test-host check wheel deb search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
-	@echo "make demo    three voters and a worker on loopback, live, with the owner killed midway (Ctrl-C ends it; DEMO_SECONDS=25 ends by itself)"
-	@echo "make test    the whole test suite, under 5 minutes on 2 cores"
-	@echo "make test-host  what takes long, or needs more than Python: Node.js with npm, PostgreSQL, Prometheus, nginx, fish and zsh"
-	@echo "make check   ruff, mypy --strict, import-linter"
-	@echo "make wheel   the program as a file in dist/ that pipx and pip install"
-	@echo "make deb     the same as a Debian package for this release of Debian, with services"
-	@echo "make search  every interleaving of runs, attempts, owners, lives and crashes within small bounds; WALK=name, or WALK=--large for hours"
-	@echo "make simulate SEEDS=1000           the whole product on virtual time under faults; each failure with a line that replays it"
-	@echo "make simulate-cluster SEEDS=5000   the voter on virtual time under faults; each failure with a line that replays it"
-	@echo "make simulate-calendar SEEDS=23516 the calendar against an oracle; so many seeds look at every change of every zone's clock once"
-	@echo "make simulate-crashes SEEDS=50     a story per seed; every way of dying at every store operation of it"
-	@echo "make sweep BYTES=20000             one byte changes in a voter's or worker's files; who neither notices nor is unharmed, with a line that replays it"
-	@echo "make mutants                       deliberate faults in the product, and the seed or the walk that finds each; ONLY=word"
-	@echo "make mutants-cluster               each guard taken away in turn, and what noticed"
-	@echo "make storm SECONDS=600 SEED=1      kill -9, SIGSTOP and partitions over real voters; NETWORK=loopback|proxy|namespaces|all, FAULT=\"...\" takes a guard away"
-	@echo "make bench BENCH=...                the voter beside etcd; BENCH=path: a run's whole way beside procrastinate; BENCH=\"--help\" tells what can be chosen"
-	@echo "make lock    write requirements.lock anew from pyproject.toml"
+	@echo "make demo               Run three voters and a worker, and kill the owner (Ctrl-C or DEMO_SECONDS=25 stops it)"
+	@echo "make test               Run the fast tests"
+	@echo "make test-host          Run the slow tests and those that need other programs (.ci/run installs them)"
+	@echo "make check              Run ruff, mypy and import-linter"
+	@echo "make wheel              Build a wheel in dist/"
+	@echo "make deb                Build a Debian package in dist/"
+	@echo "make search             Check every interleaving within small bounds (WALK=name, or WALK=--large for hours)"
+	@echo "make simulate           Simulate the whole product under faults (SEEDS=1000 FIRST=0)"
+	@echo "make simulate-cluster   Simulate the Raft layer under faults (SEEDS=1000 FIRST=0)"
+	@echo "make simulate-calendar  Compare the calendar with an oracle (SEEDS=23516 covers every zone transition)"
+	@echo "make simulate-crashes   Crash a voter at every storage operation (SEEDS=50)"
+	@echo "make sweep              Corrupt single bytes of stored files and check the result (BYTES=20000)"
+	@echo "make mutants            Check that each runner and worker mutant is killed (ONLY=word)"
+	@echo "make mutants-cluster    Check that each cluster mutant is killed (ONLY=word)"
+	@echo "make storm              Kill, pause and partition real voters (SECONDS=120 SEED=1 NETWORK=loopback|proxy|namespaces|all FAULT=name)"
+	@echo "make bench              Run benchmarks (BENCH=--help lists them)"
+	@echo "make lock               Regenerate requirements.lock from pyproject.toml"
 
 $(READY): requirements.lock pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "fencepost needs Python 3.11 or newer; '$(PYTHON)' is older. Try: make PYTHON=python3.11 ..." >&2; exit 1; }
@@ -37,17 +38,17 @@ demo: $(READY)
 
 # Without bytecode on disk every process that a test starts would compile the whole program again.
 test: $(READY)
-	PYTHONDONTWRITEBYTECODE= $(VENV)/bin/python -m pytest -q -n $(JOBS) --dist load --maxschedchunk 1
+	PYTHONDONTWRITEBYTECODE= $(VENV)/bin/python -m pytest -q -n $(JOBS) --dist load --maxschedchunk 1 -m "$(MARKS)"
 
-# Pinned, and kept apart from what everybody installs.
+# Packages that only the host tests need, kept out of the main environment.
 $(VENV)/host: $(READY) tests/host.txt
 	@$(VENV)/bin/python -m pip install --quiet --disable-pip-version-check --upgrade --no-deps --target $@ -r tests/host.txt
 	@npm install --silent --no-audit --no-fund --prefix $@ standardwebhooks@1.4.2 axe-core@4.14.1
 	@touch $@
 
 test-host: $(VENV)/host
-	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -n 3 -m host --ignore tests/deploy
-	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -m host tests/deploy
+	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -n 3 --dist load --maxschedchunk 1 -m "host or slow" --ignore tests/deploy
+	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -m "host or slow" tests/deploy
 
 check: $(READY)
 	$(VENV)/bin/ruff check .
@@ -55,13 +56,13 @@ check: $(READY)
 	$(VENV)/bin/mypy
 	$(VENV)/bin/lint-imports --no-cache
 
-# What an earlier build left would go into the wheel, files that are gone from the source among it.
+# Clean first: files left by an earlier build would go into the wheel.
 wheel: $(READY)
 	@rm -rf build/lib build/bdist.*
 	@$(VENV)/bin/python -m pip wheel --quiet --disable-pip-version-check --no-deps --no-build-isolation --wheel-dir dist .
 	@ls dist/*.whl
 
-# A pip of its own: older ones cannot hold what a wheel needs to the hashes of the lock.
+# Uses a recent pip: older ones cannot check a wheel's dependencies against the hashes in the lock.
 deb: wheel
 	@rm -rf build/deb dist/*.deb
 	@mkdir -p build/deb/fencepost

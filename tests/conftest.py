@@ -1,5 +1,6 @@
 """Suite-wide setup: isolation from the caller, logging and test order."""
 
+import gc
 import os
 import signal
 from collections.abc import Iterator
@@ -40,9 +41,19 @@ def isolated_logging(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     structlog.reset_defaults()
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Start tests with real processes first: they mostly wait, and should not run alone at the end."""
+    """Mark tests with real processes as slow, and start them first so that they do not run alone at the end."""
+    for item in items:
+        if item.get_closest_marker("processes") and not item.get_closest_marker("smoke"):
+            item.add_marker("slow")
     items.sort(key=lambda item: item.get_closest_marker("processes") is None)
+
+
+def pytest_collection_finish() -> None:
+    """Keep the collected tests and their modules out of every later garbage collection."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -36,6 +36,7 @@ def accounted(cluster: Cluster, name: str) -> dict[str, str]:
     return by_instant
 
 
+@pytest.mark.smoke
 def test_killing_the_owner_loses_and_doubles_nothing(tmp_path: Path) -> None:
     moments = random.Random(20261130)
     with running_cluster(tmp_path) as cluster:

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
+from functools import cache
 from random import Random
 from typing import Any
 
@@ -110,7 +111,7 @@ async def console(
         site = Site(
             config=config,
             door=Door(asked, *known, wall_ms, "fencepost-test", config.encrypted),
-            drawing=Drawing({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
+            drawing=_drawing(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
             fresh_key=lambda: uuid7(wall_ms(), randomness),
         )
@@ -122,6 +123,12 @@ async def console(
             yield Console(f"http://{host}:{port}/", asked, site, http)
         finally:
             await runner.cleanup()
+
+
+@cache
+def _drawing(cluster, stage, colour):
+    """Share compiled templates between tests: compiling them takes longer than a typical test."""
+    return Drawing({"cluster": cluster, "stage": stage, "colour": colour})
 
 
 def _counting() -> Callable[[], float]:

@@ -83,6 +83,7 @@ def test_killed_at_every_place(story: str, folder: Path) -> None:
 
 
 @pytest.mark.parametrize("seed", range(120))
+@pytest.mark.slow
 def test_any_number_of_lives_with_lost_replies_and_cancels(seed: int, folder: Path) -> None:
     """Replay: pytest 'tests/worker/test_crashes.py::…[SEED]'; nothing here iterates a set or hashes text."""
     loop = VirtualLoop()

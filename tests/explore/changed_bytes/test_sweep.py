@@ -14,6 +14,7 @@ FEW, MANY = 20, 1_500
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("count", [FEW, pytest.param(MANY, marks=pytest.mark.host)])
 @pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.slow
 def test_a_changed_byte_is_noticed_or_does_no_harm(kind: str, count: int) -> None:
     fates, harm = look(kind, count, seed=0)
     assert not harm, "\n".join(harm)

@@ -15,6 +15,7 @@ SEEDS = (1, 2)
 
 
 @pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.slow
 def test_dying_anywhere_leaves_what_was_synced_and_nothing_that_was_not_written(seed: int) -> None:
     took_place: set[type] = set()
     take = Order.take

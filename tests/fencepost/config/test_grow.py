@@ -153,6 +153,7 @@ def memory() -> Iterator[Path]:
         yield Path(name)
 
 
+@pytest.mark.slow
 def test_killed_at_any_step_it_can_be_repeated_and_never_do_old_and_new_run_both(memory: Path) -> None:
     (memory / "before").mkdir()
     lone(memory / "before" / "c")

@@ -4,6 +4,8 @@ import asyncio
 from random import Random
 from uuid import UUID
 
+import pytest
+
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.ids import uuid7
@@ -133,6 +135,7 @@ def test_a_leap_that_heals_leaves_nothing_behind() -> None:
     simulate(story)
 
 
+@pytest.mark.slow
 def test_a_leap_that_is_true_waits_for_a_person_and_keeps_nobody_from_anything() -> None:
     async def story() -> None:
         one = voter()
@@ -152,6 +155,7 @@ def test_a_leap_that_is_true_waits_for_a_person_and_keeps_nobody_from_anything()
     simulate(story)
 
 
+@pytest.mark.slow
 def test_while_a_wrong_now_is_on_record_every_change_goes_on() -> None:
     async def story() -> None:
         one = voter()

@@ -208,6 +208,7 @@ def test_a_run_is_there_for_a_minute_after_its_end_however_few_are_kept() -> Non
     simulate(story)
 
 
+@pytest.mark.slow
 def test_a_number_that_was_lowered_is_reached_in_one_go() -> None:
     async def story() -> None:
         one = voter(linger_s=2.0)

@@ -226,6 +226,7 @@ def test_between_two_slices_everything_else_of_the_process_runs(looks: list[None
     simulate(story)
 
 
+@pytest.mark.slow
 def test_an_instant_that_falls_due_while_aims_are_unknown_is_not_missed(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()

@@ -102,7 +102,7 @@ class Place:
 
 @pytest.fixture
 def place(loop: VirtualLoop, folder: Path) -> Iterator[Place]:
-    clock, timing, owner = VirtualClock(BEGAN_MS, loop), Timing(retention_s=30 * DAY_S), Owner()
+    clock, timing, owner = VirtualClock(BEGAN_MS, loop), Timing(retention_s=30 * DAY_S, prune_every_s=3_600), Owner()
     ledger = Ledger.open(folder / "w1", worker="w1", clock=clock, randomness=Random(1))
     life = Incarnation(worker="w1", ledger=ledger.id, life=ledger.life, lineage=Lineage("c", 3), randomness=Random(2))
     deleted: list[tuple[str, int]] = []
@@ -194,6 +194,7 @@ def test_of_too_many_rows_the_oldest_go_as_soon_as_the_owner_has_forgotten_their
 ) -> None:
     monkeypatch.setattr(forgetting, "MANY", 10)
     monkeypatch.setattr(forgetting, "BATCH", 4)
+    monkeypatch.setattr(place.forgetter, "_timing", Timing(retention_s=30 * DAY_S))  # the default scan interval
     for n in range(30):
         place.put(f"r{n:04d}", CONSUME, RECEIPT, ENDED)
         place.pass_time(0.01)

@@ -182,6 +182,7 @@ class Patient(RemoteEngine):
 
 
 @pytest.mark.parametrize("is_new", [True, pytest.param(False, marks=pytest.mark.host)])
+@pytest.mark.slow
 def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -> None:
     """So many questions at once would take all connections and the whole core. A short job is still noticed soon."""
 

@@ -255,6 +255,7 @@ def test_a_host_tells_its_zone_by_its_clock_before_a_note(tmp_path: Path) -> Non
     assert host.timezone({"TZ": ":Asia/Tokyo"}, tmp_path) == "Asia/Tokyo"
 
 
+@pytest.mark.slow
 def test_more_than_one_apply_takes_becomes_several_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "crontab").write_text("".join(f"{i % 60} * * * * job-{i}\n" for i in range(2_001)))
     assert main(["import", str(tmp_path / "crontab")]) == 2
@@ -267,6 +268,7 @@ def test_more_than_one_apply_takes_becomes_several_files(tmp_path: Path, capsys:
     assert main(["import", str(tmp_path / "crontab"), "--into", str(tmp_path / "new")]) == 1, "nothing is written over"
 
 
+@pytest.mark.slow
 def test_a_few_long_jobs_are_too_much_for_one_file_too(tmp_path: Path) -> None:
     (tmp_path / "crontab").write_text("".join(f"0 * * * * echo {i} {'x' * 60_000}\n" for i in range(12)))
     assert main(["import", str(tmp_path / "crontab"), "--into", str(tmp_path / "new")]) == 0
