@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.process.embedded import run_embedded
+from fencepost.worker.engine.task_process import IN_TASK_PROCESS
 
 # `atexit` handlers run after thread pools have stopped accepting jobs, which would fail the tasks being drained.
 _before_exit: Final = getattr(threading, "_register_atexit", atexit.register)
@@ -53,6 +54,8 @@ class EmbeddedWorker(AsyncContextDecorator):
 
     def start(self) -> None:
         """Start the worker in a background thread. It drains at `stop` or at normal interpreter exit."""
+        if IN_TASK_PROCESS.is_set():
+            return
         thread = _WorkerThread(self)
         thread.start()
         try:

@@ -40,7 +40,7 @@ class Entry(models.Model):
 """
 TASKS = """
 from pathlib import Path
-from fencepost import task
+from fencepost import serving, task
 from shop.models import Entry
 
 @task("blocking")
@@ -55,6 +55,9 @@ async def asynchronous(run):
 
 @task("isolated", isolation="process")
 def isolated(run):
+    nested = serving("worker.toml")
+    nested.start()
+    assert not nested.running
     Entry.objects.create(run=run.id)
 
 @task("slow")

@@ -18,6 +18,7 @@ from functools import partial
 from importlib import import_module
 from operator import attrgetter
 from pathlib import Path
+from threading import Event
 from typing import Final, NoReturn, TypedDict
 
 from fencepost.worker.engine import forks, task_result
@@ -28,6 +29,8 @@ from fencepost.worker.task import Function, Hook, Run, registered, registered_ho
 
 REQUEST: Final = "request.json"
 RESULT: Final = "result.json"
+IN_TASK_PROCESS: Final = Event()
+"""Set in an isolated process, where importing the application must not start another worker."""
 
 
 class Request(TypedDict):
@@ -50,6 +53,7 @@ class Request(TypedDict):
 
 def main(folder: str) -> NoReturn:
     """Run the request in a folder, then exit."""
+    IN_TASK_PROCESS.set()
     faulthandler.enable()
     forks.reset_signals_in_children()
     request: Request = json.loads(Path(folder, REQUEST).read_bytes())
