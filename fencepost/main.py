@@ -127,7 +127,7 @@ def _mcp(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
 def _after_init(arguments: Namespace) -> str:
     folder = arguments.folder
     if arguments.cluster_id:  # its voters are lost
-        return f"next: fencepost restore BACKUP {folder} (docs/how-to/backup.md)"
+        return f"next: fencepost restore BACKUP {folder} (docs/how-to/disaster-recovery.md)"
     voter = f"`fencepost runner --config {folder / 'node1.toml'}`"
     return f"next: start each voter, as with {voter}, and then each worker, as with `fencepost worker`"
 

@@ -151,7 +151,7 @@ def _strange(answer: Row) -> Iterator[str]:
         own, names = cell(answer["node"]), ", ".join(strange)
         yield (
             f"- {names}: not of the restore that made {own}. Keep the folders that one host's restore made, and bring"
-            " each to its own host: docs/how-to/backup.md."
+            " each to its own host: docs/how-to/disaster-recovery.md."
         )
 
 
