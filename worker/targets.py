@@ -37,7 +37,7 @@ class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
 
     Attributes:
         argv: program and arguments, at least the program.
-        env: variables added to PATH, HOME, LANG, TZ and FENCEPOST_*.
+        env: variables added to PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_*, TZ and FENCEPOST_*.
         cwd: working directory, or None for the worker's own.
         timeout_ms: how long it may run, milliseconds, or None for no limit.
         user: user to run as, which the worker's configuration must allow; None for the worker's user.

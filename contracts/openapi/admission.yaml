@@ -661,7 +661,7 @@ components:
             type: string
           minItems: 1
         env:
-          description: variables added to PATH, HOME, LANG, TZ and FENCEPOST_*.
+          description: variables added to PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_*, TZ and FENCEPOST_*.
           type: object
           additionalProperties:
             anyOf:

@@ -3530,7 +3530,7 @@ components:
             type: string
           minItems: 1
         env:
-          description: variables added to PATH, HOME, LANG, TZ and FENCEPOST_*.
+          description: variables added to PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_*, TZ and FENCEPOST_*.
           type: object
           additionalProperties:
             anyOf:
@@ -5506,7 +5506,7 @@ components:
           description: how many of `max_runs` were planned.
           type: integer
     ScheduleName:
-      description: Body of POST /v1/delete, and what every body about one schedule has; of an endpoint alike.
+      description: Identifies a schedule or endpoint. Body of POST /v1/delete.
       type: object
       required:
       - namespace

@@ -14,7 +14,7 @@ INTRODUCTION = """\
 # Command-line reference
 
 `fencepost COMMAND --help` prints the same information, and `fencepost --version` prints the version.
-Client commands use the [HTTP API](../../contracts/openapi/management.yaml). A runner also accepts them on [standard input](stdin.md).
+Client commands use the [HTTP API](http-api.md). A runner also accepts them on [standard input](stdin.md).
 Output has colors and relative times on a terminal, and plain columns in a pipe.
 
 `NS/NAME` is a namespace and a name. `ISO` is an ISO 8601 timestamp. `RUN` is a run ID or its last 8 digits.

@@ -209,7 +209,7 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class ScheduleName(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/delete, and what every body about one schedule has; of an endpoint alike."""
+    """Identifies a schedule or endpoint. Body of POST /v1/delete."""
 
     namespace: Name
     name: Name
