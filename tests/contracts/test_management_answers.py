@@ -18,7 +18,7 @@ from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
 from fencepost.cluster.http.load_limits import Limits
 from fencepost.runner.authorization import JOIN, MANAGEMENT
-from fencepost.runner.checkpoint.ops import MissedInstants, Op, Redeliver, SetDrained
+from fencepost.runner.checkpoint.ops import LoseOp, MissedInstants, Op, Redeliver, SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Terms
@@ -31,6 +31,7 @@ from tests.contracts import management_answers
 from tests.contracts.management_document import document
 from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
 from tests.contracts.schema_check import faults, resolved
+from tests.rigs import occurrences
 from tests.rigs.management import TOKENS, Voter, put_run
 from tests.rigs.night import NOW_MS, BusyOwner, Night, a_bad_night, voters
 from tests.rigs.raw_http import RawAnswer, request_bytes, send_raw
@@ -452,6 +453,28 @@ async def without_room(voter: Voter) -> set[tuple[str, str, int]]:
     return seen
 
 
+async def replays(*, whole_incarnation):
+    """Attest a run that caused skips, change the trigger, backfill and pause; return the reply fields seen."""
+    site, name = occurrences.Site(), {"namespace": "demo", "name": "tick"}
+    await site.apply(occurrences.HOURLY)
+    run_id, _ = site.block(5)
+    site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
+    await site.apply(occurrences.HOURLY | {"cron": "30 * * * *"})
+    row = {"run_id": run_id, "attempt": 1, "row_revision": queries.attempts(site.db, run_id)[0].revision}
+    statement = dict.fromkeys(("attester", "statement", "evidence"), "checked")
+    incarnation = {"worker": "w1", "incarnation": "a", "attempts": [row]}
+    span = {"from": occurrences.at(-2), "to": occurrences.at(5), "include_skipped": True}
+    async with serving(site.owner) as at:
+        for path, body in (
+            ("attest/incarnation", statement | incarnation) if whole_incarnation else ("attest", statement | row),
+            ("backfill", name | span),
+            ("disable", name | {"until": occurrences.at(9)}),
+        ):
+            await at.ask(200, f"POST /v1/{path}", body, key=site.key())
+        await at.ask(200, "GET /v1/schedules")
+    return at.members
+
+
 async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatch: pytest.MonkeyPatch) -> None:
     night = a_bad_night()
     owner, _ = served(night)
@@ -463,6 +486,7 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
         await invitations(at)
         await oddities(at, night)
         await refused_alike(at, monkeypatch)
+    at.members |= await replays(whole_incarnation=False) | await replays(whole_incarnation=True)
     seen = at.seen | await without_room(owner)
     stated = {
         (method.upper(), path, int(status))

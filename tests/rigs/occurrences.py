@@ -1,0 +1,124 @@
+"""One schedule's life, hour by hour, through the management API."""
+
+from datetime import datetime
+
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.tables import coverage, queries
+from fencepost.runner.checkpoint.tables.claimable import Walk, claimable
+from fencepost.runner.ids import instant_text
+from fencepost.runner.planning.due_schedules import before_edit
+from fencepost.runner.schedule_spec import After
+from fencepost.worker.protocol import Finish
+from tests.rigs.live_management import NAME, live_cluster
+from tests.rigs.management import NOW_MS, decoded
+
+HOUR_MS = 3_600_000
+JOB = NAME | {"command": {"argv": ["pay"]}}
+HOURLY = JOB | {"cron": "0 * * * *"}
+FIXED = {"command": {"argv": ["fixed"]}}
+REPORT = NAME | {"name": "report", "after": "tick", "command": {"argv": ["report"]}}
+
+
+def at(hour):
+    return instant_text(NOW_MS + round(hour * HOUR_MS))
+
+
+def hour_of(text):
+    return (datetime.fromisoformat(text).timestamp() * 1000 - NOW_MS) / HOUR_MS
+
+
+def left(reply):
+    return {hour_of(each["scheduled_for"]): each["why"] for each in reply["left"]}
+
+
+class Site:
+    """The management API, planner and state machine, with a worker that records every permit it gets."""
+
+    def __init__(self):
+        self.owner, self.follower, self.live = live_cluster()
+        self.db, self.clock = self.owner.db, self.owner.clock
+        self.keys, self.permits, self.launched, self.commands = 0, set(), {}, []
+
+    def key(self):
+        self.keys += 1
+        stamp = f"{self.clock.now_ms:012x}"
+        return f"{stamp[:8]}-{stamp[8:]}-7000-8000-{self.keys:012x}"
+
+    async def post(self, path, body=NAME, **more):
+        return decoded(await self.owner.ask("POST", f"/v1/{path}", body, key=self.key(), **more))
+
+    async def apply(self, *schedules, **more):
+        reply = await self.post("apply", {"schedules": schedules}, **more)
+        assert "schedules" in reply, reply
+        return reply
+
+    async def backfill(self, first, last, **options):
+        body = NAME | {"from": at(first), "to": at(last)} | options
+        preview, reply = await self.post("backfill", body | {"dry_run": True}), await self.post("backfill", body)
+        assert [queries.run(self.db, each).occurrence for each in reply["runs"]] == preview["creates"]
+        assert all(reply.get(key) == preview.get(key) for key in ("left", "unresolved", "warnings"))
+        return reply
+
+    async def why(self, first, last, name="tick"):
+        return decoded(
+            await self.owner.ask("GET", "/v1/why", **NAME | {"name": name, "from": at(first), "to": at(last)})
+        )
+
+    def advance(self, *hours, work=False):
+        for hour in hours:
+            now_ms = self.clock.now_ms = NOW_MS + round(hour * HOUR_MS)
+            for run_id in queries.closing(self.db, now_ms, 100):
+                self.live.commit(ops.CloseOp(run_id))
+            for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
+                self.live.commit(ops.EndPause(schedule_id))
+            for row in (row for row in queries.schedules(self.db) if not isinstance(row.spec.trigger, After)):
+                for op in before_edit(row, queries.head(self.db), now_ms, self.live.version)[0]:
+                    assert self.live.commit(op).kind == "done"
+            if work:
+                self.drain()
+
+    def start(self):
+        found, _ = claimable(self.db, {"default": None}, self.clock.now_ms, Walk())
+        if not found:
+            return None
+        run_id, n = found[0].run_id, found[0].attempt
+        assert self.live.commit(ops.ClaimOp(run_id, n, "w1", "a", "l", ("default",))).kind == "claimed"
+        run, attempt = queries.run(self.db, run_id), queries.attempts(self.db, run_id)[-1]
+        assert (
+            self.live.commit(ops.AdmitOp("w1", binding_of(queries.head(self.db), run, attempt), "x")).kind == "granted"
+        )
+        assert (run_id, n) not in self.permits, "a worker's ledger would refuse it"
+        self.permits.add((run_id, n))
+        self.launched.setdefault(run.schedule, []).append(hour_of(run.occurrence))
+        self.commands.append(queries.target(self.db, run.digest).argv[0])
+        return run_id, n
+
+    def finish(self, attempt, *, succeeded=True):
+        result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": int(not succeeded)}
+        report = Finish(
+            run_id=attempt[0], attempt=attempt[1], incarnation="a", ledger="l", ended_ms=self.clock.now_ms, **result
+        )
+        assert self.live.commit(ops.ReportOp("w1", report)).kind == "recorded"
+
+    def drain(self):
+        while attempt := self.start():
+            self.finish(attempt)
+        return self.launched.get("tick", [])
+
+    def block(self, until):
+        """Let the run of hour 1 last until a later hour."""
+        self.advance(1)
+        attempt = self.start()
+        self.advance(*range(2, until + 1))
+        return attempt
+
+    def restore(self, hour):
+        restore(self.db, Restore(2, NOW_MS + round(hour * HOUR_MS), "olga", "the voters are gone"))
+        self.live.machine.forget()
+        self.advance(hour + 0.01)
+
+    def prune(self, hour):
+        self.clock.now_ms = NOW_MS + round(hour * HOUR_MS)
+        self.live.commit(ops.Prune(queries.schedule_named(self.db, "demo", "tick").schedule_id, self.clock.now_ms, 100))
