@@ -41,7 +41,8 @@ def test_every_environment_variable_is_documented():
     source = "".join(
         path.read_text() for top in ("fencepost", "runner", "worker") for path in (ROOT / top).rglob("*.py")
     )
-    assert set(re.findall(r"`(FENCEPOST_\w+)`", page)) == set(re.findall(r"FENCEPOST_\w+", source))
+    django_settings = {"FENCEPOST_TASK_MODULES"}
+    assert set(re.findall(r"`(FENCEPOST_\w+)`", page)) == set(re.findall(r"FENCEPOST_\w+", source)) - django_settings
     assert f"only `{'`, `'.join(PASSED_ON[:-1])}` and `{PASSED_ON[-1]}`" in page
 
 
@@ -53,7 +54,6 @@ def test_every_state_is_documented(heading, states):
     assert set(", ".join(cells).split(", ")) == {state.value for state in states}
 
 
-@pytest.mark.host
 @pytest.mark.processes
 def test_the_quickstart_works(tmp_path):
     page = (DOCS / "tutorial" / "quickstart.md").read_text()
