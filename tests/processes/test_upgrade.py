@@ -168,6 +168,8 @@ def under_load(folder):
         ticks, hooks = cluster.finish("test/tick"), cluster.finish("test/hook")
         assert [name for name, process in cluster.processes.items() if process.poll() is not None] == []
 
+    logged = [line for name in cluster.voters for line in cluster.log(name).read_text().splitlines()]
+    assert [line for line in logged if "differs from" in line] == [], "the voters' digests diverged"
     assert sorted(at for at, _, _ in launches(folder, "tick").elements()) == ticks
     keys = [key for method, key, body in server.requests if (method, body) == ("POST", "{}")]
     assert len(keys) == len(set(keys)) == len(hooks)
