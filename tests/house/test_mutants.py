@@ -16,7 +16,7 @@ HAZARDS = range(1, 25)  # as the audit numbers them
 @pytest.mark.parametrize("fault", [*FAULTS, *PRODUCT], ids=lambda fault: fault.name)
 def test_a_fault_takes_away_something_that_is_there(fault: Fault) -> None:
     assert misfits(fault) == []
-    assert fault.test is None or (ROOT / "tests" / fault.test).is_file()
+    assert fault.test is None or (ROOT / "tests" / fault.test.partition("::")[0]).is_file()
     texts = {edit.file: (ROOT / edit.file).read_text() for edit in fault.edits}
     for edit in fault.edits:
         assert edit.find != edit.put
