@@ -75,14 +75,11 @@ class StdinAliases:
             members["command"] = f"clock {members.pop('action')}"
             self.warnings.append(warning("`action`", '"command": "clock accept"'))
         if name == _ATTEST_INCARNATION and "row" not in members:
-            match members.get("attempts"):
-                case None:
-                    members.pop("attempts", None)
-                case [*rows] if rows and all(isinstance(row, dict) for row in rows):
-                    members["row"] = [f"{r.get('run_id')}:{r.get('attempt')}:{r.get('row_revision')}" for r in rows]
-                    del members["attempts"]
-                case _:
-                    pass
+            rows = members.pop("attempts", None)
+            if isinstance(rows, list) and rows and all(isinstance(row, dict) for row in rows):
+                members["row"] = [f"{row.get('run_id')}:{row.get('attempt')}:{row.get('row_revision')}" for row in rows]
+            elif rows is not None:
+                members["attempts"] = rows
         return members
 
     def translate_words(self, words: Sequence[str]) -> list[str]:

@@ -19,9 +19,9 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, wait_for
 from tests.rigs.releases import export_source, release_build, run_python
+from tests.upgrades.freeze import MANIFEST, RELEASES, checksums
 from tests.upgrades.record_052dd86 import HANG, STATEMENT, OldCluster, schedule
 
-RELEASES = Path(__file__).parent / "releases"
 LOST = ("a", "b", "c")
 SCHEDULES = (
     schedule("env", '["sh", "-c", "env > env.txt"]')
@@ -177,6 +177,7 @@ def record(commit):
     for kind, lines in found.items():
         with (RELEASES / commit / f"surface-{kind}.txt").open("x") as file:
             file.writelines(f"{line}\n" for line in sorted(lines))
+    (RELEASES / commit / MANIFEST).write_text(checksums(RELEASES / commit))
 
 
 if __name__ == "__main__":

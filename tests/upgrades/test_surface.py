@@ -28,7 +28,6 @@ def test_every_declared_interface_of_every_release_exists():
     assert_complete("declared", {*declared(), *documented(ROOT)})
 
 
-@pytest.mark.host
 @pytest.mark.processes
 @pytest.mark.timeout(300)
 def test_a_running_cluster_produces_everything_that_every_release_did(tmp_path):

@@ -292,7 +292,7 @@ def test_a_repeat_after_the_commit_point_leaves_new_folders_alone(data, monkeypa
     assert read_identity(data / "node3").members == read_identity(data / "node1").members
 
 
-@pytest.mark.host
+@pytest.mark.slow
 def test_a_crash_before_any_file_operation_is_repaired_by_a_repeat(data, old, tmp_path, monkeypatch):
     """A copy taken before a call is what SIGKILL would leave there: no cleanup has run."""
     execute(data, "raft.db", "SELECT * FROM log")  # folds the WAL in, which makes the copies small
@@ -336,7 +336,8 @@ def test_an_old_ledger_is_detected_unchanged_and_keeps_its_live_attempts(data, o
     assert files(data / "worker1") == before
     opened = open_file(data / "worker1", "worker1", secrets.SystemRandom())
     opened.db.close()
-    os.close(opened.lock)
+    for lock in opened.locks:
+        os.close(lock)
     schedule = {row["run_id"]: row["schedule"] for row in old["runs"]}
     assert {schedule[row.binding.run_id] for row in opened.lost if row.alive} == {"alive", "overruled"}
     assert legacy_lineage(data / "worker1") is None
