@@ -86,10 +86,7 @@ HANDOFFS = [
     pytest.param(lambda job: run_sync(job.block, abandon_on_cancel=True), id="anyio_abandoned"),
     pytest.param(lambda job: run_in_threadpool(job.block), id="starlette"),
     pytest.param(lambda job: asyncio.shield(job.wait()), id="shield"),
-    pytest.param(
-        lambda job: import_module("asgiref.sync").sync_to_async(job.block)(), id="asgiref", marks=pytest.mark.host
-    ),
-    pytest.param(process_pool, marks=pytest.mark.host),
+    pytest.param(process_pool, marks=pytest.mark.slow),
     nested_executor,
     asyncio_subprocess,
     killed_shell,
@@ -134,6 +131,13 @@ async def test_a_cancelled_attempt_waits_for_its_work(tmp_path, job, handoff):
 @pytest.mark.parametrize("handoff", HANDOFFS)
 def test_tracking_works_on_uvloop(tmp_path, job, handoff):
     assert not import_module("uvloop").run(cancel_during(tmp_path, job, handoff)).before_stop
+
+
+@pytest.mark.host
+@pytest.mark.parametrize("loop", ["asyncio", "uvloop"])
+def test_a_cancelled_attempt_waits_for_sync_to_async(tmp_path, job, loop):
+    block = import_module("asgiref.sync").sync_to_async(Job.block)
+    assert not import_module(loop).run(cancel_during(tmp_path, job, block)).before_stop
 
 
 async def test_a_timed_out_attempt_waits_for_its_work(tmp_path, job):
@@ -206,7 +210,7 @@ async def test_an_anyio_job_that_never_got_a_thread_is_not_awaited(tmp_path, job
     assert not job.started.exists()
 
 
-@pytest.mark.host
+@pytest.mark.slow
 def test_idle_anyio_worker_processes_are_not_awaited(tmp_path):
     async def work(_):
         return await anyio.to_process.run_sync(abs, -3)
