@@ -15,9 +15,9 @@ from bench.figures import MS
 from bench.retained import Filled
 from bench.table import say, table
 from fencepost.cluster.storage.sqlite import open_writer
+from fencepost.models.common import MAX_SCHEDULES
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.limits import MAX_SCHEDULES
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.planning.due_schedules import due

@@ -5,11 +5,11 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct
 
+from fencepost.models.common import DEFAULT_RETENTION_S, NewsKind, Overlap
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.worker.places import Kind
 from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Target, TaskTarget, WebhookTarget
 
-DEFAULT_RETENTION_S: Final = 30 * 86_400
 DEFAULT_DEADLINE_S: Final = 86_400
 """Until when a webhook's delivery is tried."""
 
@@ -62,14 +62,6 @@ class After(Struct, frozen=True, tag="after"):
     schedule: str
 
 
-ClusterNewsKind: TypeAlias = Literal["no_worker", "voter_away"]
-"""What a rule may be told of the cluster itself."""
-NewsKind: TypeAlias = (
-    Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded"] | ClusterNewsKind
-)
-"""What a rule may be told: of the schedules of its namespace, or of the cluster."""
-
-
 CLUSTER_NEWS: Final = frozenset[NewsKind](("no_worker", "voter_away"))
 
 
@@ -93,7 +85,6 @@ class OnNews(Struct, frozen=True, tag="news"):
 
 
 TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | OnNews
-Overlap: TypeAlias = Literal["skip", "queue_one", "queue_all", "cancel_previous", "allow"]
 
 
 class Retry(Struct, frozen=True):

@@ -5592,6 +5592,7 @@ components:
         schedule_id:
           type: string
         timezone:
+          description: the schedule's current time zone.
           type: string
         scheduled_for:
           type:
@@ -5602,6 +5603,7 @@ components:
         run_id:
           type: string
         idempotency_key:
+          description: identifies the occurrence to jobs and endpoints; the same on every attempt.
           type: string
         state:
           type: string
@@ -5610,20 +5612,23 @@ components:
           - string
           - 'null'
         caught_up:
-          description: see `RunForm`, also for `late_s` and `beside`.
+          description: the catch-up policy that allowed a late run; null if it was on time.
           type:
           - string
           - 'null'
         late_s:
+          description: seconds from the scheduled time to the run's creation; null for a manual run.
           type:
           - number
           - 'null'
         beside:
+          description: it runs concurrently, without taking the schedule's overlap slot.
           type: boolean
         pool:
+          description: worker pool.
           type: string
         endpoint:
-          description: destination of a delivery; null for a command.
+          description: destination of a delivery; null for other runs.
           type:
           - string
           - 'null'

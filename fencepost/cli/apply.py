@@ -12,7 +12,7 @@ from fencepost.cli.output import Bad, Part
 from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change, schedule_name, told
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unfitting
-from fencepost.runner.management.forms.requests import ApplyBody
+from fencepost.models.requests import ApplyBody
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_set import load_set
 

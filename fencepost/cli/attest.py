@@ -16,9 +16,9 @@ from fencepost.cli.shell import OTHER_FORM, Shell, add_change
 from fencepost.cli.which_run import WHAT, run_path, run_to_change
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Mistake, Uncertain
-from fencepost.runner.checkpoint.apply.limits import MAX_ATTESTED
+from fencepost.models.common import MAX_ATTESTED
+from fencepost.models.requests import MAX_ATTEMPT, AttestBody, AttestedBody, AttestIncarnationBody
 from fencepost.runner.management.api.plain_line import is_one_plain_line
-from fencepost.runner.management.forms.requests import MAX_ATTEMPT, AttestBody, AttestedBody, AttestIncarnationBody
 
 MAX_STATEMENT_CHARS: Final = 1_024
 MAX_REVISION: Final = 2**53  # what every JSON reader keeps exactly

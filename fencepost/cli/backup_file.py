@@ -29,8 +29,8 @@ from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.page_sums import PageSums
 from fencepost.cluster.storage.sqlite import open_reader, unchanged
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
+from fencepost.models.requests import BackupBody
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.requests import BackupBody
 
 _BEGUN, _UNFINISHED = ".fencepost-", ".part"
 _ABANDONED_S: Final = 6 * 3600

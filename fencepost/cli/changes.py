@@ -12,7 +12,7 @@ from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Do, Shell, add_change, add_forms, add_read, add_span, instant, schedule_name
 from fencepost.cli.which_run import WHAT, run_to_change
 from fencepost.errors import Exit, Mistake
-from fencepost.runner.management.forms.requests import (
+from fencepost.models.requests import (
     BackfillBody,
     CancelBody,
     DisableBody,

@@ -14,8 +14,8 @@ from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, Mistake, Unwritten
+from fencepost.models.requests import AddCredentialBody, RevokeCredentialBody, RotateCredentialBody
 from fencepost.runner.ids import NAME
-from fencepost.runner.management.forms.requests import AddCredentialBody, RevokeCredentialBody, RotateCredentialBody
 
 PEOPLE: Final = ("operator", "recovery", "viewer")
 """Roles of people and of their programs; workers have a command of their own."""

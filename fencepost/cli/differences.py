@@ -10,9 +10,9 @@ import msgspec
 from fencepost.cli.client import Client
 from fencepost.cli.output import Bad, Good, Part, cell
 from fencepost.errors import Failure
+from fencepost.models.requests import ApplyBody, EndpointBody, ScheduleBody
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
-from fencepost.runner.management.forms.requests import ApplyBody, EndpointBody, ScheduleBody
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.schedules.file_text import file_text
 

@@ -14,7 +14,7 @@ from fencepost.config import join
 from fencepost.config.files import ClientConfig
 from fencepost.config.invitation import Invitation
 from fencepost.errors import Failure, Mistake, Uncertain, Unrecognised
-from fencepost.runner.management.forms.requests import JoinBody
+from fencepost.models.requests import JoinBody
 
 TRIES: Final = 3
 

@@ -16,7 +16,7 @@ from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.shell import OTHER_FORM, Shell, add_read, schedule_name
 from fencepost.cli.which_run import run_id, run_path
 from fencepost.errors import Exit, Failure, Mistake, NotYetKnown, Unanswered
-from fencepost.runner.management.forms.requests import MAX_ATTEMPT
+from fencepost.models.requests import MAX_ATTEMPT
 
 LOOKS_AT: Final = "100"  # runs of a schedule, for one that was started
 NOT_STARTED: Final = frozenset({"refused", "not_started"})

@@ -14,7 +14,7 @@ from fencepost.cli.shell import Shell, add_read, instant, schedule_name, told
 from fencepost.cli.which_run import WHAT, run_id, run_path
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
-from fencepost.runner.calendar.dst import Fold, Gap
+from fencepost.models.common import Fold, Gap
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.ids import NAME, instant_text
 from fencepost.schedules.duration import BadDuration, milliseconds

@@ -15,8 +15,8 @@ from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, Mistake, Unwritten
+from fencepost.models.requests import ScheduleName
 from fencepost.runner.ids import NAME, instant_text, uuid7, uuid7_ms
-from fencepost.runner.management.forms.requests import ScheduleName
 
 F = TypeVar("F")
 

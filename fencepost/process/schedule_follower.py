@@ -14,8 +14,8 @@ from fencepost.cli.client import Client
 from fencepost.cli.output import cell, length_text
 from fencepost.cli.shell import schedule_name
 from fencepost.errors import Failure, Mistake, Uncertain, Unfitting
+from fencepost.models.requests import ApplyBody
 from fencepost.runner.ids import instant_text, uuid7
-from fencepost.runner.management.forms.requests import ApplyBody
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
 

@@ -9,10 +9,10 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.errors import Mistake
-from fencepost.runner.checkpoint.apply.limits import MAX_CALENDARS
+from fencepost.models.common import MAX_CALENDARS
+from fencepost.models.requests import CalendarBody
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
-from fencepost.runner.management.forms.requests import CalendarBody
 
 
 class CalendarForm(Struct, forbid_unknown_fields=True):

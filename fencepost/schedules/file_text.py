@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.runner.management.forms.requests import ApplyBody
+from fencepost.models.requests import ApplyBody
 from fencepost.schedules.duration import MS_PER, in_words
 from fencepost.schedules.schedule_file import IN_A_FILE, LENGTHS
 

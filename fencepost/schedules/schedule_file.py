@@ -13,14 +13,14 @@ from fencepost.config.nearest import quoted, suggestion
 from fencepost.config.toml_file import NAME_FORM, Misplaced, TomlFile, home_of
 from fencepost.config.toml_lines import Keys
 from fencepost.errors import Mistake, Mistakes
-from fencepost.runner.checkpoint.apply.limits import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCHEDULES
+from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCHEDULES
+from fencepost.models.requests import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.notify import rule_of
 from fencepost.runner.management.definitions.policies import MOST, BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
-from fencepost.runner.management.forms.requests import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
 from fencepost.schedules.calendar_files import CalendarForm, load_calendars
 from fencepost.schedules.duration import MS_PER, BadDuration, milliseconds
 

@@ -1,12 +1,10 @@
 """What a schedule wants done when its clock jumps forward over a reading or shows one twice."""
 
 from dataclasses import dataclass
-from typing import Final, Literal, get_args
+from typing import Final, get_args
 
+from fencepost.models.common import Fold, Gap
 from fencepost.runner.calendar.faults import BadExpression
-
-Gap = Literal["next", "skip"]
-Fold = Literal["first", "last", "both"]
 
 
 @dataclass(frozen=True, slots=True)

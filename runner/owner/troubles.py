@@ -4,9 +4,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final, cast
 
+from fencepost.models.common import ClusterNewsKind
 from fencepost.runner.checkpoint.ops import ClusterTrouble
 from fencepost.runner.ids import is_named
-from fencepost.runner.schedule_spec import ClusterNewsKind
 from fencepost.runner.workers.registry import Contact
 
 LASTS_S: Final = 300.0

@@ -8,24 +8,10 @@ import msgspec
 from msgspec import UNSET
 
 from fencepost.cluster.http.access import Reach
+from fencepost.models import changes, cluster, deliveries, requests, runs, schedules
+from fencepost.models.requests import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
-from fencepost.runner.management.api import apply, backfill, run_output, status
-from fencepost.runner.management.forms import (
-    blocked,
-    credentials,
-    deliveries,
-    endpoints,
-    next_instants,
-    notify,
-    requests,
-    runs,
-    schedules,
-    why,
-)
-from fencepost.runner.management.forms.requests import MAX_BODY_BYTES
-from fencepost.runner.management.forms.schedules import _ALWAYS_LISTED
-from fencepost.worker import protocol, targets
-from tests.contracts import management_answers as answers
+from fencepost.worker import targets
 from tests.contracts.management_operations import OPERATIONS, Operation
 from tests.contracts.management_parameters import parameters
 from tests.contracts.openapi_parts import (
@@ -122,24 +108,7 @@ REFUSED: Final = {
     },
 }
 
-_MODULES: Final = (
-    *(
-        answers,
-        apply,
-        backfill,
-        run_output,
-        status,
-        blocked,
-        credentials,
-        deliveries,
-        endpoints,
-        next_instants,
-        notify,
-        requests,
-    ),
-    *(runs, schedules, why, protocol, targets),
-)
-_TARGETS: Final = frozenset({"command", "webhook", "call", "remote"})
+_MODULES: Final = (changes, cluster, deliveries, requests, runs, schedules, targets)
 
 
 def document() -> dict[str, Any]:
@@ -222,7 +191,7 @@ def _answer(operation: Operation) -> dict[str, Any]:
 def _not_ready() -> dict[str, Any]:
     """Return the one 503 that is an answer."""
     _, said, headers = PROBLEMS[503]
-    content = {"application/json": {"schema": _ref(answers.NotReady)}, **problem(said, headers)["content"]}
+    content = {"application/json": {"schema": _ref(cluster.NotReady)}, **problem(said, headers)["content"]}
     return {"description": f"The voter is not ready. Or: {said}", "headers": headers, "content": content}
 
 
@@ -232,28 +201,26 @@ def _ref(form: type) -> dict[str, Any]:
 
 def _schemas() -> dict[str, Any]:
     kinds = {each for one in OPERATIONS.values() for each in (one.body, *(one.answer or ())) if each}
-    _, forms = msgspec.json.schema_components((*kinds, answers.NotReady), ref_template="#/components/schemas/{name}")
+    _, forms = msgspec.json.schema_components((*kinds, cluster.NotReady), ref_template="#/components/schemas/{name}")
     structs = structs_of(_MODULES)
     schemas = {
         name: _schema(brief(described(form, structs[name])), structs[name]) if "enum" not in form else form
         for name, form in sorted(forms.items())
     }
-    listed, body = schemas["ScheduleForm"], schemas["ScheduleBody"]
-    stated = {name: each for name, each in body["properties"].items() if name not in _TARGETS}
-    listed["properties"] = {name: _without_default(each) for name, each in stated.items()} | listed["properties"]
-    listed["required"] = [*(name for name in stated if name in _ALWAYS_LISTED), *listed["required"]]
     refusal = {**PROBLEM, "properties": PROBLEM["properties"] | REFUSED}
     return schemas | {"Problem": refusal}
 
 
 def _schema(form: dict[str, Any], struct: type) -> dict[str, Any]:
     """Return the schema of what is sent, or of what is answered: there every member stands that has a value."""
-    if struct.__module__ in {requests.__name__, protocol.__name__, targets.__name__}:
+    if struct.__module__ in {requests.__name__, targets.__name__}:
         tag = struct.__struct_config__.tag_field  # type: ignore[attr-defined] -- every struct has one
         return {
             key: [each for each in said if each != tag] if key == "required" else said for key, said in form.items()
         }
-    fields = msgspec.structs.fields(struct)
+    fields = [
+        each for each in msgspec.structs.fields(struct) if each.required or not struct.__struct_config__.omit_defaults
+    ]
     properties = {name: _without_default(each) for name, each in form["properties"].items()}
     return form | {
         "properties": properties,

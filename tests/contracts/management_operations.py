@@ -3,22 +3,15 @@
 from dataclasses import dataclass
 from typing import Final
 
+from fencepost.models import changes
+from fencepost.models import requests as bodies
+from fencepost.models.changes import BackfillForm, PreviewForm
+from fencepost.models.cluster import CredentialForm, Healthy, Ready, StatusForm, WorkersForm
+from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm, RedeliveryForm
+from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
+from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
 from fencepost.runner.authorization import JOIN
-from fencepost.runner.management.api.apply import PreviewForm
-from fencepost.runner.management.api.backfill import BackfillForm
 from fencepost.runner.management.api.backup import SQLITE
-from fencepost.runner.management.api.run_output import OutputForm
-from fencepost.runner.management.api.status import StatusForm, WorkersForm
-from fencepost.runner.management.forms import requests as bodies
-from fencepost.runner.management.forms.credentials import CredentialForm
-from fencepost.runner.management.forms.deliveries import DeliveryForm, MissedRangeForm, RedeliveryForm
-from fencepost.runner.management.forms.endpoints import EndpointForm
-from fencepost.runner.management.forms.next_instants import ExplainedForm, PlannedForm, UpcomingForm
-from fencepost.runner.management.forms.notify import NotifyForm
-from fencepost.runner.management.forms.runs import EventForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
-from fencepost.runner.management.forms.schedules import CountForm
-from fencepost.runner.management.forms.why import WhyForm
-from tests.contracts import management_answers as answers
 
 
 @dataclass(frozen=True)
@@ -73,9 +66,9 @@ def _change(
 
 
 OPERATIONS: Final = {
-    ("GET", "/healthz"): Operation("healthz", "Check liveness", answer=(answers.Healthy,)),
+    ("GET", "/healthz"): Operation("healthz", "Check liveness", answer=(Healthy,)),
     ("GET", "/readyz"): Operation(
-        "readyz", "Check readiness", "Returns 200 if ready, otherwise 503 with the reason.", answer=(answers.Ready,)
+        "readyz", "Check readiness", "Returns 200 if ready, otherwise 503 with the reason.", answer=(Ready,)
     ),
     ("GET", "/metrics"): Operation(
         "metrics",
@@ -90,7 +83,7 @@ OPERATIONS: Final = {
     ("GET", "/v1/schedules"): _list(
         "list_schedules",
         "List schedules by namespace and name",
-        answers.ScheduleForm,
+        ScheduleForm,
         takes=("one_schedule", "match", "only", "recent", "after", "limit_of_names"),
         refusals=(404, 409),
     ),
@@ -206,7 +199,7 @@ OPERATIONS: Final = {
         "apply",
         "Create or change schedules, rules, endpoints and pools",
         bodies.ApplyBody,
-        answers.Applied,
+        changes.Applied,
         PreviewForm,
         description=(
             "Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges in "
@@ -220,52 +213,52 @@ OPERATIONS: Final = {
         "delete",
         "Delete a schedule or notification rule",
         bodies.ScheduleName,
-        answers.ScheduleDeleted,
+        changes.ScheduleDeleted,
         description="Applying the same name restores it.",
     ),
-    ("POST", "/v1/enable"): _change("enable", "Resume a schedule", bodies.EnableBody, answers.ScheduleSwitched),
-    ("POST", "/v1/disable"): _change("disable", "Pause a schedule", bodies.DisableBody, answers.ScheduleSwitched),
+    ("POST", "/v1/enable"): _change("enable", "Resume a schedule", bodies.EnableBody, changes.ScheduleSwitched),
+    ("POST", "/v1/disable"): _change("disable", "Pause a schedule", bodies.DisableBody, changes.ScheduleSwitched),
     ("POST", "/v1/trigger"): _change(
-        "trigger", "Run a schedule now, or send a test notification", bodies.ManualBody, answers.Triggered
+        "trigger", "Run a schedule now, or send a test notification", bodies.ManualBody, changes.Triggered
     ),
     ("POST", "/v1/backfill"): _change(
         "backfill",
         "Run past occurrences that never launched",
         bodies.BackfillBody,
-        answers.Backfilled,
+        changes.Backfilled,
         BackfillForm,
         description="Returns 422 if the range has more than 1000 occurrences.",
         stale=True,
     ),
     ("POST", "/v1/endpoints/delete"): _change(
-        "delete_endpoint", "Delete an unused endpoint", bodies.ScheduleName, answers.EndpointDeleted
+        "delete_endpoint", "Delete an unused endpoint", bodies.ScheduleName, changes.EndpointDeleted
     ),
     ("POST", "/v1/endpoints/enable"): _change(
         "enable_endpoint",
         "Resume deliveries to an endpoint",
         bodies.ScheduleName,
-        answers.EndpointEnabled,
+        changes.EndpointEnabled,
         refusals="404 422",
     ),
     ("POST", "/v1/cancel"): _change(
         "cancel",
         "Cancel a run",
         bodies.CancelBody,
-        answers.RunMoved,
+        changes.RunMoved,
         description="It is Cancelling until its worker confirms the stop.",
     ),
     ("POST", "/v1/rerun"): _change(
         "rerun",
         "Start a new attempt of a finished run",
         bodies.RerunBody,
-        answers.RunMoved,
+        changes.RunMoved,
         description="Returns 409 while any attempt is not confirmed stopped.",
     ),
     ("POST", "/v1/redeliver"): _change(
         "redeliver",
         "Redeliver finished or missed webhooks",
         bodies.RedeliverBody,
-        answers.Redelivered,
+        changes.Redelivered,
         RedeliveryForm,
         stale=True,
     ),
@@ -273,23 +266,23 @@ OPERATIONS: Final = {
         "freeze",
         "Stop launching work cluster-wide",
         bodies.EmptyBody,
-        answers.Frozen,
+        changes.Frozen,
         refusals="422",
     ),
     ("POST", "/v1/unfreeze"): _change(
-        "unfreeze", "Resume launching work", bodies.EmptyBody, answers.Frozen, refusals="422"
+        "unfreeze", "Resume launching work", bodies.EmptyBody, changes.Frozen, refusals="422"
     ),
     ("POST", "/v1/drain"): _change(
-        "drain", "Stop assigning work to a worker", bodies.WorkerBody, answers.Drained, refusals="404 422"
+        "drain", "Stop assigning work to a worker", bodies.WorkerBody, changes.Drained, refusals="404 422"
     ),
     ("POST", "/v1/undrain"): _change(
-        "undrain", "Resume assigning work to a worker", bodies.WorkerBody, answers.Drained
+        "undrain", "Resume assigning work to a worker", bodies.WorkerBody, changes.Drained
     ),
     ("POST", "/v1/clock/accept"): _change(
         "accept_clock",
         "Accept the current time after a clock step",
         bodies.EmptyBody,
-        answers.Decided,
+        changes.Decided,
         refusals="422",
     ),
     ("GET", "/v1/backup"): Operation(
@@ -307,7 +300,7 @@ OPERATIONS: Final = {
         "note_backup",
         "Record a verified backup",
         bodies.BackupBody,
-        answers.Decided,
+        changes.Decided,
         description="Adds an audit log entry. Status and metrics report the age of the latest backup.",
         refusals="422",
     ),
@@ -315,7 +308,7 @@ OPERATIONS: Final = {
         "replace_voter",
         "Admit a voter's replacement disk",
         bodies.ReplaceBody,
-        answers.Replaced,
+        changes.Replaced,
         description="Idempotent, even with a different key.",
         refusals="409",
     ),
@@ -323,14 +316,14 @@ OPERATIONS: Final = {
         "attest",
         "Attest that an unconfirmed attempt has stopped",
         bodies.AttestBody,
-        answers.Attested,
+        changes.Attested,
         description="Complete the checks in docs/recovery.md first.",
     ),
     ("POST", "/v1/attest/incarnation"): _change(
         "attest_incarnation",
         "Attest that all work of a lost worker incarnation has stopped",
         bodies.AttestIncarnationBody,
-        answers.IncarnationAttested,
+        changes.IncarnationAttested,
         refusals="409 422",
     ),
     ("GET", "/v1/credentials"): Operation(
@@ -343,7 +336,7 @@ OPERATIONS: Final = {
         "add_credential",
         "Create a credential and its invitation",
         bodies.AddCredentialBody,
-        answers.Invited,
+        changes.Invited,
         description="Operators can add operators, viewers and workers. Only recovery staff can add recovery staff.",
         refusals="409 422",
     ),
@@ -351,17 +344,17 @@ OPERATIONS: Final = {
         "rotate_credential",
         "Create an invitation to rotate a credential",
         bodies.RotateCredentialBody,
-        answers.Invited,
+        changes.Invited,
         description="The old token stays valid for 24 hours after the invitation is redeemed.",
     ),
     ("POST", "/v1/credentials/revoke"): _change(
-        "revoke_credential", "Revoke a credential immediately", bodies.RevokeCredentialBody, answers.Revoked
+        "revoke_credential", "Revoke a credential immediately", bodies.RevokeCredentialBody, changes.Revoked
     ),
     ("POST", JOIN): _change(
         "join",
         "Redeem an invitation",
         bodies.JoinBody,
-        answers.Joined,
+        changes.Joined,
         description=(
             "Use the invitation secret as the bearer token. Also served by the admission listener, which remote "
             "hosts can reach."

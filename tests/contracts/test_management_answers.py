@@ -17,6 +17,8 @@ from fencepost.cluster.http import listener as request_parts
 from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
 from fencepost.cluster.http.load_limits import Limits
+from fencepost.models import changes as change_models
+from fencepost.models.requests import MAX_BODY_BYTES
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops import LoseOp, MissedInstants, Op, Redeliver, SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -24,10 +26,8 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Terms
 from fencepost.runner.management.api.replies import decided
 from fencepost.runner.management.api.routes import management_routes
-from fencepost.runner.management.forms.requests import MAX_BODY_BYTES
 from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import CannotTell, OutputPiece, TaskTarget
-from tests.contracts import management_answers
 from tests.contracts.management_document import document
 from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
 from tests.contracts.schema_check import faults, resolved
@@ -495,11 +495,15 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
         for status in operation["responses"]
     }
     assert (sorted(stated - seen), sorted(seen - stated)) == ([], [])
-    forms = {name: each for name, each in vars(management_answers).items() if inspect.isclass(each)}
+    forms = {
+        name: each
+        for name, each in vars(change_models).items()
+        if inspect.isclass(each) and not hasattr(each, "dry_run")
+    }
     told = {
         f"{name}.{member}"
         for name, form in DOCUMENT["components"]["schemas"].items()
-        if name in forms or name == "Problem"
+        if name in forms or name in {"Problem", "ScheduleForm", "BlockedForm", "Healthy", "Ready", "NotReady"}
         for member in form.get("properties", ())
     }
     told -= {"Problem.holds", "Redelivered.more_from"}  # they take thousands of rows

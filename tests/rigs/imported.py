@@ -5,10 +5,10 @@ from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
 
+from fencepost.models.requests import ScheduleBody
 from fencepost.runner.calendar import occurrences, timing_of
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
-from fencepost.runner.management.forms.requests import ScheduleBody
 from fencepost.schedules.importing.formats import Format, schedule_files
 from fencepost.schedules.importing.job import Defaults
 from fencepost.schedules.schedule_file import load_schedules

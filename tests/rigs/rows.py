@@ -6,9 +6,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from fencepost.models.common import NewsKind
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState, Schedule
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
-from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, NewsKind, OnNews, Retry, ScheduleSpec
+from fencepost.runner.schedule_spec import Cron, EndpointSpec, Every, OnNews, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import AttemptKey, Contact
 from fencepost.worker.protocol import CommandTarget, Endpoint, Held, Phase, WebhookTarget
 

@@ -15,6 +15,7 @@ import msgspec
 import fencepost
 
 IS_052DD86 = Path(fencepost.__file__).with_name("arguments.py").exists()
+HAS_MODELS = Path(fencepost.__file__).with_name("models").exists()
 
 
 def load(current, old=None):
@@ -76,7 +77,8 @@ def routes():
     else:
         found = [route for paths in load("runner.authorization").LISTENERS.values() for route in paths]
     yield from (f"route {method} {path}" for method, path in found)
-    for name, form in vars(load("runner.management.forms.requests", "runner.management.bodies")).items():
+    requests = "models.requests" if HAS_MODELS else "runner.management.forms.requests"
+    for name, form in vars(load(requests, "runner.management.bodies")).items():
         if name in {"ApplyBody", "AttestBody", "AttestIncarnationBody", "BackfillBody", "EnableBody", "ManualBody"}:
             yield from keys(form, f"request {name}")
 

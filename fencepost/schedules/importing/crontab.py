@@ -7,7 +7,7 @@ from typing import Final
 
 from fencepost.config.nearest import quoted
 from fencepost.errors import Mistake
-from fencepost.runner.management.forms.requests import ScheduleBody
+from fencepost.models.requests import ScheduleBody
 from fencepost.schedules.importing.background import in_foreground
 from fencepost.schedules.importing.job import Defaults, Job, Left
 from fencepost.schedules.importing.program_name import program_name

@@ -9,7 +9,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from fencepost.runner.management.forms.requests import CatchUpBody, RetryBody, ScheduleBody
+from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
 from fencepost.schedules.importing.background import in_foreground
 from fencepost.schedules.importing.job import Defaults, Job, Left, NoEqual

@@ -8,8 +8,8 @@ from typing import Any, Final, Literal, get_args
 import msgspec
 
 from fencepost.errors import Mistake
+from fencepost.models.requests import PoolBody
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL, DEFAULT_POOL_LIMIT
-from fencepost.runner.management.forms.requests import PoolBody
 from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing import crontab, dkron, kubernetes, systemd
 from fencepost.schedules.importing.job import Defaults, Job, Left

@@ -6,11 +6,11 @@ from dataclasses import dataclass
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Mistake
+from fencepost.models.requests import ScheduleBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL
 from fencepost.runner.ids import NAME
-from fencepost.runner.management.forms.requests import ScheduleBody
 
 
 class NoEqual(ValueError):

@@ -7,8 +7,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from fencepost.runner.management.forms.requests import CatchUpBody, RetryBody, ScheduleBody
-from fencepost.runner.schedule_spec import Overlap
+from fencepost.models.common import Overlap
+from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
 from fencepost.schedules.importing.job import Defaults, Job, Left, NoEqual
 from fencepost.worker.protocol import CommandTarget, SecretName, Value

@@ -4,9 +4,9 @@ import shlex
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
+from fencepost.models.requests import CatchUpBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.management.forms.requests import CatchUpBody, ScheduleBody, TriggerBody
 from fencepost.schedules.importing import systemd_time, unit_files
 from fencepost.schedules.importing.job import Defaults, Job, Left, NoEqual
 from fencepost.schedules.importing.unit_files import Unit

@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from itertools import product
 from typing import Final
 
+from fencepost.models.requests import TriggerBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.fields import DAY, WEEKDAY, values
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.requests import TriggerBody
 from fencepost.schedules.importing.job import NoEqual
 
 _NAMED: Final = {

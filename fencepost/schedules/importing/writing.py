@@ -13,13 +13,13 @@ import msgspec
 
 from fencepost.config.toml_file import MAX_BYTES
 from fencepost.errors import Mistake
+from fencepost.models.common import MAX_SCHEDULES
+from fencepost.models.requests import ScheduleBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
-from fencepost.runner.checkpoint.apply.limits import MAX_SCHEDULES
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
-from fencepost.runner.management.forms.requests import ScheduleBody
 from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing.job import Defaults, Job, Left
 from fencepost.schedules.schedule_file import IN_A_FILE

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Final
 
-from fencepost.runner.checkpoint.apply.limits import MAX_ATTESTED
+from fencepost.models.common import MAX_ATTESTED
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.ops import AttestIncarnationOp, AttestOp
 from fencepost.runner.checkpoint.ops.results import OpResult

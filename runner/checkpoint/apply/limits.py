@@ -5,12 +5,6 @@ A voter applies an operation in one piece, and neither hears nor sends meanwhile
 
 from typing import Final
 
-MAX_SCHEDULES: Final = 1_000
-MAX_POOLS: Final = 100
-MAX_CALENDARS: Final = 100
-MAX_ENDPOINTS: Final = 1_000
-MAX_RULES: Final = 100
-MAX_ATTESTED: Final = 1_000
 MAX_DEFINITIONS: Final = 10_000
 """Schedules, rules and endpoints that a namespace holds, where its own credential applies them."""
 MAX_DEFINITION_BYTES: Final = 64 << 20

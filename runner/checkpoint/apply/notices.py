@@ -11,6 +11,7 @@ from typing import Final, TypedDict, Unpack
 import msgspec
 from msgspec.structs import replace
 
+from fencepost.models.common import NewsKind
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, fell_into_freeze
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notice_run
 from fencepost.runner.checkpoint.ops import ClusterTrouble, Overdue
@@ -20,7 +21,7 @@ from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.notice import MOST_NAMED, body_of, environment, name_of
 from fencepost.runner.checkpoint.tables import payloads, queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import NewsKind, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
 

@@ -5,13 +5,14 @@ from typing import Final, Literal
 
 from msgspec import Struct
 
+from fencepost.models.common import Overlap
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, Schedule
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
-from fencepost.runner.schedule_spec import Overlap, ScheduleSpec
+from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import WebhookTarget
 
 QUEUE_ONE: Final = "queue_one"

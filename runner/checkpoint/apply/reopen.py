@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -9,7 +10,7 @@ from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, word_of_life
-from fencepost.runner.checkpoint.states.occurrence import Launch, predates_restore
+from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.schedule_spec import window_ms

@@ -7,16 +7,10 @@ from typing import Any, Final
 
 import msgspec
 
+from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
 from fencepost.runner.checkpoint.apply import after, endpoints, notices, overlap, quota
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
-from fencepost.runner.checkpoint.apply.limits import (
-    MAX_ENDPOINTS,
-    MAX_JITTER_MS,
-    MAX_POOLS,
-    MAX_SCHEDULES,
-    MAX_WAITING,
-    MAX_WINDOW_S,
-)
+from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.new_runs.let_go import let_go
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run

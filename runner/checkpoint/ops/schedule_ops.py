@@ -8,8 +8,9 @@ from typing import Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
+from fencepost.models.common import ClusterNewsKind
 from fencepost.runner.checkpoint.ops.management_ops import Operation
-from fencepost.runner.schedule_spec import ClusterNewsKind, EndpointSpec, Missed, PoolSpec, ScheduleSpec
+from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, ScheduleSpec
 
 
 class Apply(Struct, frozen=True, tag="apply"):

@@ -5,11 +5,11 @@ doubt makes an occurrence "may have run". The rules are in docs/how-to/backfill.
 """
 
 from collections.abc import Sequence
-from enum import StrEnum
 from typing import Final, NamedTuple
 
 from msgspec import Struct
 
+from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt import was_launched
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, SUPERSEDED
@@ -32,14 +32,6 @@ DOUBTS: Final = (PRUNED, RESTORED, EARLIER_DEFINITION)
 """Reasons that `--force` overrides."""
 DELIBERATE: Final = ("excluded", "dst_gap", "shadow")
 """Skip reasons that no option overrides."""
-
-
-class Launch(StrEnum):
-    """Whether an occurrence was launched."""
-
-    NEVER = "never_launched"
-    POSSIBLE = "may_have_run"
-    DECLINED = "deliberately_skipped"
 
 
 class Verdict(Struct, frozen=True):

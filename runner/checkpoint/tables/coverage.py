@@ -5,9 +5,10 @@
 import sqlite3
 from typing import Final
 
+from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import occurrence
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, Evidence, Launch, Verdict
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, Evidence, Verdict
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunMark
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of

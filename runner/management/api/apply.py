@@ -5,13 +5,14 @@ import sqlite3
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.changes import PreviewForm
+from fencepost.models.requests import ApplyBody, EndpointBody, NotifyBody
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply import after, quota
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
@@ -30,7 +31,6 @@ from fencepost.runner.management.definitions.policies import MOST, BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import uncalled
-from fencepost.runner.management.forms.requests import ApplyBody, EndpointBody, NotifyBody
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -43,32 +43,6 @@ from fencepost.runner.schedule_spec import (
     window_ms,
 )
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
-
-
-class PreviewForm(Struct, frozen=True, kw_only=True):
-    """The result of `apply?dry_run=true`, as `namespace/name` and pool names. Nothing is written.
-
-    Attributes:
-        differences: the keys that would change, per object.
-        revives: deleted schedules that would be restored, enabled and with their previous ID.
-        pools: pools that would be created or get a different limit.
-        new_pools: pools that would be created.
-        endpoints: endpoints that would be created or changed.
-        new_endpoints: endpoints that would be created.
-        warnings: task calls that some or all workers cannot currently run.
-    """
-
-    dry_run: Literal[True] = True
-    creates: list[str]
-    changes: list[str]
-    differences: dict[str, list[str]]
-    revives: list[str]
-    unchanged: list[str]
-    pools: list[str]
-    new_pools: list[str]
-    endpoints: list[str] = []
-    new_endpoints: list[str] = []
-    warnings: list[str] = []
 
 
 class Unusable(Exception):

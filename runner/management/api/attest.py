@@ -4,10 +4,10 @@ from types import MappingProxyType
 from typing import Final
 
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.requests import AttestBody, AttestIncarnationBody, RerunBody
 from fencepost.runner.checkpoint.ops import AttestedRow, AttestIncarnationOp, AttestOp, Operation
 from fencepost.runner.checkpoint.tables.attestable import FIRST, Place
 from fencepost.runner.management.api.plain_line import is_one_plain_line
-from fencepost.runner.management.forms.requests import AttestBody, AttestIncarnationBody, RerunBody
 
 ATTESTING_DOES_NOT: Final = (
     "cancel a permit: those of the attested attempts stay on record, and none is granted again",

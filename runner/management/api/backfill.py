@@ -4,12 +4,14 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Final, Literal
+from typing import Any, Final
 
-from msgspec import UNSET, Struct, UnsetType, convert
+from msgspec import UNSET, convert
 from msgspec.structs import replace
 
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.changes import BackfillForm
+from fencepost.models.requests import BackfillBody
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs.backfill import (
@@ -29,42 +31,9 @@ from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.parameters import bad, moment_of
 from fencepost.runner.management.api.replies import WORDS
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
-from fencepost.runner.management.forms.requests import BackfillBody
 
 _UNSENT: Final = Operation("", "", "")
 """Stands in for the caller until the operation is submitted."""
-
-
-class LeftForm(Struct, frozen=True):
-    """An occurrence that the backfill does not run, with the reason."""
-
-    scheduled_for: str
-    why: str
-
-
-class UnresolvedForm(Struct, frozen=True, rename={"first": "from", "last": "to"}):
-    """Skipped occurrences between two times that cannot be replayed because their original times are unknown."""
-
-    first: str
-    last: str
-    count: int
-    why: str
-
-
-class BackfillForm(Struct, frozen=True, kw_only=True):
-    """The result of a backfill dry run, which changes nothing.
-
-    Attributes:
-        creates: the occurrences that would get a run, oldest first.
-        before_creation: how many of them predate the schedule.
-    """
-
-    dry_run: Literal[True] = True
-    creates: list[str]
-    left: list[LeftForm]
-    before_creation: int | UnsetType = UNSET
-    unresolved: list[UnresolvedForm] | UnsetType = UNSET
-    warnings: list[str] | UnsetType = UNSET
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,6 +8,7 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.deliveries import MissedForm, RedeliveryForm
 from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing_of
 from fencepost.runner.calendar.tally import pieces
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
@@ -20,7 +21,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import may_touch
 from fencepost.runner.management.api.replies import WORDS
 from fencepost.runner.management.api.request_kinds import Change, DrawId, Page, Steps
-from fencepost.runner.management.forms.deliveries import MissedForm, RedeliveryForm, delivery_form, missed_form
+from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
 from fencepost.runner.schedule_spec import Missed
 
 STEP: Final = 200  # instants or ranges of a calendar between which everything else has a turn

@@ -10,6 +10,27 @@ from msgspec import UNSET
 from fencepost.cluster.http.auth import digest_of
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.requests import (
+    AddCredentialBody,
+    ApplyBody,
+    AttestBody,
+    AttestIncarnationBody,
+    BackfillBody,
+    BackupBody,
+    CancelBody,
+    DisableBody,
+    EmptyBody,
+    EnableBody,
+    JoinBody,
+    ManualBody,
+    RedeliverBody,
+    ReplaceBody,
+    RerunBody,
+    RevokeCredentialBody,
+    RotateCredentialBody,
+    ScheduleName,
+    WorkerBody,
+)
 from fencepost.runner.authorization import HANDS_OUT, JOIN
 from fencepost.runner.checkpoint.ops import (
     AcceptClock,
@@ -54,27 +75,6 @@ from fencepost.runner.management.api.request_kinds import (
     ReadUpcoming,
     ReadWorkers,
     Replacement,
-)
-from fencepost.runner.management.forms.requests import (
-    AddCredentialBody,
-    ApplyBody,
-    AttestBody,
-    AttestIncarnationBody,
-    BackfillBody,
-    BackupBody,
-    CancelBody,
-    DisableBody,
-    EmptyBody,
-    EnableBody,
-    JoinBody,
-    ManualBody,
-    RedeliverBody,
-    ReplaceBody,
-    RerunBody,
-    RevokeCredentialBody,
-    RotateCredentialBody,
-    ScheduleName,
-    WorkerBody,
 )
 
 DEFAULT_INSTANTS: Final = 20

@@ -5,12 +5,13 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
+from fencepost.models.schedules import BlockedForm
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import beside_limit
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.management.api.request_kinds import Calls
-from fencepost.runner.management.forms.blocked import BlockedForm, blocked_form, name_of
+from fencepost.runner.management.forms.blocked import blocked_form, name_of
 from fencepost.runner.schedule_spec import After
 
 Line = tuple[Schedule, ...]

@@ -12,12 +12,12 @@ from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import watched
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount
 from fencepost.runner.checkpoint.tables.watched import Watched
 from fencepost.runner.management.api.ports import Tables
-from fencepost.runner.management.api.status import StatusForm
 from fencepost.runner.owner.trusted_time import ClockState
 
 CONTENT_TYPE: Final = CONTENT_TYPE_PLAIN_0_0_4

@@ -7,11 +7,15 @@ from itertools import chain, islice
 from operator import itemgetter
 from typing import Final, TypeVar
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.deliveries import NotifyForm
+from fencepost.models.requests import ApplyBody, CalendarBody
+from fencepost.models.runs import ShowForm, SpanForm, UnknownForm
+from fencepost.models.schedules import BlockedForm, CountForm, ExplainedForm, PlannedForm, UpcomingForm
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import beside_limit
@@ -27,30 +31,13 @@ from fencepost.runner.management.api.lines import Lines
 from fencepost.runner.management.api.permissions import hears_work, may_touch
 from fencepost.runner.management.api.replies import WORDS
 from fencepost.runner.management.api.request_kinds import Calls, Page
-from fencepost.runner.management.forms.blocked import BlockedForm, in_the_way
+from fencepost.runner.management.forms.blocked import in_the_way
 from fencepost.runner.management.forms.endpoints import endpoint_body, endpoint_form, held_back_by
 from fencepost.runner.management.forms.explain import waits_for, waits_for_unfreeze
-from fencepost.runner.management.forms.next_instants import (
-    ExplainedForm,
-    PlannedForm,
-    UpcomingForm,
-    awaited_form,
-    dated,
-    once_succeeded,
-    planned_until_ms,
-)
-from fencepost.runner.management.forms.notify import NotifyForm, notify_body, notify_form
-from fencepost.runner.management.forms.requests import ApplyBody, CalendarBody
-from fencepost.runner.management.forms.runs import (
-    ShowForm,
-    SpanForm,
-    UnknownForm,
-    range_form,
-    run_form,
-    show_form,
-    unknown_form,
-)
-from fencepost.runner.management.forms.schedules import CountForm, body_of, schedule_form
+from fencepost.runner.management.forms.next_instants import awaited_form, dated, once_succeeded, planned_until_ms
+from fencepost.runner.management.forms.notify import notify_body, notify_form
+from fencepost.runner.management.forms.runs import range_form, run_form, show_form, unknown_form
+from fencepost.runner.management.forms.schedules import body_of, schedule_form
 from fencepost.runner.planning.due_schedules import starting
 from fencepost.runner.schedule_spec import Every, OnNews
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
@@ -102,13 +89,13 @@ def schedules(
     ]
     last = found[-1].spec if len(found) == limit and wanted.named is None else None
     return Page(
-        (schedule_form(line[0], now_ms, held, ends, line[-1]) | came_to for line, held, ends, came_to in rows),
+        (schedule_form(line[0], now_ms, held, ends, line[-1], recent) for line, held, ends, recent in rows),
         None if last is None else f"{last.namespace}/{last.name}",
     )
 
 
-def _recent(db: sqlite3.Connection, row: Schedule, most: int) -> dict[str, object]:
-    return {"recent": schedule_lists.recent(db, row.schedule_id, most)} if most else {}
+def _recent(db: sqlite3.Connection, row: Schedule, most: int) -> list[str] | UnsetType:
+    return schedule_lists.recent(db, row.schedule_id, most) if most else UNSET
 
 
 def counted(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:

@@ -7,6 +7,7 @@ import structlog
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.changes import Replaced
 from fencepost.runner.checkpoint.ops import Line, Note
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
@@ -27,7 +28,7 @@ async def replaced(node: Member, owner: Owner, parsed: Replacement, principal: s
         Problem: refused or not done, or of unknown outcome; the detail names which.
     """
     linked = {voter.name: voter.disk_id for voter in node.status().voters}
-    disk_id = parsed.disk_id or linked.get(parsed.voter)
+    disk_id = parsed.disk_id or linked.get(parsed.voter, "")
     if parsed.voter in linked and not disk_id:
         generation = (await node.read(queries.head)).generation
         restored = (
@@ -40,7 +41,7 @@ async def replaced(node: Member, owner: Owner, parsed: Replacement, principal: s
         )
     said = _log.bind(principal=principal, voter=parsed.voter, disk=disk_id)
     try:
-        entry = await node.replace(parsed.voter, disk_id or "", REPLACE_S)
+        entry = await node.replace(parsed.voter, disk_id, REPLACE_S)
     except NotApplied as fault:
         said.info("disk not replaced", why=str(fault))
         if fault.why is Why.NO_REPLACEMENT:
@@ -54,4 +55,4 @@ async def replaced(node: Member, owner: Owner, parsed: Replacement, principal: s
         await owner.submit(Note((Line(principal, "replace_voter", f"{parsed.voter}, by disk {disk_id}"),)))
     except (NotApplied, OutcomeUnknown) as fault:  # the log has the entry, and every voter its line above
         said.warning("the trail may lack this replacement", why=str(fault))
-    return answered({"voter": parsed.voter, "disk_id": disk_id, "entry": entry})
+    return answered(Replaced(parsed.voter, disk_id, entry))

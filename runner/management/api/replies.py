@@ -10,8 +10,9 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
 from fencepost.cluster.ports import Status
+from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
-from fencepost.runner.checkpoint.apply.limits import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES, MAX_WAITING
+from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 

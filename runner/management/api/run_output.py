@@ -5,11 +5,10 @@ from base64 import b64decode
 from functools import partial
 from typing import Final, get_args
 
-from msgspec import Struct
-
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.runs import OutputForm
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.parameters import bad, known, number
@@ -23,26 +22,6 @@ from fencepost.runner.workers.output_requests import NotRead
 from fencepost.worker.protocol import LARGEST, StreamName
 
 _STREAMS: Final[tuple[StreamName, ...]] = get_args(StreamName)
-
-
-class OutputForm(Struct, frozen=True, kw_only=True):
-    """A chunk of an attempt's output.
-
-    Attributes:
-        offset: byte offset of the chunk; greater than requested if the bytes in between were discarded.
-        next: offset of the next chunk.
-        data: base64.
-        may_grow: the attempt may write more; if false, an empty chunk marks the end.
-    """
-
-    run_id: str
-    attempt: int
-    worker: str
-    stream: StreamName
-    offset: int
-    next: int
-    data: str
-    may_grow: bool
 
 
 def parsed(request: Request) -> ReadOutput:

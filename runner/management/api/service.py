@@ -21,6 +21,7 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.load_limits import Allowance, Turns
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
+from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
 from fencepost.runner.checkpoint.apply.credentials import refused_to_join
 from fencepost.runner.checkpoint.ops import (
     AddCredential,
@@ -74,7 +75,7 @@ from fencepost.runner.management.api.request_kinds import (
     Steps,
 )
 from fencepost.runner.management.api.run_output import output
-from fencepost.runner.management.api.status import StatusForm, ahead_s, status_form, workers_form
+from fencepost.runner.management.api.status import ahead_s, status_form, workers_form
 from fencepost.runner.management.forms.credentials import credential_forms
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_room
@@ -192,7 +193,7 @@ class Management:
 
     async def healthz(self, _: Request) -> Reply:
         """Answer that this process serves."""
-        return answered({"healthy": True})
+        return answered(Healthy(healthy=True))
 
     async def readyz(self, _: Request) -> Reply:
         """Answer whether this voter sees a leader and can do its part: 200, else 503 and why not.
@@ -207,8 +208,9 @@ class Management:
         if why is None and not has_room(status):
             why = f"disks_low: {DISKS_LOW}"
         if why is None:
-            return answered({"ready": True, "leader": status.leader})
-        return Reply(UNAVAILABLE, answered({"ready": False, "leader": status.leader, "why": why}).body)
+            assert status.leader is not None
+            return answered(Ready(ready=True, leader=status.leader))
+        return Reply(UNAVAILABLE, answered(NotReady(ready=False, leader=status.leader, why=why)).body)
 
     async def _read(self, parsed: Read, request: Request) -> Reply:
         """Answer as the owner or through it; if neither works, from this voter's own checkpoint, marked as stale."""

@@ -5,11 +5,21 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from msgspec import Struct
-
 from fencepost import deprecated
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import PeerClock, Status
+from fencepost.models.cluster import (
+    CallerForm,
+    FreezeForm,
+    HeldUpForm,
+    PlacesForm,
+    StatusForm,
+    TroubledForm,
+    UncalledForm,
+    VoterForm,
+    WorkerForm,
+    WorkersForm,
+)
 from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, freeze_of
@@ -27,180 +37,6 @@ MOST_TROUBLED: Final = 100
 MOST_CALLS: Final = 1_000
 """So many schedules of tasks are looked at."""
 CLOCK_SEEN_S: Final = 10.0
-
-
-class VoterForm(Struct, frozen=True):
-    """A voter as seen by the responding voter.
-
-    Attributes:
-        disk_id: its current disk identity; null while disconnected.
-        suffrage: `voter` counts toward the quorum, `catching_up` is accepted but does not count yet, `not_accepted`
-            awaits `fencepost voter replace`, `retired` was replaced; null while disconnected.
-        disk_low: its disk is nearly full; no new work starts while this is true of a majority.
-        disk_full: it reported a full disk to the leader; it cannot lead, vote or replicate until space is freed.
-        version: the highest cluster version that it supports; null while disconnected.
-        tzdata: version of its time zone data; null if it is disconnected or does not report one.
-        clock_ahead_s: its clock offset from the responding voter; null for that voter and without recent contact.
-    """
-
-    name: str
-    connected: bool
-    applied_index: int
-    disk_id: str | None
-    suffrage: str | None
-    disk_low: bool
-    disk_full: bool
-    version: int | None
-    clock_ahead_s: float | None
-    tzdata: str | None
-
-
-class PlacesForm(Struct, frozen=True):
-    """A worker's total and occupied slots, as of its last poll.
-
-    Attributes:
-        kind: the kind of work that the slots are reserved for; null for shared slots.
-        pool: the pool that the slots are reserved for; null for shared slots.
-    """
-
-    kind: str | None
-    pool: str | None
-    taken: int
-    most: int
-
-
-class WorkerForm(Struct, frozen=True):
-    """A worker that polls the owner.
-
-    Attributes:
-        drained: when it was drained.
-        takes_nothing: it is idle but reports no free slots.
-        pools: pools that it serves; null for all.
-        places: its slots, by kind and then by pool.
-    """
-
-    name: str
-    incarnation: str
-    last_contact_s: float
-    drained: str | None
-    takes_nothing: bool
-    pools: list[str] | None
-    places: list[PlacesForm]
-
-
-class TroubledForm(Struct, frozen=True):
-    """A schedule (`NAMESPACE/NAME`) and its problem since the last success: failed, unknown, missed or overdue."""
-
-    name: str
-    by: str
-
-
-class HeldUpForm(Struct, frozen=True):
-    """A disabled or failing endpoint (`NAMESPACE/NAME`), its backlog and a suggested fix."""
-
-    name: str
-    waiting: int
-    says: str
-
-
-class UncalledForm(Struct, frozen=True):
-    """An enabled schedule (`NAMESPACE/NAME`) whose task no worker can currently run, and the reason."""
-
-    name: str
-    says: str
-
-
-class WorkersForm(Struct, frozen=True):
-    """Worker and clock status, known only to the owner.
-
-    Attributes:
-        workers: workers that have polled this owner and still have a valid credential.
-        unheard: undrained workers with a valid credential that have not polled this owner.
-        refused: reason per rejected worker: its ledger belongs to another cluster or a later generation.
-        uncalled: task calls that no worker can run; long lists are truncated.
-        clock: `ok`, `clock_stepped` or `clock_behind`.
-    """
-
-    workers: list[WorkerForm]
-    unheard: list[str]
-    refused: dict[str, str]
-    uncalled: list[UncalledForm]
-    clock: str
-
-
-class FreezeForm(Struct, frozen=True):
-    """The active freeze: start time, principal and reason (null if none was given)."""
-
-    since: str
-    by: str
-    because: str | None
-
-
-class CallerForm(Struct, frozen=True):
-    """The request's credential; `namespaces` is null if it is unrestricted."""
-
-    name: str
-    role: str
-    namespaces: list[str] | None
-
-
-class StatusForm(Struct, frozen=True, kw_only=True):
-    """Cluster status as seen by the responding voter.
-
-    Attributes:
-        caller: the request's credential.
-        cluster_version: the version that all voters support; it rises once all are upgraded and never falls.
-        owner: name of the owning voter, or null if this one knows of none.
-        workers: null unless this voter is the owner.
-        unheard: see `WorkersForm`; null unless this voter is the owner.
-        refused: see `WorkersForm`; null unless this voter is the owner.
-        uncalled: see `WorkersForm`; null unless this voter is the owner.
-        runs: number of occurrences per state.
-        waiting_pools: pools with a run waiting for a worker or for capacity.
-        tzdata: version of this voter's time zone database.
-        clock: `ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.
-        now: timestamp of the latest command; never decreases.
-        frozen: null unless the cluster is frozen.
-        backup: when the latest verified backup was recorded; null if there is none.
-        timing: effective timing settings, in seconds.
-        unresolved: attempts awaiting attestation; `fencepost unknown` lists them.
-        troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
-        held_up: disabled or failing endpoints with waiting deliveries; long lists are truncated.
-        untold: notification rules with unconfirmed deliveries, each with a suggested fix.
-        trouble: why this voter is not ready; null if it is ready.
-        certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
-    """
-
-    caller: CallerForm
-    cluster_id: str
-    generation: int
-    cluster_version: int
-    node: str
-    role: str
-    owner: str | None
-    epoch: int
-    revision: int
-    term: int
-    applied_index: int
-    voters: list[VoterForm]
-    workers: list[WorkerForm] | None
-    unheard: list[str] | None
-    refused: dict[str, str] | None
-    uncalled: list[UncalledForm] | None
-    runs: dict[str, int]
-    waiting_pools: list[str]
-    clock: str | None
-    now: str
-    tzdata: str
-    frozen: FreezeForm | None
-    backup: str | None
-    timing: dict[str, float]
-    unresolved: int
-    troubled: list[TroubledForm]
-    held_up: list[HeldUpForm]
-    untold: list[str]
-    trouble: str | None
-    certificates: dict[str, int]
 
 
 def workers_form(db: sqlite3.Connection, owner: Owner, principal: Principal, employed: Collection[str]) -> WorkersForm:

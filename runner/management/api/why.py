@@ -8,10 +8,12 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.common import Launch
+from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.records import Head, Run, Schedule, SkipRange
-from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Launch, Verdict
+from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
@@ -21,16 +23,8 @@ from fencepost.runner.management.api.lines import Line, Lines
 from fencepost.runner.management.api.reads import meets, visible_schedule
 from fencepost.runner.management.api.replies import WORDS
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
-from fencepost.runner.management.forms.blocked import BlockedForm
-from fencepost.runner.management.forms.next_instants import (
-    ExplainedForm,
-    PlannedForm,
-    dated,
-    once_succeeded,
-    planned_until_ms,
-)
+from fencepost.runner.management.forms.next_instants import dated, once_succeeded, planned_until_ms
 from fencepost.runner.management.forms.why import (
-    WhyForm,
     awaited,
     classified,
     gathered,

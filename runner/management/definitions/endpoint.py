@@ -2,9 +2,9 @@
 
 from typing import Final
 
+from fencepost.models.requests import EndpointBody
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.management.definitions.policies import BadPolicy
-from fencepost.runner.management.forms.requests import EndpointBody
 from fencepost.runner.schedule_spec import EndpointSpec
 from fencepost.worker.http_rules import Unsendable, check_header, split_url
 from fencepost.worker.protocol import Endpoint, Value

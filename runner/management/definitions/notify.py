@@ -1,8 +1,8 @@
 """One rule of notices, from a body to its definition in the op; the same checks wherever it was written."""
 
+from fencepost.models.requests import NotifyBody
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import check_command
-from fencepost.runner.management.forms.requests import NotifyBody
 from fencepost.runner.schedule_spec import CLUSTER_NEWS, OnNews, Retry, ScheduleSpec
 from fencepost.worker.protocol import Target, WebhookTarget
 

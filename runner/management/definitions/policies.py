@@ -2,10 +2,11 @@
 
 from typing import Final
 
+from fencepost.models.common import Overlap
+from fencepost.models.requests import CatchUpBody, RetryBody
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.states.retry_backoff import LONGEST_PAUSE_MS
-from fencepost.runner.management.forms.requests import CatchUpBody, RetryBody
-from fencepost.runner.schedule_spec import DEFAULT_DEADLINE_S, CatchUp, Overlap, Retry
+from fencepost.runner.schedule_spec import DEFAULT_DEADLINE_S, CatchUp, Retry
 
 MOST: Final = 2**31 - 1
 """No number of a definition is larger."""

@@ -4,6 +4,7 @@ from typing import Final
 
 import msgspec
 
+from fencepost.models.requests import CatchUpBody, ScheduleBody
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
 from fencepost.runner.management.definitions.policies import (
     MOST,
@@ -20,7 +21,6 @@ from fencepost.runner.management.definitions.policies import (
     retry_of,
 )
 from fencepost.runner.management.definitions.triggers import Calendars, excluded_of, span_of, trigger_of
-from fencepost.runner.management.forms.requests import CatchUpBody, ScheduleBody
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 

@@ -5,11 +5,11 @@ from difflib import get_close_matches
 from functools import partial
 from typing import Final, Self, TypeVar
 
+from fencepost.models.requests import CalendarBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression, check_trigger, moment_ms
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES, Dates, Named, entry, exclusions
 from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
 from fencepost.runner.management.definitions.policies import BadPolicy
-from fencepost.runner.management.forms.requests import CalendarBody, ScheduleBody, TriggerBody
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, NamedDates, TriggerSpec
 
 MAX_CARRIED: Final = 50_000

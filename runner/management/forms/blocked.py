@@ -1,10 +1,9 @@
 """What keeps a schedule from running, each in one line that ends in the command that resolves it."""
 
 from types import MappingProxyType
-from typing import Final, Literal
+from typing import Final
 
-from msgspec import Struct
-
+from fencepost.models.schedules import BlockedForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
@@ -31,21 +30,6 @@ _STANDS: Final = MappingProxyType(
         RunState.SKIPPED: "was put on record and never launched; `fencepost show {run}` says why",
     }
 )
-
-
-class BlockedForm(Struct, frozen=True):
-    """A condition that blocks a schedule until an operator resolves it.
-
-    Attributes:
-        why: `blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its task, or the state of
-            the schedule or cluster.
-        run_id: the blocking run, if any.
-        says: explanation, with the command that resolves the condition.
-    """
-
-    why: Literal["deleted", "disabled", "shadow", "frozen", "blocked", "no_task"]
-    run_id: str | None
-    says: str
 
 
 def blocked_form(

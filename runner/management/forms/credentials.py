@@ -2,42 +2,12 @@
 
 import sqlite3
 from collections.abc import Iterable
-from typing import Literal
-
-from msgspec import Struct
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.models.cluster import CredentialForm
 from fencepost.runner.checkpoint.records import Credential, Invited
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.ids import instant_text
-
-
-class CredentialForm(Struct, frozen=True, kw_only=True):
-    """A credential, without its token.
-
-    Attributes:
-        namespaces: namespaces that it may access; null for all.
-        pools: pools that a worker may serve; null for all.
-        added: creation time; null if it is defined in the voters' configuration files.
-        by: principal that added it; null if it is defined in the configuration files.
-        joined: when the current token was activated; null before the first join or if defined in the files.
-        older_until: when the previous token expires; null if there is none.
-        invitation: `open` until `invited_until`, `ended` if it expired unused, `used`, or `contested` if a second host
-            presented it. Null if the credential is defined in the files.
-        open_attempts: the worker's unfinished attempts; null for other roles.
-    """
-
-    name: str
-    role: str
-    namespaces: tuple[str, ...] | None
-    pools: tuple[str, ...] | None
-    added: str | None = None
-    by: str | None = None
-    joined: str | None = None
-    older_until: str | None = None
-    invitation: Literal["open", "ended", "used", "contested"] | None = None
-    invited_until: str | None = None
-    open_attempts: int | None = None
 
 
 def credential_forms(db: sqlite3.Connection, own: Iterable[Principal]) -> list[CredentialForm]:

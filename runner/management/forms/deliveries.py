@@ -1,84 +1,11 @@
 """What management answers of deliveries: what has not arrived yet, and what a redelivery would send."""
 
 from collections.abc import Sequence
-from typing import Literal
 
-from msgspec import Struct
-
+from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states import endpoint as endpoints_of
 from fencepost.runner.ids import instant_text
-
-
-class DeliveryForm(Struct, frozen=True, kw_only=True):
-    """A webhook delivery.
-
-    Attributes:
-        scheduled_for: scheduled time, or trigger time of a manual run.
-        tries: number of requests that were or may have been sent.
-        last_answer: the last response, such as `HTTP 503`, or why there was none; null until a request finishes.
-        next_try: earliest time of the next request, while waiting; null if the endpoint is disabled or the deadline
-            comes first.
-        deadline: when retries stop.
-    """
-
-    namespace: str
-    schedule: str
-    endpoint: str | None
-    scheduled_for: str
-    scheduled_until: None = None
-    count: Literal[1] = 1
-    run_id: str
-    state: str
-    reason: str | None
-    tries: int
-    last_answer: str | None
-    next_try: str | None
-    deadline: str
-
-
-class MissedRangeForm(Struct, frozen=True, kw_only=True):
-    """Consecutive occurrences that were never sent because their deadline passed before they were planned."""
-
-    namespace: str
-    schedule: str
-    endpoint: None = None
-    scheduled_for: str
-    scheduled_until: str
-    count: int
-    run_id: None = None
-    state: Literal["Skipped"] = "Skipped"
-    reason: str
-    tries: Literal[0] = 0
-    last_answer: None = None
-    next_try: None = None
-    deadline: None = None
-
-
-class MissedForm(Struct, frozen=True):
-    """Missed occurrences that a redelivery sends: first, last and count."""
-
-    schedule_id: str
-    first: str
-    last: str
-    count: int
-
-
-class RedeliveryForm(Struct, frozen=True, kw_only=True):
-    """The result of a redelivery dry run. Nothing is written.
-
-    Attributes:
-        count: total number of deliveries.
-        more_from: if the request limit was reached, the `since` for the next request; otherwise null.
-        unclear: missed ranges that are omitted because they do not match the schedule's current definition.
-    """
-
-    dry_run: Literal[True] = True
-    runs: list[str]
-    missed: list[MissedForm]
-    count: int
-    more_from: str | None
-    unclear: list[MissedRangeForm]
 
 
 def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> DeliveryForm:

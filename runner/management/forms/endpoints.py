@@ -1,52 +1,19 @@
 """What management answers of endpoints: where they are, how they fare, and how much waits for them."""
 
-from typing import Final, Literal
+from typing import Final
 from urllib.parse import urlsplit
 
-from msgspec import Struct
 from msgspec.structs import asdict
 
+from fencepost.models.deliveries import EndpointForm
+from fencepost.models.requests import EndpointBody
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
 from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, against, state_of
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.requests import EndpointBody
 from fencepost.worker.protocol import Value
 
 _MINUTE: Final = "minute" if PROBE_EVERY_MS == 60_000 else f"{PROBE_EVERY_MS / 1_000:g} s"  # noqa: PLR2004 -- a minute
-
-
-class EndpointForm(Struct, frozen=True, kw_only=True):
-    """An endpoint and its health. Secrets and headers appear by name only.
-
-    Attributes:
-        url: the host only, because URLs often contain secrets; `show NS/NAME` prints the full URL.
-        state: `well`, `failing` (circuit breaker open: one probe per minute) or `off` (disabled after 410 Gone).
-        failures: consecutive failed attempts, excluding lost ones.
-        http_status: status of the last failed attempt; null without a response.
-        under_way: attempts in flight, limited by `places`.
-        waiting: deliveries waiting for their next attempt.
-        next_try: earliest time of the next probe, while failing.
-        says: suggested fix; null while healthy.
-        used: at least one delivery is recorded; otherwise the endpoint's health is unknown.
-    """
-
-    namespace: str
-    name: str
-    url: Value
-    headers: list[str]
-    sign_with: tuple[str, ...]
-    timeout_ms: int
-    places: int
-    state: Literal["well", "failing", "off"]
-    failures: int
-    http_status: int | None
-    under_way: int
-    waiting: int
-    next_try: str | None
-    says: str | None
-    used: bool
-    row_revision: int
 
 
 def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:

@@ -5,64 +5,22 @@ from functools import partial
 from itertools import islice, takewhile
 from typing import Final
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm
 from fencepost.runner.calendar import Occurrence, Timing, because, next_run, occurrences, starts_ms, timing_of
 from fencepost.runner.calendar.local_clock import local_text
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.blocked import BlockedForm, after_freeze, name_of, stands
+from fencepost.runner.management.forms.blocked import after_freeze, name_of, stands
 from fencepost.runner.schedule_spec import window_ms
 
 MOST_COUNTED: Final = 1_000
 """The most runs that are counted to find what is left of `max_runs` at a later instant."""
 
 StartMs = Callable[[int], int]
-
-
-class PlannedForm(Struct, frozen=True):
-    """A planned occurrence."""
-
-    at: str
-    local: str
-    rule: str | None
-
-
-class ExplainedForm(PlannedForm, frozen=True):
-    """A planned or skipped occurrence, with the reason.
-
-    Attributes:
-        skipped: `dst_gap`, `excluded` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it
-            waits and may run later.
-        because: explanation of the rule that applied; null if none did.
-        starts: start time including jitter, if the schedule has any.
-    """
-
-    skipped: str | None
-    because: str | None
-    starts: str | UnsetType = UNSET
-
-
-class UpcomingForm(Struct, frozen=True):
-    """A schedule that is due soon, and its next occurrence.
-
-    Attributes:
-        every_s: its interval, if it has one.
-        at: during a freeze, the latest occurrence that unfreezing now would start, if any.
-        skipped: see `ExplainedForm`, also for `because`.
-        starts: during a freeze, the number of occurrences that unfreezing now would start.
-    """
-
-    namespace: str
-    name: str
-    timezone: str
-    every_s: int | None
-    at: str
-    skipped: str | None
-    because: str | None
-    starts: int | UnsetType = UNSET
 
 
 def planned_until_ms(planner: Schedule, head: Head, blocked: BlockedForm | None) -> int:

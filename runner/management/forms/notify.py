@@ -1,36 +1,11 @@
 """What management answers of rules: who is told of what, and what could not be told."""
 
-from msgspec import Struct
-
+from fencepost.models.deliveries import NotifyForm
+from fencepost.models.requests import NotifyBody
 from fencepost.runner.checkpoint.records import Endpoint, Schedule
 from fencepost.runner.checkpoint.states.endpoint import state_of
-from fencepost.runner.management.forms.requests import NotifyBody
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, WebhookTarget
-
-
-class NotifyForm(Struct, frozen=True, kw_only=True):
-    """A notification rule.
-
-    Attributes:
-        on: event types that trigger it.
-        schedules: pattern of schedule names.
-        program: notification command, if there is no endpoint; arguments are omitted because they may hold secrets.
-        waiting: notifications waiting for an attempt.
-        says: why delivery is unconfirmed, with a suggested fix; null if all notifications arrived.
-    """
-
-    namespace: str
-    name: str
-    on: tuple[str, ...]
-    schedules: str
-    endpoint: str | None
-    program: str | None
-    body: str
-    enabled: bool
-    waiting: int
-    says: str | None
-    row_revision: int
 
 
 def notify_body(spec: ScheduleSpec) -> NotifyBody:

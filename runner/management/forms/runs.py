@@ -5,229 +5,28 @@ these forms: they may hold secrets.
 """
 
 from collections.abc import Sequence
-from typing import Literal, TypedDict
+from typing import TypedDict
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, UnsetType
 
 from fencepost import deprecated
+from fencepost.models.requests import RetryBody
+from fencepost.models.runs import (
+    AttemptForm,
+    AttemptInFull,
+    EventForm,
+    RangeForm,
+    RunForm,
+    ShowForm,
+    UnknownForm,
+)
 from fencepost.runner.checkpoint.apply.new_runs.new_run import exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, SkipRange
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import idempotency_key, instant_text
 from fencepost.runner.management.forms.explain import unknown_because, why_uncertain
-from fencepost.runner.management.forms.requests import RetryBody
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
-
-
-class AttemptForm(Struct, frozen=True, kw_only=True):
-    """Summary of an attempt.
-
-    Attributes:
-        permit: the fencing token, or null without a permit.
-        exit_code: exit code of a command.
-        http_status: response status of a delivery.
-    """
-
-    n: int
-    state: str
-    worker: str
-    incarnation: str
-    epoch: int
-    permit: int | None
-    execution_id: str | None
-    started_at: str | None
-    ended_at: str | None
-    exit_code: int | None
-    http_status: int | None
-
-
-class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
-    """Details of an attempt.
-
-    Attributes:
-        reason: reason code for its state.
-        unresolved: it is Cancelling, and its worker is lost or cannot observe it.
-        released: its outcome is unknown, but it holds no slot or capacity (on_unknown = release).
-        superseded: deprecated; always false.
-        claimed_at: when it was bound to its worker.
-        admitted_at: when its permit was committed.
-        tail: the end of its output, for work that did not succeed.
-        evidence: reports that were recorded without changing its state.
-        row_revision: revision that an attestation must match, which rejects attestations of stale data.
-    """
-
-    reason: str | None
-    unresolved: bool
-    released: bool
-    superseded: bool
-    claimed_at: str
-    admitted_at: str | None
-    tail: str
-    evidence: str
-    row_revision: int
-
-
-class RunForm(Struct, frozen=True, kw_only=True):
-    """Summary of a run. A manual run has `triggered_at` and a null `scheduled_for`.
-
-    Attributes:
-        timezone: the schedule's current time zone.
-        idempotency_key: identifies the occurrence to jobs and endpoints; the same on every attempt.
-        caught_up: the catch-up policy that allowed a late run; null if it was on time.
-        late_s: seconds from the scheduled time to the run's creation; null for a manual run.
-        beside: it runs concurrently, without taking the schedule's overlap slot.
-        pool: worker pool.
-        endpoint: destination of a delivery; null for other runs.
-    """
-
-    namespace: str
-    schedule: str
-    schedule_id: str
-    timezone: str
-    scheduled_for: str | None
-    triggered_at: str | UnsetType = UNSET
-    run_id: str
-    idempotency_key: str
-    state: str
-    reason: str | None
-    caught_up: str | None
-    late_s: float | None
-    beside: bool
-    pool: str
-    endpoint: str | None
-    attempts: list[AttemptForm]
-
-
-class RangeForm(Struct, frozen=True, kw_only=True):
-    """Consecutive occurrences that were skipped for the same reason.
-
-    Attributes:
-        blocked_by: the unfinished run that blocked them, if any.
-    """
-
-    namespace: str
-    schedule: str
-    schedule_id: str
-    timezone: str
-    scheduled_for: str
-    scheduled_until: str
-    count: int
-    run_id: None = None
-    state: Literal["Skipped"] = "Skipped"
-    reason: str
-    blocked_by: str | None
-    attempts: list[AttemptForm] = []
-
-
-class SpanForm(Struct, frozen=True):
-    """Occurrence counts for one time bucket.
-
-    Attributes:
-        at: start of the bucket.
-        states: occurrences per run state, capped at 200; omits empty states and intentional skips.
-    """
-
-    at: str
-    states: dict[str, int]
-
-
-class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from", "to_state": "to"}):
-    """An audit log entry: actor, operation, old and new state, reason and any evidence.
-
-    Attributes:
-        schedule: NAMESPACE/NAME of the run's schedule; null if there is no run or it was pruned.
-        run_state: the run's new state; null if unchanged.
-    """
-
-    revision: int
-    at: str
-    actor: str
-    run_id: str | None
-    schedule: str | None
-    attempt: int | None
-    op: str
-    from_state: str | None
-    to_state: str | None
-    run_state: str | None
-    why: str | None
-    evidence: str | None
-
-
-class UnknownForm(Struct, frozen=True, kw_only=True):
-    """An attempt that recovery staff can attest.
-
-    Attributes:
-        state: `Unknown`, or `Cancelling` (whose stop stays unconfirmed).
-        worker: null, like `incarnation`, for a placeholder created by a restore, which has no recorded claim.
-        released: it holds no slot or capacity (on_unknown = release), so attestation is optional.
-        superseded: deprecated; always false.
-        since: when it entered this state; null if its events were pruned.
-        why: explanation of the uncertainty.
-        row_revision: revision that an attestation must match.
-    """
-
-    namespace: str
-    schedule: str
-    timezone: str
-    scheduled_for: str | None
-    run_id: str
-    run_state: str
-    attempt: int
-    state: str
-    released: bool
-    superseded: bool
-    worker: str | None
-    incarnation: str | None
-    since: str | None
-    reason: str | None
-    why: str
-    permit: int | None
-    evidence: str
-    row_revision: int
-
-
-class ShowForm(Struct, frozen=True, kw_only=True):
-    """A run with its attempts and audit log.
-
-    Attributes:
-        caught_up: see `RunForm`, also for `late_s` and `beside`.
-        endpoint: destination of a delivery; null for a command.
-        attempts_allowed: maximum number of launches; null for no limit.
-        retry: the retry policy frozen into the run.
-        not_before: earliest time of a claim.
-        events: newest first.
-        unknown_because: explanation of an uncertain outcome; null otherwise.
-        waits_for: why a Pending run is waiting; null in other states.
-        restored: present if its result comes from a backup, so that a later rerun may be missing.
-    """
-
-    namespace: str
-    schedule: str
-    schedule_id: str
-    timezone: str
-    scheduled_for: str | None
-    triggered_at: str | UnsetType = UNSET
-    run_id: str
-    idempotency_key: str
-    state: str
-    reason: str | None
-    caught_up: str | None
-    late_s: float | None
-    beside: bool
-    pool: str
-    endpoint: str | None
-    not_before: str
-    attempts_allowed: int | None
-    retry: RetryBody
-    holds_slot: bool
-    created_at: str
-    ended_at: str | None
-    attempts: list[AttemptInFull]
-    events: list[EventForm]
-    unknown_because: str | None
-    waits_for: str | None
-    restored: bool | UnsetType = UNSET
 
 
 class _Occurrence(TypedDict):

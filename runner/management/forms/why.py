@@ -5,9 +5,10 @@ from itertools import groupby
 from types import MappingProxyType
 from typing import Final
 
-from msgspec import Struct
 from msgspec.structs import replace
 
+from fencepost.models.common import Launch
+from fencepost.models.schedules import BlockedForm, ExplainedForm, WhyForm
 from fencepost.runner.checkpoint.apply.new_runs.backfill import no_backfill
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import (
@@ -18,15 +19,13 @@ from fencepost.runner.checkpoint.states.occurrence import (
     PRUNED,
     REDEFINED,
     RESTORED,
-    Launch,
     Verdict,
     coverage_of,
     predates_restore,
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.blocked import BlockedForm, name_of, stands
-from fencepost.runner.management.forms.next_instants import ExplainedForm
+from fencepost.runner.management.forms.blocked import name_of, stands
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
 
@@ -48,26 +47,6 @@ _DOUBTS: Final = MappingProxyType(
         EARLIER_DEFINITION: "it may have run: an earlier definition, or other time zone data, covered this period",
     }
 )
-
-
-class WhyForm(Struct, frozen=True):
-    """The outcome of one occurrence.
-
-    Attributes:
-        what: the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
-            `earlier_definition`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will have one; `blocked` if something
-            is in its way; `waits` while a run of the schedule that it runs after has not ended.
-        run_id: its run, or the blocking run; null if there is neither.
-        says: explanation, with a suggested command.
-        launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
-            while that is undecided.
-    """
-
-    at: str
-    what: str
-    run_id: str | None
-    says: str
-    launch: Launch | None = None
 
 
 def ran(at: str, run: Run, blocked: BlockedForm | None) -> WhyForm:

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
+from fencepost.models.requests import ApplyBody, CalendarBody, ScheduleBody
 from fencepost.process.line_commands import Answer, LineCommands
 from fencepost.process.line_splitter import Line
 from fencepost.process.own_voter import OwnVoter
 from fencepost.runner.management.api.routes import LocalEnd
-from fencepost.runner.management.forms.requests import ApplyBody, CalendarBody, ScheduleBody
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
 from tests.rigs.live_management import change, live_cluster

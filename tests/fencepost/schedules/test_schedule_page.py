@@ -7,24 +7,8 @@ import msgspec
 import pytest
 
 from fencepost.config import toml_file
-from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
-from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
-from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
-from fencepost.runner.checkpoint.apply.limits import (
-    MAX_CALENDARS,
-    MAX_JITTER_MS,
-    MAX_SCHEDULES,
-    MAX_WAITING,
-    MAX_WINDOW_S,
-)
-from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL_LIMIT
-from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
-from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
-from fencepost.runner.management.definitions.endpoint import endpoint_of
-from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED
-from fencepost.runner.management.definitions.schedule import spec_of
-from fencepost.runner.management.definitions.triggers import MAX_CARRIED, Calendars
-from fencepost.runner.management.forms.requests import (
+from fencepost.models.common import MAX_CALENDARS, MAX_SCHEDULES
+from fencepost.models.requests import (
     CatchUpBody,
     EndpointBody,
     NotifyBody,
@@ -33,6 +17,17 @@ from fencepost.runner.management.forms.requests import (
     ScheduleBody,
     TriggerBody,
 )
+from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
+from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
+from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
+from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL_LIMIT
+from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
+from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
+from fencepost.runner.management.definitions.endpoint import endpoint_of
+from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED
+from fencepost.runner.management.definitions.schedule import spec_of
+from fencepost.runner.management.definitions.triggers import MAX_CARRIED, Calendars
 from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.duration import milliseconds
 from fencepost.schedules.schedule_file import IN_A_FILE, load_schedules

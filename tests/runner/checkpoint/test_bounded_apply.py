@@ -6,9 +6,9 @@ from itertools import count
 
 import pytest
 
+from fencepost.models.common import MAX_POOLS, MAX_SCHEDULES
 from fencepost.runner import ids, schedule_spec
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.limits import MAX_POOLS, MAX_SCHEDULES
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.rigs.checkpoint import CLUSTER, Book, delivering, hook, owned_book, spec

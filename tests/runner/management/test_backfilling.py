@@ -5,11 +5,11 @@ from typing import Any
 import pytest
 
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.requests import BackfillBody
 from fencepost.runner.checkpoint.ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import backfill
 from fencepost.runner.management.api.request_kinds import Read, Steps
-from fencepost.runner.management.forms.requests import BackfillBody
 from fencepost.runner.schedule_spec import Missed
 from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster
 from tests.rigs.management import NOW_MS, RECOVERY, TENANT, Voter, decoded

@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.api.relay import ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
-from fencepost.runner.checkpoint.apply.limits import MAX_POOLS
+from fencepost.models.common import MAX_POOLS
 from fencepost.runner.checkpoint.ops import Apply, AttestOp, CancelOp, SetEnabled, Trigger
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.service import CHANGES_AT_ONCE

@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from fencepost.models.requests import RetryBody
 from fencepost.runner.checkpoint.ops import Apply
 from fencepost.runner.management.definitions.policies import BadPolicy, retention_of, retry_of
-from fencepost.runner.management.forms.requests import RetryBody
 from fencepost.runner.schedule_spec import Retry
 from tests.rigs.management import NOW_MS, cluster, decoded, put_run, put_schedule, spec
 

@@ -8,12 +8,12 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.errors import Mistake
+from fencepost.models.requests import EndpointBody
 from fencepost.runner.checkpoint.ops.versions import version_of
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
-from fencepost.runner.management.forms.requests import EndpointBody
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import NotNow, Refused

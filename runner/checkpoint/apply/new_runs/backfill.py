@@ -8,6 +8,7 @@ from typing import Any, Final
 
 from msgspec.structs import replace
 
+from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
@@ -25,7 +26,6 @@ from fencepost.runner.checkpoint.states.occurrence import (
     EARLIER_DEFINITION,
     HAS_RUN,
     UNPLANNED,
-    Launch,
     Verdict,
     is_pruned,
     lost_history,

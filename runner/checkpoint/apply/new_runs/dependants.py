@@ -1,12 +1,13 @@
 """Schedules that run after another one: the command in which a planned run ends decides what becomes of theirs."""
 
+from fencepost.models.common import Launch
 from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.overlap import Displaced, in_the_way, make_way, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState, Schedule
-from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, Launch, lost_history
+from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, lost_history
 from fencepost.runner.checkpoint.tables import coverage, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.management.forms.requests import CatchUpBody, RetryBody
-from fencepost.runner.schedule_spec import Overlap
+from fencepost.models.common import Overlap
+from fencepost.models.requests import CatchUpBody, RetryBody
 from tests.rigs.imported import Imported, imported, runs
 from tests.rigs.scripted_voter import ScriptedVoter, answers
 

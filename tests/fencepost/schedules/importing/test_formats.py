@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from fencepost.errors import Mistake
 from fencepost.main import main
-from fencepost.runner.management.forms.requests import CatchUpBody
+from fencepost.models.requests import CatchUpBody
 from fencepost.schedules.importing import host
 from fencepost.schedules.importing.files import read
 from fencepost.schedules.importing.job import Defaults

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.management.forms.requests import CatchUpBody, RetryBody
+from fencepost.models.requests import CatchUpBody, RetryBody
 from fencepost.worker.protocol import SecretName
 from tests.rigs.imported import Imported, imported, runs
 

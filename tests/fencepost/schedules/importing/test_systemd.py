@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.runner.management.forms.requests import CatchUpBody
+from fencepost.models.requests import CatchUpBody
 from tests.rigs.imported import Imported, imported, runs
 
 SERVICE = "[Service]\nType=oneshot\nExecStart=/usr/bin/true\n"

@@ -1,6 +1,6 @@
 """The request bodies of the management listener, as JSON (docs/reference/http-api.md).
 
-A schedule is written as in its file, with lengths of time as numbers: `every_s`, `retention_s`, `jitter_ms`, `timeout_ms`
+A schedule is written as in its file, with durations as numbers: `every_s`, `retention_s`, `jitter_ms`, `timeout_ms`
 in the command, `backoff_ms` and `max_ms` in `retry`, `window_s` in `catch_up`.
 Unknown keys are refused, so that a misspelt policy is an error and never a default. `management.definitions` checks what
 lies in a range, and which keys go together.
@@ -10,24 +10,34 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import Meta, Struct
 
-from fencepost.runner.calendar.dst import Fold, Gap
-from fencepost.runner.checkpoint.apply.limits import (
+from fencepost.models.common import (
+    DEFAULT_RETENTION_S,
     MAX_ATTESTED,
     MAX_CALENDARS,
     MAX_ENDPOINTS,
     MAX_POOLS,
     MAX_RULES,
     MAX_SCHEDULES,
+    Fold,
+    Gap,
+    NewsKind,
+    Overlap,
 )
-from fencepost.runner.ids import NAME
-from fencepost.runner.schedule_spec import DEFAULT_RETENTION_S, NewsKind, Overlap, PoolSpec
-from fencepost.worker.protocol import MAX_SECRETS, CommandTarget, RemoteTarget, TaskTarget, Value, WebhookTarget
-from fencepost.worker.protocol import Name as SecretId
+from fencepost.worker.targets import (
+    MAX_SECRETS,
+    NAME_PATTERN,
+    CommandTarget,
+    RemoteTarget,
+    TaskTarget,
+    Value,
+    WebhookTarget,
+)
+from fencepost.worker.targets import Name as SecretId
 
 MAX_BODY_BYTES: Final = 1 << 20
 MAX_ATTEMPT: Final = 2**31 - 1
 
-Name = Annotated[str, Meta(pattern=rf"^{NAME.pattern}\Z")]
+Name = Annotated[str, Meta(pattern=rf"^{NAME_PATTERN}\Z")]
 RunId = Annotated[str, Meta(min_length=1, max_length=64)]
 Words = Annotated[str, Meta(min_length=1, max_length=1024)]
 CatchUpPolicy: TypeAlias = Literal["latest", "all", "none"]
@@ -78,8 +88,8 @@ class CatchUpBody(Struct, frozen=True, forbid_unknown_fields=True):
     limit: int = 100
 
 
-class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
-    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`, `call`, `remote`.
+class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True, omit_defaults=True):
+    """A schedule's definition without its target.
 
     Attributes:
         cron: see `TriggerBody`, also for `every_s` and `at`.
@@ -129,6 +139,11 @@ class ScheduleBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True
     deadline_s: int | None = None
     expect_s: int | None = None
     shadow: bool = False
+
+
+class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):
+    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`, `call`, `remote`."""
+
     command: CommandTarget | None = None
     webhook: WebhookTarget | None = None
     call: TaskTarget | None = None
@@ -172,14 +187,14 @@ class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     name: Name
     on: Annotated[tuple[NewsKind, ...], Meta(min_length=1)]
     schedules: Annotated[str, Meta(pattern=r"^[a-z0-9._*?-]{1,64}\Z")] = "*"
-    endpoint: Annotated[str, Meta(pattern=rf"^({NAME.pattern}/)?{NAME.pattern}\Z")] | None = None
+    endpoint: Annotated[str, Meta(pattern=rf"^({NAME_PATTERN}/)?{NAME_PATTERN}\Z")] | None = None
     command: CommandTarget | None = None
     body: Literal["text", "events"] = "text"
     pool: Name = "default"
 
     @property
     def home(self) -> str:
-        """The namespace that the rule stands in: its own, or that of its endpoint."""
+        """The namespace that the rule is stored in: its own, or that of its endpoint."""
         return self.namespace or (self.endpoint or "").partition("/")[0]
 
 
@@ -190,8 +205,11 @@ class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):
     dates: tuple[str, ...]
 
 
-class PoolBody(PoolSpec, frozen=True, forbid_unknown_fields=True):
+class PoolBody(Struct, frozen=True, forbid_unknown_fields=True):
     """A pool's name and concurrency limit."""
+
+    name: str
+    limit: Annotated[int, Meta(ge=0)]
 
 
 class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -1,86 +1,66 @@
-"""Answers of management that the program puts together from parts; all others are structs of its own."""
+"""Responses to mutating requests and their dry runs."""
 
 from typing import Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
-from fencepost.runner.management.api.backfill import LeftForm, UnresolvedForm
-from fencepost.runner.management.forms.blocked import BlockedForm
-from fencepost.runner.management.forms.next_instants import PlannedForm
-from fencepost.runner.management.forms.schedules import RunEndForm
 
-
-class Healthy(Struct):
-    """The process is serving requests."""
-
-    healthy: Literal[True]
-
-
-class Ready(Struct):
-    """The voter is ready; includes the current leader."""
-
-    ready: Literal[True]
-    leader: str
-
-
-class NotReady(Struct):
-    """The voter is not ready.
+class PreviewForm(Struct, frozen=True, kw_only=True):
+    """The result of `apply?dry_run=true`, as `namespace/name` and pool names. Nothing is written.
 
     Attributes:
-        why: explanation.
+        differences: the keys that would change, per object.
+        revives: deleted schedules that would be restored, enabled and with their previous ID.
+        pools: pools that would be created or get a different limit.
+        new_pools: pools that would be created.
+        endpoints: endpoints that would be created or changed.
+        new_endpoints: endpoints that would be created.
+        warnings: task calls that some or all workers cannot currently run.
     """
 
-    ready: Literal[False]
-    leader: str | None
+    dry_run: Literal[True] = True
+    creates: list[str]
+    changes: list[str]
+    differences: dict[str, list[str]]
+    revives: list[str]
+    unchanged: list[str]
+    pools: list[str]
+    new_pools: list[str]
+    endpoints: list[str] = []
+    new_endpoints: list[str] = []
+    warnings: list[str] = []
+
+
+class LeftForm(Struct, frozen=True):
+    """An occurrence that the backfill does not run, with the reason."""
+
+    scheduled_for: str
     why: str
 
 
-class CalendarSize(Struct):
-    """A calendar that `exclude` names, and how many dates it holds."""
+class UnresolvedForm(Struct, frozen=True, rename={"first": "from", "last": "to"}):
+    """Skipped occurrences between two times that cannot be replayed because their original times are unknown."""
 
-    name: str
-    dates: int
+    first: str
+    last: str
+    count: int
+    why: str
 
 
-class ScheduleForm(Struct):
-    """A schedule's status and its non-default `ScheduleBody` settings, without the target.
+class BackfillForm(Struct, frozen=True, kw_only=True):
+    """The result of a backfill dry run, which changes nothing.
 
     Attributes:
-        endpoint: destination of a webhook or remote job.
-        task: name of the Python task.
-        planned_runs: how many of `max_runs` were planned.
-        anchor: start time of the interval.
-        attempts: maximum number of launches; null for no limit.
-        next: next occurrence that will run; null if the schedule is blocked or has none left.
-        blocked: the condition that blocks it, if any.
-        last: result of the latest finished or Unknown run.
-        last_success: time of the latest retained success.
-        troubled_by: its problem since the last success; null while healthy.
-        planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
-        pruned_until: runs and skips up to this time may have been pruned.
-        slot_run_id: the run that owns the overlap slot.
-        recent: states of its latest occurrences, oldest first, excluding intentional skips.
+        creates: the occurrences that would get a run, oldest first.
+        before_creation: how many of them predate the schedule.
     """
 
-    schedule_id: str
-    enabled: bool
-    anchor: str | None
-    attempts: int | None
-    next: PlannedForm | None
-    blocked: BlockedForm | None
-    last: RunEndForm | None
-    last_success: str | None
-    troubled_by: Literal["failed", "unknown", "missed", "overdue"] | None
-    planned_until: str
-    pruned_until: str | None
-    slot_run_id: str | None
-    row_revision: int
-    disabled_until: str | UnsetType = UNSET
-    recent: list[str] | UnsetType = UNSET
-    endpoint: str | UnsetType = UNSET
-    task: str | UnsetType = UNSET
-    calendars: list[CalendarSize] | UnsetType = UNSET
-    planned_runs: int | UnsetType = UNSET
+    dry_run: Literal[True] = True
+    creates: list[str]
+    left: list[LeftForm]
+    before_creation: int | UnsetType = UNSET
+    unresolved: list[UnresolvedForm] | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
 
 
 class Decided(Struct):

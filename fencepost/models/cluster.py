@@ -1,0 +1,232 @@
+"""Responses about voters, workers and credentials."""
+
+from typing import Literal
+
+from msgspec import Struct
+
+
+class Healthy(Struct):
+    """The process is serving requests."""
+
+    healthy: Literal[True]
+
+
+class Ready(Struct):
+    """The voter is ready; includes the current leader."""
+
+    ready: Literal[True]
+    leader: str
+
+
+class NotReady(Struct):
+    """The voter is not ready.
+
+    Attributes:
+        why: explanation.
+    """
+
+    ready: Literal[False]
+    leader: str | None
+    why: str
+
+
+class VoterForm(Struct, frozen=True):
+    """A voter as seen by the responding voter.
+
+    Attributes:
+        disk_id: its current disk identity; null while disconnected.
+        suffrage: `voter` counts toward the quorum, `catching_up` is accepted but does not count yet, `not_accepted`
+            awaits `fencepost voter replace`, `retired` was replaced; null while disconnected.
+        disk_low: its disk is nearly full; no new work starts while this is true of a majority.
+        disk_full: it reported a full disk to the leader; it cannot lead, vote or replicate until space is freed.
+        version: the highest cluster version that it supports; null while disconnected.
+        tzdata: version of its time zone data; null if it is disconnected or does not report one.
+        clock_ahead_s: its clock offset from the responding voter; null for that voter and without recent contact.
+    """
+
+    name: str
+    connected: bool
+    applied_index: int
+    disk_id: str | None
+    suffrage: str | None
+    disk_low: bool
+    disk_full: bool
+    version: int | None
+    clock_ahead_s: float | None
+    tzdata: str | None
+
+
+class PlacesForm(Struct, frozen=True):
+    """A worker's total and occupied slots, as of its last poll.
+
+    Attributes:
+        kind: the kind of work that the slots are reserved for; null for shared slots.
+        pool: the pool that the slots are reserved for; null for shared slots.
+    """
+
+    kind: str | None
+    pool: str | None
+    taken: int
+    most: int
+
+
+class WorkerForm(Struct, frozen=True):
+    """A worker that polls the owner.
+
+    Attributes:
+        drained: when it was drained.
+        takes_nothing: it is idle but reports no free slots.
+        pools: pools that it serves; null for all.
+        places: its slots, by kind and then by pool.
+    """
+
+    name: str
+    incarnation: str
+    last_contact_s: float
+    drained: str | None
+    takes_nothing: bool
+    pools: list[str] | None
+    places: list[PlacesForm]
+
+
+class TroubledForm(Struct, frozen=True):
+    """A schedule (`NAMESPACE/NAME`) and its problem since the last success: failed, unknown, missed or overdue."""
+
+    name: str
+    by: str
+
+
+class HeldUpForm(Struct, frozen=True):
+    """A disabled or failing endpoint (`NAMESPACE/NAME`), its backlog and a suggested fix."""
+
+    name: str
+    waiting: int
+    says: str
+
+
+class UncalledForm(Struct, frozen=True):
+    """An enabled schedule (`NAMESPACE/NAME`) whose task no worker can currently run, and the reason."""
+
+    name: str
+    says: str
+
+
+class WorkersForm(Struct, frozen=True):
+    """Worker and clock status, known only to the owner.
+
+    Attributes:
+        workers: workers that have polled this owner and still have a valid credential.
+        unheard: undrained workers with a valid credential that have not polled this owner.
+        refused: reason per rejected worker: its ledger belongs to another cluster or a later generation.
+        uncalled: task calls that no worker can run; long lists are truncated.
+        clock: `ok`, `clock_stepped` or `clock_behind`.
+    """
+
+    workers: list[WorkerForm]
+    unheard: list[str]
+    refused: dict[str, str]
+    uncalled: list[UncalledForm]
+    clock: str
+
+
+class FreezeForm(Struct, frozen=True):
+    """The active freeze: start time, principal and reason (null if none was given)."""
+
+    since: str
+    by: str
+    because: str | None
+
+
+class CallerForm(Struct, frozen=True):
+    """The request's credential; `namespaces` is null if it is unrestricted."""
+
+    name: str
+    role: str
+    namespaces: list[str] | None
+
+
+class StatusForm(Struct, frozen=True, kw_only=True):
+    """Cluster status as seen by the responding voter.
+
+    Attributes:
+        caller: the request's credential.
+        cluster_version: the version that all voters support; it rises once all are upgraded and never falls.
+        owner: name of the owning voter, or null if this one knows of none.
+        workers: null unless this voter is the owner.
+        unheard: see `WorkersForm`; null unless this voter is the owner.
+        refused: see `WorkersForm`; null unless this voter is the owner.
+        uncalled: see `WorkersForm`; null unless this voter is the owner.
+        runs: number of occurrences per state.
+        waiting_pools: pools with a run waiting for a worker or for capacity.
+        tzdata: version of this voter's time zone database.
+        clock: `ok`, `clock_stepped` or `clock_behind`; null unless this voter is the owner.
+        now: timestamp of the latest command; never decreases.
+        frozen: null unless the cluster is frozen.
+        backup: when the latest verified backup was recorded; null if there is none.
+        timing: effective timing settings, in seconds.
+        unresolved: attempts awaiting attestation; `fencepost unknown` lists them.
+        troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
+        held_up: disabled or failing endpoints with waiting deliveries; long lists are truncated.
+        untold: notification rules with unconfirmed deliveries, each with a suggested fix.
+        trouble: why this voter is not ready; null if it is ready.
+        certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
+    """
+
+    caller: CallerForm
+    cluster_id: str
+    generation: int
+    cluster_version: int
+    node: str
+    role: str
+    owner: str | None
+    epoch: int
+    revision: int
+    term: int
+    applied_index: int
+    voters: list[VoterForm]
+    workers: list[WorkerForm] | None
+    unheard: list[str] | None
+    refused: dict[str, str] | None
+    uncalled: list[UncalledForm] | None
+    runs: dict[str, int]
+    waiting_pools: list[str]
+    clock: str | None
+    now: str
+    tzdata: str
+    frozen: FreezeForm | None
+    backup: str | None
+    timing: dict[str, float]
+    unresolved: int
+    troubled: list[TroubledForm]
+    held_up: list[HeldUpForm]
+    untold: list[str]
+    trouble: str | None
+    certificates: dict[str, int]
+
+
+class CredentialForm(Struct, frozen=True, kw_only=True):
+    """A credential, without its token.
+
+    Attributes:
+        namespaces: namespaces that it may access; null for all.
+        pools: pools that a worker may serve; null for all.
+        added: creation time; null if it is defined in the voters' configuration files.
+        by: principal that added it; null if it is defined in the configuration files.
+        joined: when the current token was activated; null before the first join or if defined in the files.
+        older_until: when the previous token expires; null if there is none.
+        invitation: `open` until `invited_until`, `ended` if it expired unused, `used`, or `contested` if a second host
+            presented it. Null if the credential is defined in the files.
+        open_attempts: the worker's unfinished attempts; null for other roles.
+    """
+
+    name: str
+    role: str
+    namespaces: tuple[str, ...] | None
+    pools: tuple[str, ...] | None
+    added: str | None = None
+    by: str | None = None
+    joined: str | None = None
+    older_until: str | None = None
+    invitation: Literal["open", "ended", "used", "contested"] | None = None
+    invited_until: str | None = None
+    open_attempts: int | None = None

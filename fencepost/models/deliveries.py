@@ -1,0 +1,135 @@
+"""Responses about webhook endpoints, deliveries and notification rules."""
+
+from typing import Literal
+
+from msgspec import Struct
+
+from fencepost.worker.targets import Value
+
+
+class EndpointForm(Struct, frozen=True, kw_only=True):
+    """An endpoint and its health. Secrets and headers appear by name only.
+
+    Attributes:
+        url: the host only, because URLs often contain secrets; `show NS/NAME` prints the full URL.
+        state: `well`, `failing` (circuit breaker open: one probe per minute) or `off` (disabled after 410 Gone).
+        failures: consecutive failed attempts, excluding lost ones.
+        http_status: status of the last failed attempt; null without a response.
+        under_way: attempts in flight, limited by `places`.
+        waiting: deliveries waiting for their next attempt.
+        next_try: earliest time of the next probe, while failing.
+        says: suggested fix; null while healthy.
+        used: at least one delivery is recorded; otherwise the endpoint's health is unknown.
+    """
+
+    namespace: str
+    name: str
+    url: Value
+    headers: list[str]
+    sign_with: tuple[str, ...]
+    timeout_ms: int
+    places: int
+    state: Literal["well", "failing", "off"]
+    failures: int
+    http_status: int | None
+    under_way: int
+    waiting: int
+    next_try: str | None
+    says: str | None
+    used: bool
+    row_revision: int
+
+
+class NotifyForm(Struct, frozen=True, kw_only=True):
+    """A notification rule.
+
+    Attributes:
+        on: event types that trigger it.
+        schedules: pattern of schedule names.
+        program: notification command, if there is no endpoint; arguments are omitted because they may hold secrets.
+        waiting: notifications waiting for an attempt.
+        says: why delivery is unconfirmed, with a suggested fix; null if all notifications arrived.
+    """
+
+    namespace: str
+    name: str
+    on: tuple[str, ...]
+    schedules: str
+    endpoint: str | None
+    program: str | None
+    body: str
+    enabled: bool
+    waiting: int
+    says: str | None
+    row_revision: int
+
+
+class DeliveryForm(Struct, frozen=True, kw_only=True):
+    """A webhook delivery.
+
+    Attributes:
+        scheduled_for: scheduled time, or trigger time of a manual run.
+        tries: number of requests that were or may have been sent.
+        last_answer: the last response, such as `HTTP 503`, or why there was none; null until a request finishes.
+        next_try: earliest time of the next request, while waiting; null if the endpoint is disabled or the deadline
+            comes first.
+        deadline: when retries stop.
+    """
+
+    namespace: str
+    schedule: str
+    endpoint: str | None
+    scheduled_for: str
+    scheduled_until: None = None
+    count: Literal[1] = 1
+    run_id: str
+    state: str
+    reason: str | None
+    tries: int
+    last_answer: str | None
+    next_try: str | None
+    deadline: str
+
+
+class MissedRangeForm(Struct, frozen=True, kw_only=True):
+    """Consecutive occurrences that were never sent because their deadline passed before they were planned."""
+
+    namespace: str
+    schedule: str
+    endpoint: None = None
+    scheduled_for: str
+    scheduled_until: str
+    count: int
+    run_id: None = None
+    state: Literal["Skipped"] = "Skipped"
+    reason: str
+    tries: Literal[0] = 0
+    last_answer: None = None
+    next_try: None = None
+    deadline: None = None
+
+
+class MissedForm(Struct, frozen=True):
+    """Missed occurrences that a redelivery sends: first, last and count."""
+
+    schedule_id: str
+    first: str
+    last: str
+    count: int
+
+
+class RedeliveryForm(Struct, frozen=True, kw_only=True):
+    """The result of a redelivery dry run. Nothing is written.
+
+    Attributes:
+        count: total number of deliveries.
+        more_from: if the request limit was reached, the `since` for the next request; otherwise null.
+        unclear: missed ranges that are omitted because they do not match the schedule's current definition.
+    """
+
+    dry_run: Literal[True] = True
+    runs: list[str]
+    missed: list[MissedForm]
+    count: int
+    more_from: str | None
+    unclear: list[MissedRangeForm]

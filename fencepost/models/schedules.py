@@ -1,0 +1,164 @@
+"""Responses about schedules and their occurrences."""
+
+from typing import Literal
+
+from msgspec import UNSET, Struct, UnsetType
+
+from fencepost.models.common import Launch, Overlap
+from fencepost.models.requests import CatchUpBody, Name, RetryBody, ScheduleSettings
+
+ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
+
+
+class BlockedForm(Struct, frozen=True):
+    """A condition that blocks a schedule until an operator resolves it.
+
+    Attributes:
+        why: `blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its task, or the state of
+            the schedule or cluster.
+        run_id: the blocking run, if any.
+        says: explanation, with the command that resolves the condition.
+    """
+
+    why: Literal["deleted", "disabled", "shadow", "frozen", "blocked", "no_task"]
+    run_id: str | None
+    says: str
+
+
+class PlannedForm(Struct, frozen=True):
+    """A planned occurrence."""
+
+    at: str
+    local: str
+    rule: str | None
+
+
+class ExplainedForm(PlannedForm, frozen=True):
+    """A planned or skipped occurrence, with the reason.
+
+    Attributes:
+        skipped: `dst_gap`, `excluded` or a `BlockedForm` reason; null if it will run. With `frozen` and `no_task` it
+            waits and may run later.
+        because: explanation of the rule that applied; null if none did.
+        starts: start time including jitter, if the schedule has any.
+    """
+
+    skipped: str | None
+    because: str | None
+    starts: str | UnsetType = UNSET
+
+
+class UpcomingForm(Struct, frozen=True):
+    """A schedule that is due soon, and its next occurrence.
+
+    Attributes:
+        every_s: its interval, if it has one.
+        at: during a freeze, the latest occurrence that unfreezing now would start, if any.
+        skipped: see `ExplainedForm`, also for `because`.
+        starts: during a freeze, the number of occurrences that unfreezing now would start.
+    """
+
+    namespace: str
+    name: str
+    timezone: str
+    every_s: int | None
+    at: str
+    skipped: str | None
+    because: str | None
+    starts: int | UnsetType = UNSET
+
+
+class WhyForm(Struct, frozen=True):
+    """The outcome of one occurrence.
+
+    Attributes:
+        what: the state of its run; else why it has none: the reason of its skip, `pruned`, `before_definition`,
+            `earlier_definition`, `max_runs`, `deleted`, `disabled`, `frozen`; `due` or `planned` if it will have one; `blocked` if something
+            is in its way; `waits` while a run of the schedule that it runs after has not ended.
+        run_id: its run, or the blocking run; null if there is neither.
+        says: explanation, with a suggested command.
+        launch: `never_launched`, `may_have_run` (which includes recorded launches) or `deliberately_skipped`; null
+            while that is undecided.
+    """
+
+    at: str
+    what: str
+    run_id: str | None
+    says: str
+    launch: Launch | None = None
+
+
+class RunEndForm(Struct, frozen=True):
+    """A run's result and finish time; for an Unknown run, the time it was recorded."""
+
+    run_id: str
+    state: str
+    at: str
+
+
+class CountForm(Struct, frozen=True):
+    """Numbers of all, disabled and unhealthy schedules."""
+
+    schedules: int
+    disabled: int
+    troubled: int
+
+
+class CalendarSize(Struct):
+    """A calendar that `exclude` names, and how many dates it holds."""
+
+    name: str
+    dates: int
+
+
+class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_fields=False):
+    """A schedule's status and its non-default `ScheduleBody` settings, without the target.
+
+    Attributes:
+        endpoint: destination of a webhook or remote job.
+        task: name of the Python task.
+        planned_runs: how many of `max_runs` were planned.
+        anchor: start time of the interval.
+        attempts: maximum number of launches; null for no limit.
+        next: next occurrence that will run; null if the schedule is blocked or has none left.
+        blocked: the condition that blocks it, if any.
+        last: result of the latest finished or Unknown run.
+        last_success: time of the latest retained success.
+        troubled_by: its problem since the last success; null while healthy.
+        planned_until: watermark: every occurrence up to this time was recorded as a run or a skip.
+        pruned_until: runs and skips up to this time may have been pruned.
+        slot_run_id: the run that owns the overlap slot.
+        recent: states of its latest occurrences, oldest first, excluding intentional skips.
+    """
+
+    # These settings are redeclared without their defaults, so that they are always sent.
+    cron: str | None
+    every_s: int | None
+    at: str | tuple[str, ...] | None
+    timezone: str
+    catch_up: CatchUpBody | None
+    overlap: Overlap | None
+    pool: Name
+    on_unknown: Literal["hold", "prove", "release"] | None
+    retry: RetryBody
+    retention_s: int
+
+    schedule_id: str
+    enabled: bool
+    anchor: str | None
+    attempts: int | None
+    next: PlannedForm | None
+    blocked: BlockedForm | None
+    last: RunEndForm | None
+    last_success: str | None
+    troubled_by: ScheduleProblem | None
+    planned_until: str
+    pruned_until: str | None
+    slot_run_id: str | None
+    row_revision: int
+    disabled_until: str | UnsetType = UNSET
+    recent: list[str] | UnsetType = UNSET
+    endpoint: str | UnsetType = UNSET
+    task: str | UnsetType = UNSET
+    calendars: list[CalendarSize] | UnsetType = UNSET
+    planned_runs: int | UnsetType = UNSET
