@@ -7,6 +7,8 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.apply import notices
 from fencepost.runner.checkpoint.apply.new_runs.new_run import exit_codes
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.versions import FIRST
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
@@ -19,7 +21,7 @@ _PENDING: Final = RunState.PENDING
 _SKIPPED: Final = RunState.SKIPPED
 
 
-def history_of(run: Run, attempts: Sequence[Attempt]) -> RunHistory:
+def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) -> RunHistory:
     """Return the history of a stored run, as the run table reads it."""
     return RunHistory(
         attempts=tuple(attempts),
@@ -31,6 +33,7 @@ def history_of(run: Run, attempts: Sequence[Attempt]) -> RunHistory:
         cancelled=run.cancelled,
         given_up=run.reason if run.state is _SKIPPED else runs_of.MISSED_WINDOW if run.closed else None,
         retried_codes=exit_codes(run),
+        strict_cancel=version > FIRST and run.state is not RunState.CANCELLED,  # an upgrade changes no result
     )
 
 
@@ -135,4 +138,4 @@ def _shown(attempt: Attempt) -> str:
 def run_with_history(commit: Commit, run_id: str) -> tuple[Run, RunHistory] | None:
     """Return a run with its history, or None."""
     run = commit.cache.run(run_id)
-    return None if run is None else (run, history_of(run, commit.cache.attempts(run_id)))
+    return None if run is None else (run, history_of(run, commit.cache.attempts(run_id), commit.version))

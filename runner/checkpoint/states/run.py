@@ -1,4 +1,4 @@
-"""The state machine of a run: its state follows from its attempts and its own decisions (docs/design/architecture.md, Runs).
+"""The state machine of a run: its state follows from its attempts and its own decisions (docs/design/state-machines.md, Runs).
 
 `conclude` is that function. `MOVES` says which reasons may move a run out of which state, and to where; `step` applies
 one, its consequences for the attempts included.
@@ -51,6 +51,7 @@ class RunHistory(Struct, frozen=True, gc=False):
         given_up: why no further attempt may follow (`missed_window`, `superseded`, `overlap`), or None.
         reopened_after: the attempts up to this launch number came before the last reopen.
         retried_codes: the exit codes after which it is tried again; None for any failure.
+        strict_cancel: an attestation from before a rerun also rules out Cancelled. False under cluster version 1.
     """
 
     attempts: tuple[Attempt, ...] = ()
@@ -62,6 +63,7 @@ class RunHistory(Struct, frozen=True, gc=False):
     given_up: str | None = None
     reopened_after: int = 0
     retried_codes: frozenset[int] | None = None
+    strict_cancel: bool = True
 
 
 class Start(Struct, frozen=True, gc=False):
@@ -161,9 +163,9 @@ _AS_ITS_LAST: Final = {
 def conclude(history: RunHistory) -> RunStatus:
     """Return the run's state: the one function of its attempts and its own decisions."""
     if history.cancelled:
-        return _stopped(history)
+        return _as_confirmed(history, _stopped(history))
     if history.given_up is not None:
-        return _abandoned(history, history.given_up)
+        return _as_confirmed(history, _abandoned(history, history.given_up))
     last = history.attempts[-1] if history.attempts else None
     if last is None or last.n <= history.reopened_after:
         return RunStatus(_PENDING)
@@ -315,6 +317,12 @@ def _stopped(history: RunHistory) -> RunStatus:
         return RunStatus(_FAILED, won[-1].reason)
     since = any(was_launched(attempt) for attempt in history.attempts if attempt.n > history.reopened_after)
     return (None if since else _as_launched(history)) or RunStatus(_CANCELLED)
+
+
+def _as_confirmed(history: RunHistory, status: RunStatus) -> RunStatus:
+    """Cancelled promises that no work of the run is alive, which an attestation cannot confirm."""
+    attested = any(attempt.state is AttemptState.QUIESCED for attempt in history.attempts)
+    return RunStatus(_QUIESCED) if status.state is _CANCELLED and attested and history.strict_cancel else status
 
 
 def _abandoned(history: RunHistory, why: str) -> RunStatus:

@@ -1,4 +1,4 @@
-"""Every row of the run table (docs/design/architecture.md, Runs), and every (state, command) pair."""
+"""Every row of the run table (docs/design/state-machines.md, Runs), and every (state, command) pair."""
 
 from typing import Any
 
@@ -321,3 +321,10 @@ def test_every_pair_moves_or_is_refused(state: R, kind: type[runs.Command]) -> N
     expected = MOVED[state].get(kind)
     assert (standing and standing.state) is expected
     assert expected is not None or after == before
+
+
+@pytest.mark.parametrize(("strict", "expected"), [(True, R.QUIESCED), (False, R.CANCELLED)])
+def test_cancelled_rerun_of_an_attested_attempt_is_quiesced(strict, expected):
+    attempts = pairs.in_state(A.QUIESCED, 1), pairs.in_state(A.CANCELLED, 2)
+    for decision in ({"cancelled": True, "reopened_after": 1}, {"given_up": "superseded", "reopened_after": 2}):
+        assert conclude(case(*attempts, strict_cancel=strict, **decision)).state is expected
