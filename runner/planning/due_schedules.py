@@ -193,9 +193,11 @@ def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Bar]) -> tup
         if look.missed or look.due or watermark_ms < look.until_ms < now_ms:
             planned = (watermark_ms, look.until_ms, look.missed, look.due, look.caught_up, delayed)
             op = Materialise(row.schedule_id, row.definition_revision, *planned)
-            counted = row.spec.max_runs is not None  # how many of them became runs, only the row knows
+            # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,
+            # and a fire time with nothing due would keep the schedule ahead of all others until it next fires.
+            unknown = row.spec.max_runs is not None or look.next_ms == look.until_ms
             found.append(
-                Planned(op, None if counted else NextFireTime(row.definition_revision, look.until_ms, look.next_ms))
+                Planned(op, None if unknown else NextFireTime(row.definition_revision, look.until_ms, look.next_ms))
             )
         watermark_ms = look.until_ms
         if watermark_ms >= now_ms:

@@ -174,3 +174,21 @@ def test_c28_jitter_does_not_add_up_and_is_each_schedules_own_whoever_leads() ->
         assert all(0 <= start_ms - at_ms <= 20_000 for at_ms, start_ms in found)
     assert one == again
     assert sum(mine == theirs for (_, mine), (_, theirs) in zip(one, other, strict=True)) < 10
+
+
+def test_restored_daily_schedules_do_not_starve_a_frequent_one(monkeypatch):
+    """A schedule with nothing due must not stay among the `MAX_DUE` that each turn plans."""
+    monkeypatch.setattr("fencepost.runner.planning.next_fire_times.MAX_DUE", 2)
+
+    async def story():
+        one = voter(log := FakeLog())
+        async with running(one):
+            daily = [spec(f"daily{n}", schedule_spec.Cron("1 12 * * *")) for n in range(2)]
+            await one.apply(*daily, spec("tick", schedule_spec.Cron("*/5 * * * *")))
+        log.restore(NOON_MS + 4 * MINUTE_MS)
+        two = later(log, NOON_MS + 5 * MINUTE_MS - 5_000)
+        async with running(two):
+            await asyncio.sleep(10)
+            assert planned(two) == ["2026-03-29T12:05:00Z"]
+
+    simulate(story)
