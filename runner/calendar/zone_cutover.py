@@ -32,7 +32,7 @@ def updated_offsets(
 
     Args:
         lost_ms: after a restore, the schedule's watermark and the restore time. Either set of rules may have been used
-            in between, so the one whose clock is further ahead decides which occurrences may have run.
+            in between, so an occurrence may have run if either places it before the restore.
 
     Raises:
         BadExpression: the installed tzdata has no such zone.
@@ -48,12 +48,19 @@ def updated_offsets(
     periods = installed = periods_of(zones.zone(spec.timezone), first_s, until_s)
     if pin is not None and pin.periods != installed:
         pinned, after_ms = _splice(pin.periods, installed, pin.until_s), now_ms
-        if lost_ms is not None and offset_at(installed, lost_ms[1] // 1000) > offset_at(pinned, lost_ms[1] // 1000):
+        expressions = [parse(cron) for cron in crons]
+        if lost_ms is not None and _past_only_under(installed, pinned, expressions, lost_ms[1] // 1000 + 1):
             after_ms = lost_ms[0]
-        cutover_s = _cutover_s([parse(cron) for cron in crons], pinned, installed, max(first_s, after_ms // 1000) + 1)
+        cutover_s = _cutover_s(expressions, pinned, installed, max(first_s, after_ms // 1000) + 1)
         periods = _splice(pinned, installed, cutover_s)
     updated = Pin(spec.timezone, periods, until_s)
     return None if updated == pin else msgspec.json.encode(updated).decode()
+
+
+def _past_only_under(one: _Periods, other: _Periods, expressions: Sequence[Expression], at_s: int) -> bool:
+    """Return whether an occurrence precedes `at_s` under one set of rules but not under the other."""
+    from_s, to_s = at_s + offset_at(other, at_s), at_s + offset_at(one, at_s)
+    return from_s < to_s and any(counted(expression, from_s, to_s) for expression in expressions)
 
 
 def _cutover_s(expressions: Sequence[Expression], old: _Periods, new: _Periods, from_s: int) -> int:

@@ -1,4 +1,4 @@
-"""Compares a schedule's records with its calendar, which the state machine cannot do: time zone data is not replicated."""
+"""Compares a schedule's records with its calendar, which the state machine cannot do: it never evaluates a calendar."""
 
 import sqlite3
 from collections.abc import Iterable, Sequence
