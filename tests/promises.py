@@ -1,4 +1,4 @@
-"""What users are promised, each once: judges over what happened, for every explorer (docs/design/architecture.md, Invariants).
+"""What users are promised, each once: judges over what happened, for every explorer (docs/design/guarantees.md, Invariants).
 
 An explorer hands in what the checkpoint claims, and beside it what was seen outside: by engines, by whoever was told of
 a permit, by clients, on each voter. A judge yields what is broken, with the number of its invariant.

@@ -15,6 +15,7 @@ GUESTS = 0.5  # of the clusters let people in, and out again
 RENEWS = 0.5  # of them get a new value in between
 ROTS = 0.3  # of the clusters have a disk that changes what it holds
 SHARED = 0.5  # of the clusters have a second tenant
+UPGRADING = 0.2  # of the clusters start at version 1
 APART = 0.5  # of the clusters have workers with places for webhooks, or for a pool
 
 
@@ -39,6 +40,8 @@ class Plan:
     """A scenario.
 
     Attributes:
+        kind: "faults", or "operations", which uses only `version` and `actions`.
+        version: the cluster version to start with; None for the latest.
         slots: of each worker, for all that has no places of its own.
         webhooks: places of each worker for webhooks alone; 0 for none.
         small: likewise for the pool `small`.
@@ -48,6 +51,8 @@ class Plan:
     """
 
     seed: int
+    kind: str = "faults"
+    version: int | None = None
     voters: int = 3
     workers: int = 1
     slots: int = 2
@@ -65,6 +70,8 @@ class Plan:
     def to_json(self) -> str:
         """Return it as a text that outlives changes of how plans are drawn."""
         own = {each.name: getattr(self, each.name) for each in fields(self) if each.name != "actions"}
+        if self.kind == "operations":
+            own = {key: own[key] for key in ("seed", "kind", "version")}
         actions = [[action.at_s, action.kind, *action.args] for action in self.actions]
         return json.dumps({**own, "actions": actions})
 
@@ -81,6 +88,7 @@ def draw(seed: int) -> Plan:
     random = Random(f"{seed} plan")
     plan = Plan(
         seed=seed,
+        version=1 if Random(f"{seed} version").random() < UPGRADING else None,
         voters=VOTERS[seed % len(VOTERS)],
         workers=random.choice((1, 1, 2, 2, 3)),
         slots=random.choice((1, 2, 4)),

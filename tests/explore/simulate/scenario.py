@@ -13,12 +13,15 @@ from tests.explore.raft_faults.recording import files_watched
 from tests.explore.simulate.acting import Acting
 from tests.explore.simulate.healing import Healing
 from tests.explore.simulate.loop import Stuck, Task
+from tests.explore.simulate.operations.plans import draw_operations
+from tests.explore.simulate.operations.scenario import Scenario
 from tests.explore.simulate.plan import FAULTY_S, Plan, draw
 from tests.explore.simulate.timings import permits_expire_early
 from tests.explore.simulate.twins import difference
 from tests.explore.simulate.world import CLUSTER_ID, World
 
 MEMORY = Path("/dev/shm")
+DRAW = {"operations": draw_operations, "faults": draw}
 
 
 @dataclass(frozen=True)
@@ -31,8 +34,10 @@ class Ended:
     world: World
 
 
-def run_plan(plan: Plan) -> Ended:
-    """Run a plan to its end."""
+def run_plan(plan: Plan) -> Ended | Scenario:
+    """Run a plan of either kind. Both results have `plan`, `violations` and `transcript`."""
+    if plan.kind == "operations":
+        return Scenario(plan).run()
     Task.serials = count()
     memory = MEMORY if MEMORY.is_dir() else None
     short = permits_expire_early()

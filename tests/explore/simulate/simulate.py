@@ -1,122 +1,105 @@
-"""Many seeds of the whole product: `python -m tests.explore.simulate.simulate SEEDS [FIRST [stop]]`.
+"""Run many seeds. Prints and saves the plan of each violation, then prints coverage. Exits 1 on any violation."""
 
-Prints each violation with one line that shows it again, then coverage, crash rows and seeds per minute. With `stop`,
-ends at the first seed that finds something. The exit code is 1 if any did.
-"""
-
+import argparse
 import multiprocessing
 import sys
 import time
-from collections import Counter
-from collections.abc import Iterable
-from dataclasses import dataclass, field
+from collections import Counter, defaultdict
+from functools import partial
+from pathlib import Path
 
 from tests.explore.simulate import coverage, crash_rows
-from tests.explore.simulate.quiet import quiet
-from tests.explore.simulate.scenario import run_seed
+from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.scenario import DRAW, run_plan
 
-SAY_S = 20.0
-
-
-@dataclass
-class Told:
-    """What seeds found and met.
-
-    Attributes:
-        bad: violations by seed.
-    """
-
-    seeds: int = 0
-    submissions: int = 0
-    operations: int = 0
-    virtual_s: float = 0.0
-    bad: dict[int, list[str]] = field(default_factory=dict)
-    crashes: Counter[str] = field(default_factory=Counter)
-    attempts: Counter[coverage.Pair] = field(default_factory=Counter)
-    runs: Counter[coverage.Pair] = field(default_factory=Counter)
-    beside: Counter[str] = field(default_factory=Counter)
-
-    def add(self, other: "Told") -> None:
-        """Take in what other seeds told."""
-        self.seeds += other.seeds
-        self.submissions += other.submissions
-        self.operations += other.operations
-        self.virtual_s += other.virtual_s
-        self.bad |= other.bad
-        for mine, theirs in (
-            (self.crashes, other.crashes),
-            (self.attempts, other.attempts),
-            (self.runs, other.runs),
-            (self.beside, other.beside),
-        ):
-            mine.update(theirs)
+PROGRESS_S = 20.0
+REGRESSIONS = Path(__file__).parent / "regressions"
 
 
-def replay_line(seed: int) -> str:
-    """Return the command that shows a seed again."""
-    return f"PYTHONHASHSEED=0 .venv/bin/python -m tests.explore.simulate.replay {seed}"
+def run_one(kind, seed):
+    """Return a seed's plan, its violations and its coverage counters."""
+    with quieted():
+        result = run_plan(DRAW[kind](seed))
+    if kind == "operations":
+        counters = {"totals": result.oracle.counts + Counter(launches=len(result.oracle.launches()))}
+    else:
+        checker, seen = result.world.checker, result.world.coverage
+        totals = {
+            "submissions": len(checker.submissions),
+            "operations checked for linearizability": checker.linear.count(),
+            "virtual seconds": round(result.world.loop.now_s - 1000),
+            **{f"launches concurrent with live work of {what}": n for what, n in checker.beside.items()},
+        }
+        counters = {"totals": totals, "crashes": checker.crashes.hits, "attempts": seen.attempts, "runs": seen.runs}
+    return result.plan, result.violations, counters
 
 
-def told(seed: int) -> Told:
-    """Run one seed."""
-    ended = run_seed(seed)
-    checker, seen = ended.world.checker, ended.world.coverage
-    return Told(
-        seeds=1,
-        submissions=len(checker.submissions),
-        operations=checker.linear.count(),
-        virtual_s=ended.world.loop.now_s - 1000,
-        bad={seed: ended.violations} if ended.violations else {},
-        crashes=checker.crashes.hits,
-        attempts=seen.attempts,
-        runs=seen.runs,
-        beside=checker.beside,
-    )
+def _results(kind, options):
+    run, seeds = partial(run_one, kind), range(options.first, options.first + options.seeds)
+    if options.jobs == 1:
+        yield from map(run, seeds)
+        return
+    # ProcessPoolExecutor hangs when it recycles its processes (python/cpython#115634).
+    with multiprocessing.get_context("spawn").Pool(options.jobs, maxtasksperchild=200) as pool:
+        yield from pool.imap(run, seeds)
 
 
-def main(seeds: int, first: int, *, stop: bool) -> int:
-    """Run the seeds on all cores."""
-    began = said = time.monotonic()
-    found = Told()
-    # Not an executor: one whose processes are renewed stands still for ever once all of them are (python/cpython#115634).
-    with multiprocessing.get_context("spawn").Pool(initializer=quiet, maxtasksperchild=200) as pool:
-        for each in pool.imap(told, range(first, first + seeds)):
-            found.add(each)
-            for seed, violations in each.bad.items():
-                print(*(f"seed {seed}: {violation[:600]}" for violation in violations[:3]), sep="\n")
-                print(f"  replay: {replay_line(seed)}", flush=True)
-            if each.bad and stop:
+def _run_kind(kind, options):
+    """Return how many seeds had violations."""
+    started_s = reported_s = time.monotonic()
+    counters, done, failed = defaultdict(Counter), 0, 0
+    for done, (plan, violations, counted) in enumerate(_results(kind, options), start=1):
+        for name, counter in counted.items():
+            counters[name].update(counter)
+        if violations:
+            failed += 1
+            _save(plan, violations, options.save)
+            if options.stop:
                 break
-            if time.monotonic() - said > SAY_S:
-                said = time.monotonic()
-                print(f"  {found.seeds} of {seeds} seeds, {len(found.bad)} with violations", flush=True)
-    print(*_summary(found, (time.monotonic() - began) / 60), sep="\n")
-    return 1 if found.bad else 0
+        if time.monotonic() - reported_s > PROGRESS_S:
+            reported_s = time.monotonic()
+            print(f"  {done} of {options.seeds} seeds, {failed} with violations", flush=True)
+    if kind == "faults":
+        print(*_fault_coverage(counters), sep="\n")
+    print(*(f"  {count:6}  {what}" for what, count in sorted(counters["totals"].items())), sep="\n")
+    rate = done * 60 / (time.monotonic() - started_s)
+    print(f"{kind}: {done} seeds from {options.first}, {failed} with violations, {rate:.0f} seeds per minute")
+    return failed
 
 
-def _summary(found: Told, minutes: float) -> Iterable[str]:
+def _save(plan, violations, directory):
+    path = directory / f"{plan.kind}-{plan.seed}.json"
+    print(*(f"seed {plan.seed}: {violation[:600]}" for violation in violations[:3]), sep="\n")
+    print(f"  plan: {plan.to_json()}")
+    print(f"  replay: PYTHONHASHSEED=0 .venv/bin/python -m tests.explore.simulate.replay {path}", flush=True)
+    directory.mkdir(parents=True, exist_ok=True)
+    path.write_text(plan.to_json() + "\n", encoding="utf-8")
+
+
+def _fault_coverage(counters):
     attempts, runs = coverage.tables()
-    every = coverage.every_pair_of_attempts()
-    yield "crash rows:"
-    yield from (f"  {found.crashes[row]:6}  {row}" for row in crash_rows.ROWS)
-    yield "began beside living work of"
-    yield from (f"  {count:6}  {what}" for what, count in sorted(found.beside.items()))
-    yield _covered("(attempt state, op) pairs that the table has", found.attempts, attempts)
-    yield _covered("(attempt state, op) pairs of all, refused ones too", found.attempts, every)
-    yield _covered("(run state, why) pairs that the table has", found.runs, runs)
-    yield (
-        f"{found.seeds} seeds, {found.submissions} submissions, {found.operations} operations checked for"
-        f" linearizability, {found.virtual_s:.0f} virtual seconds; {len(found.bad)} seeds with violations;"
-        f" {found.seeds / minutes:.0f} seeds per minute"
-    )
+    yield "crash table rows:"
+    yield from (f"  {counters['crashes'][row]:6}  {row}" for row in crash_rows.ROWS)
+    for what, seen, pairs in (
+        ("attempt transitions", counters["attempts"], attempts),
+        ("attempt transitions, including refused ones", counters["attempts"], coverage.every_pair_of_attempts()),
+        ("run transitions", counters["runs"], runs),
+    ):
+        missing = ", ".join("/".join(pair) for pair in sorted(pairs - seen.keys()))
+        yield f"{what}: {len(pairs & seen.keys())} of {len(pairs)}; missing: {missing or 'none'}"
 
 
-def _covered(what: str, seen: Counter[coverage.Pair], pairs: set[coverage.Pair]) -> str:
-    missing = ", ".join("/".join(pair) for pair in sorted(pairs - seen.keys()))
-    return f"{what}: {len(pairs & seen.keys())} of {len(pairs)}; not met: {missing or 'none'}"
+def main(arguments=None):
+    parser = argparse.ArgumentParser(prog="python -m tests.explore.simulate.simulate", description=__doc__)
+    parser.add_argument("seeds", nargs="?", type=int, default=1000, help="number of seeds of each kind")
+    parser.add_argument("first", nargs="?", type=int, default=0, help="first seed")
+    parser.add_argument("stop", nargs="?", choices=["stop"], help="stop each kind at its first violation")
+    parser.add_argument("--kind", choices=DRAW, help="run only this kind of plan")
+    parser.add_argument("--jobs", type=int, help="number of processes (default: one per core)")
+    parser.add_argument("--save", type=Path, default=REGRESSIONS, help="directory for failing plans")
+    options = parser.parse_args(arguments)
+    return 1 if sum(_run_kind(kind, options) for kind in DRAW if options.kind in {None, kind}) else 0
 
 
 if __name__ == "__main__":
-    words = sys.argv[1:]
-    given = [int(word) for word in words if word.isdigit()]
-    sys.exit(main(given[0] if given else 1000, given[1] if len(given) > 1 else 0, stop="stop" in words))
+    sys.exit(main())

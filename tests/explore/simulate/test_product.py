@@ -1,4 +1,4 @@
-"""A handful of seeds of the whole product, and every plan that once found something."""
+"""Fixed seeds and saved plans. Any violation fails."""
 
 import json
 import os
@@ -12,9 +12,8 @@ from tests.explore.simulate.plan import Plan, draw
 from tests.explore.simulate.quiet import quieted
 from tests.explore.simulate.scenario import run_plan
 from tests.explore.simulate.shrink import kind_of, shrink
-from tests.explore.simulate.simulate import replay_line
 
-SEEDS = (2, 10, 49)
+SEEDS = (2, *(pytest.param(seed, marks=pytest.mark.slow) for seed in (10, 49)))
 REGRESSIONS = sorted((Path(__file__).parent / "regressions").glob("*.json"))
 ROOT = Path(__file__).parents[3]
 
@@ -23,18 +22,24 @@ ROOT = Path(__file__).parents[3]
 def test_nothing_happens_twice_and_nothing_is_forgotten(seed: int) -> None:
     with quieted():
         ended = run_plan(draw(seed))
-    assert not ended.violations, f"{ended.violations[:3]}\nreplay: {replay_line(seed)}"
+    assert not ended.violations, ended.plan.to_json()
     assert ended.world.checker.submissions, "nothing was launched: this shows nothing"
 
 
-@pytest.mark.parametrize("path", REGRESSIONS, ids=lambda path: path.stem)
+def saved_plans():
+    for path in REGRESSIONS:
+        is_slow = Plan.from_json(path.read_text(encoding="utf-8")).kind == "faults"
+        yield pytest.param(path, id=path.stem, marks=[pytest.mark.slow] if is_slow else [])
+
+
+@pytest.mark.parametrize("path", list(saved_plans()))
 def test_what_was_found_once_stays_repaired(path: Path) -> None:
     with quieted():
         ended = run_plan(Plan.from_json(path.read_text(encoding="utf-8")))
     assert not ended.violations, f"{path}: {ended.violations[:3]}"
 
 
-@pytest.mark.host  # it tells three long stories
+@pytest.mark.slow  # it tells three long stories
 def test_a_seed_replays_exactly_whatever_ran_before_it_in_the_process() -> None:
     program = """if True:
         import sys

@@ -1,6 +1,7 @@
-"""Upgrades: a life of a voter may be one of the next version, until all are, and the cluster with them.
+"""Rolling upgrades: a restarting voter may move up one version, or back, until every voter is upgraded.
 
-Both are this program under different numbers, and neither takes a command of a later version than its own.
+Every voter runs this code, limited to its version's commands. From version 1 the upgrade changes real behavior; from the
+latest version it goes to a successor that differs only in its number.
 """
 
 import sqlite3
@@ -15,7 +16,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.results import CommandResult
 
-PRESENT, NEXT = ops.VERSION, ops.VERSION + 1
+PRESENT = ops.VERSION
 UPGRADED: Final = 0.6
 """How often a voter that starts is one of the next version."""
 
@@ -23,15 +24,15 @@ UPGRADED: Final = 0.6
 class Releases:
     """Which version the voters run."""
 
-    def __init__(self, seed: int, voters: Iterable[str]) -> None:
-        """Begin with the present one."""
+    def __init__(self, seed: int, voters: Iterable[str], version: int | None) -> None:
+        self._old = version or PRESENT
         self._random = Random(f"{seed} upgrades")
-        self._running = dict.fromkeys(voters, PRESENT)
+        self._running = dict.fromkeys(voters, self._old)
 
     def start(self, voter: str) -> int:
         """Return the version of a voter's next life. Once all have been upgraded, none can go back."""
-        if set(self._running.values()) != {NEXT}:
-            self._running[voter] = NEXT if self._random.random() < UPGRADED else PRESENT
+        if set(self._running.values()) != {self._old + 1}:
+            self._running[voter] = self._old + (self._random.random() < UPGRADED)
         return self._running[voter]
 
 

@@ -63,7 +63,7 @@ class World:
         self.principals = {each.name: each for each in principals(self.workers, tenants=self.plan.tenants)}
         self.tokens = {name: f"{name:-<20}".encode() for name in self.principals}
         self.credentials = [(each, self.tokens[name]) for name, each in self.principals.items()]
-        self.releases = Releases(self.plan.seed, self.voters)
+        self.releases = Releases(self.plan.seed, self.voters, self.plan.version)
         self.live: dict[str, Voter] = {}
         self.working: dict[str, WorkerProcess] = {}
         self.buried: list[Life] = []

@@ -1,0 +1,53 @@
+"""Operations plans: fixed seeds pass, and the oracle detects each defect that cluster version 1 still has."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.explore.simulate.operations import oracle, timetable
+from tests.explore.simulate.operations.plans import draw_operations, held_at_version_1
+from tests.explore.simulate.plan import Plan
+from tests.explore.simulate.quiet import quieted
+from tests.explore.simulate.scenario import run_plan
+from tests.explore.simulate.simulate import REGRESSIONS
+
+# test_product.py requires the same plans to pass at the latest version. The other saved operations plans cover
+# defects that the owner now prevents under version 1 too; each of those has a mutant.
+VERSION_1_DEFECTS = {
+    "long_backfill": "rule 1: a backfilled occurrence did not launch",
+    "dependant_of_backfill": "rule 1: a dependent schedule did not follow",
+    "max_runs_after_restore": "rule 2: launched more than max_runs times",
+    "rerun_after_restore": "rule 2: launched again without an override",
+    "tzdata_moves_later": "rule 2: launched again without an override",
+    "tzdata_moves_earlier": "rule 3: a live occurrence did not launch",
+    "live_occurrence_during_backfill": "rule 3: a live occurrence did not launch",
+    "edit_while_disabled": "rule 3: enable --catch-up dropped a missed occurrence",
+    "edit_of_interval_in_list": "rule 3: launched although neither due nor requested",
+}
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_fixed_seed(seed):
+    with quieted():
+        result = run_plan(draw_operations(seed))
+    assert not result.violations, result.plan.to_json()
+    assert result.oracle.launches()
+
+
+@pytest.mark.parametrize("name", VERSION_1_DEFECTS)
+def test_oracle_detects_defect_of_version_1(name):
+    plan = Plan.from_json((REGRESSIONS / f"{name}.json").read_text())
+    with quieted():
+        violations = run_plan(held_at_version_1(plan)).violations
+    assert "\n".join(violations).startswith(VERSION_1_DEFECTS[name])
+
+
+def test_saved_plan_replays_exactly():
+    plan = draw_operations(5)
+    with quieted():
+        assert run_plan(plan).transcript == run_plan(Plan.from_json(plan.to_json())).transcript
+
+
+def test_oracle_uses_no_product_code():
+    for module in (oracle, timetable):
+        assert "fencepost" not in Path(module.__file__).read_text()
