@@ -63,5 +63,5 @@ def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     if visited:
         terminalreporter.write_line(f"exhaustive search: {len(visited)} walks, {sum(visited):,} states visited")
     for name, value in told:
-        if name in {"fresh seeds", "found before, too"}:
+        if name == "fresh seeds":
             terminalreporter.write_line(f"simulator: {name}: {value}")
