@@ -26,7 +26,6 @@ from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.ledger import Ledger
-from fencepost.worker.places import KINDS, Places
 from fencepost.worker.protocol import (
     Accept,
     Answer,
@@ -42,6 +41,7 @@ from fencepost.worker.protocol import (
     Reports,
     TaskTarget,
 )
+from fencepost.worker.protocol.slots import KINDS, Places
 from fencepost.worker.task import Run, registered, task
 from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker

@@ -19,7 +19,7 @@ from fencepost.runner.workers.registry import WorkerContact
 from fencepost.runner.workers.target_support import upgrade_needed
 from fencepost.runner.workers.task_fit import CallTrouble, trouble_of, unserved
 from fencepost.worker.protocol import OutputPiece, StreamName, Target, TaskTarget
-from fencepost.worker.targets import extensions_of
+from fencepost.worker.protocol.targets import extensions_of
 
 
 class Runner:

@@ -7,8 +7,8 @@ from msgspec import Meta, Struct
 
 from fencepost.models.common import DEFAULT_RETENTION_S, NewsKind, Overlap
 from fencepost.runner.ids import LATEST_INSTANT_MS
-from fencepost.worker.places import Kind
 from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Target, TaskTarget, WebhookTarget
+from fencepost.worker.protocol.slots import Kind
 
 DEFAULT_DEADLINE_S: Final = 86_400
 """Until when a webhook's delivery is tried."""

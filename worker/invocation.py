@@ -18,7 +18,6 @@ from fencepost.worker.engine.base import (
     kept_of,
 )
 from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
-from fencepost.worker.frozen_target import NOT_ITS_OWN, target_digest
 from fencepost.worker.ledger.incarnation import Incarnation, draw_id
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
@@ -27,6 +26,7 @@ from fencepost.worker.observation import end_of
 from fencepost.worker.outcome import refusal
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
+from fencepost.worker.protocol.frozen_target import NOT_ITS_OWN, target_digest
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.invocation")

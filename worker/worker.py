@@ -24,10 +24,10 @@ from fencepost.worker.ledger.lineage import Host, Lineage
 from fencepost.worker.ledger.row import Denied, LedgerRow, NoteStop, RowState
 from fencepost.worker.lookout import Lookout
 from fencepost.worker.observation import Resumed, Watched
-from fencepost.worker.places import MAX_PLACES, Kind, Occupancy, Places
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import MAX_PLACES, Kind, Occupancy, Places
+from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.service")

@@ -18,9 +18,9 @@ from fencepost.runner.checkpoint.apply.schedules import NO_DIGEST
 from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, SUCCEEDED
 from fencepost.runner.ids import instant_text
 from fencepost.runner.schedule_spec import ScheduleSpec
-from fencepost.worker.frozen_target import digest_of, target_bytes, target_digest
 from fencepost.worker.ledger.legacy import reports_live_processes
 from fencepost.worker.protocol import CommandTarget
+from fencepost.worker.protocol.frozen_target import digest_of, target_bytes, target_digest
 
 Row = dict[str, Any]
 

@@ -38,8 +38,8 @@ from fencepost.config.worker_places import SlotsForm, places_of
 from fencepost.runner.ids import NAME
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.proxy import Proxy
-from fencepost.worker.places import MAX_POOLS, Kind, Places
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
+from fencepost.worker.protocol.slots import MAX_POOLS, Kind, Places
 from fencepost.worker.timing import Timing as WorkerTiming
 
 Network = IPv4Network | IPv6Network

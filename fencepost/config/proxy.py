@@ -13,7 +13,7 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.secret_files import read_secret
-from fencepost.worker.http_rules import HOSTNAME, Unsendable, split_url
+from fencepost.worker.protocol.http_rules import HOSTNAME, Unsendable, split_url
 
 
 class ProxyForm(Struct, forbid_unknown_fields=True):

@@ -6,7 +6,7 @@ from msgspec import Struct
 
 from fencepost.config.toml_file import TomlFile
 from fencepost.config.toml_lines import Keys
-from fencepost.worker.places import KINDS, MAX_PLACES, Kind, Places
+from fencepost.worker.protocol.slots import KINDS, MAX_PLACES, Kind, Places
 
 
 class SlotsForm(Struct, forbid_unknown_fields=True):

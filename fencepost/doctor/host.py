@@ -15,7 +15,7 @@ from fencepost.config.address import Address
 from fencepost.config.files import WorkerConfig
 from fencepost.doctor.facts import Disk, Port
 from fencepost.process import host_limits
-from fencepost.worker.places import KINDS
+from fencepost.worker.protocol.slots import KINDS
 
 SYNCS: Final = 20
 MAX_SECRETS: Final = 10_000

@@ -4,7 +4,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from fencepost.worker.targets import Value
+from fencepost.worker.protocol.targets import Value
 
 
 class EndpointForm(Struct, frozen=True, kw_only=True):

@@ -23,7 +23,7 @@ from fencepost.models.common import (
     NewsKind,
     Overlap,
 )
-from fencepost.worker.targets import (
+from fencepost.worker.protocol.targets import (
     MAX_SECRETS,
     NAME_PATTERN,
     CommandTarget,
@@ -32,7 +32,7 @@ from fencepost.worker.targets import (
     Value,
     WebhookTarget,
 )
-from fencepost.worker.targets import Name as SecretId
+from fencepost.worker.protocol.targets import Name as SecretId
 
 MAX_BODY_BYTES: Final = 1 << 20
 MAX_ATTEMPT: Final = 2**31 - 1

@@ -23,7 +23,7 @@ from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_copy
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.places import Kind
+from fencepost.worker.protocol.slots import Kind
 from fencepost.worker.task import registered
 from fencepost.worker.worker import Worker
 

@@ -10,7 +10,7 @@ from typing import Final
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
-from fencepost.worker.places import Kind, Places
+from fencepost.worker.protocol.slots import Kind, Places
 
 _OWN_FILES: Final = 100  # ledger, links to the voters, log, and what the interpreter opens for a moment
 # The way to the keeper of a command, or a request's connections by both families of addresses; a task opens its own.

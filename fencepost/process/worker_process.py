@@ -31,7 +31,7 @@ from fencepost.worker.ledger.copies import open_copy
 from fencepost.worker.ledger.file import LOCK, legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.places import KINDS
+from fencepost.worker.protocol.slots import KINDS
 from fencepost.worker.worker import Worker
 
 _log = structlog.get_logger("fencepost.worker")

@@ -35,7 +35,7 @@ from fencepost.runner.planning.next_fire_times import NextFireTimes
 from fencepost.runner.workers.failure_detector import Watch
 from fencepost.runner.workers.output_requests import OutputRequests
 from fencepost.runner.workers.registry import AttemptKey, ServedTime, WorkerRegistry
-from fencepost.worker.places import Kind
+from fencepost.worker.protocol.slots import Kind
 
 WATCH_EVERY_S: Final = 0.2
 WATCHED_A_SECOND: Final = 5_000

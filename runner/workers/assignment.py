@@ -16,10 +16,10 @@ from fencepost.runner.schedule_spec import needs_of
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import ALONE, Tenants, WorkersShared, pools_shared
 from fencepost.runner.workers.task_fit import takes
-from fencepost.worker.frozen_target import target_bytes
-from fencepost.worker.places import Kind, Occupancy
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
-from fencepost.worker.targets import extensions_of
+from fencepost.worker.protocol.frozen_target import target_bytes
+from fencepost.worker.protocol.slots import Kind, Occupancy
+from fencepost.worker.protocol.targets import extensions_of
 
 # A worker that has not polled for two polls' time gets no new claims: they would only wait for their fence.
 FRESH_POLLS = 2.0

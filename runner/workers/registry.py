@@ -15,10 +15,10 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.settings import Timing
-from fencepost.worker.places import Group, Kind, Occupancy, Places, Taken
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
-from fencepost.worker.targets import supported_extensions
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import Group, Kind, Occupancy, Places, Taken
+from fencepost.worker.protocol.targets import supported_extensions
+from fencepost.worker.protocol.task_form import TaskForm
 
 COPY_KEPT_S: Final = 600.0
 MAX_COPIES: Final = 300
@@ -77,7 +77,7 @@ class Contact:
         places: how many attempts it takes at once; None if it tells only how many more, in `slots`.
         taken: what is at work there, for `places`.
         leaves: it ends as planned.
-        extensions: the target extensions that it supports (`worker.targets`).
+        extensions: the target extensions that it supports (`worker.protocol.targets`).
     """
 
     worker: str

@@ -11,8 +11,8 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Attempt, Pool
 from fencepost.runner.checkpoint.tables.planned import Planned
 from fencepost.runner.workers.registry import Contact
-from fencepost.worker.places import Group, Kind
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import Group, Kind
+from fencepost.worker.protocol.task_form import TaskForm
 
 Scope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] | None, frozenset[TaskForm], Group]
 """Which work shares places of a worker: pools, namespaces, kinds, the tasks of its program with what they take, and the kind

@@ -1,4 +1,4 @@
-"""Keeps a run away from workers that are too old for a field of its target (see `worker.targets`)."""
+"""Keeps a run away from workers that are too old for a field of its target (see `worker.protocol.targets`)."""
 
 import sqlite3
 from collections.abc import Collection
@@ -11,7 +11,7 @@ from fencepost.runner.ids import is_named
 from fencepost.runner.workers.assignment import taken_by
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import CallTrouble
-from fencepost.worker.targets import Target, TaskTarget, extensions_of, kind_of, supported_extensions
+from fencepost.worker.protocol.targets import Target, TaskTarget, extensions_of, kind_of, supported_extensions
 
 
 class TargetSupport:

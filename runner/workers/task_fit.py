@@ -11,7 +11,7 @@ import msgspec
 from fencepost.runner.ids import is_named
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
-from fencepost.worker.task_form import Parameter, Shape, TaskForm
+from fencepost.worker.protocol.task_form import Parameter, Shape, TaskForm
 
 _MOST_NAMED: Final = 5
 _decoder = msgspec.json.Decoder(TaskTarget)

@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Pool
 from fencepost.runner.checkpoint.tables.claimable import Served
 from fencepost.runner.workers.assignment import Room
-from fencepost.worker.places import Kind
+from fencepost.worker.protocol.slots import Kind
 
 
 @dataclass(frozen=True, slots=True)

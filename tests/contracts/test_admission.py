@@ -19,7 +19,6 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission import service
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
 from fencepost.runner.authorization import ADMISSION, JOIN
-from fencepost.worker.places import Places, Taken
 from fencepost.worker.protocol import (
     Accept,
     CannotTell,
@@ -35,6 +34,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
+from fencepost.worker.protocol.slots import Places, Taken
 from tests.contracts.admission_document import OPERATIONS, document, text
 from tests.contracts.altered import altered
 from tests.contracts.schema_check import faults, named, resolved, used

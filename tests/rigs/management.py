@@ -32,8 +32,8 @@ from fencepost.runner.management.api.routes import management_routes, relay_hand
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.schedule_spec import Cron, Every, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
-from fencepost.worker.places import Places, Taken
 from fencepost.worker.protocol import CommandTarget, OutputPiece
+from fencepost.worker.protocol.slots import Places, Taken
 from tests.rigs import rows
 from tests.rigs.in_memory import InMemory
 

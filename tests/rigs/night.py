@@ -22,8 +22,8 @@ from fencepost.runner.management.api.routes import LocalEnd
 from fencepost.runner.planning.due_schedules import next_fire_time_of
 from fencepost.runner.schedule_spec import Cron, Every, Missed, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
-from fencepost.worker.places import Places, Taken
 from fencepost.worker.protocol import Accept, CommandTarget
+from fencepost.worker.protocol.slots import Places, Taken
 from tests.rigs import rows
 from tests.rigs.checkpoint import Book
 from tests.rigs.management import BEARERS, OPERATOR, TOKENS, FakeOwner, Voter, cluster, employing

@@ -8,7 +8,7 @@ from fencepost.cluster.ports import PeerClock, PeerStatus, Status
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.schedule_spec import Cron, Every, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
-from fencepost.worker.places import Places
+from fencepost.worker.protocol.slots import Places
 from tests.rigs import night
 from tests.rigs.management import FakeNode, Voter, employing
 from tests.rigs.night import Night, ms

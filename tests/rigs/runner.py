@@ -14,7 +14,6 @@ from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
-from fencepost.worker.places import Kind
 from fencepost.worker.protocol import (
     Answer,
     Answers,
@@ -31,8 +30,9 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
-from fencepost.worker.targets import supported_extensions
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.targets import supported_extensions
+from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.clock import VirtualClock
 from tests.rigs.fake_node import FakeLog, FakeNode
 from tests.rigs.rows import NOON_MS, spec

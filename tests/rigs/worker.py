@@ -15,12 +15,10 @@ from fencepost.worker.admission.client import ReplyLost, Unreachable
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, Trace
 from fencepost.worker.engine.engines import Engines
-from fencepost.worker.frozen_target import target_digest
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, Lineage
 from fencepost.worker.ledger.row import LedgerRow
 from fencepost.worker.outcome import Outcome, Receipt
-from fencepost.worker.places import Places
 from fencepost.worker.protocol import (
     Accept,
     Answer,
@@ -44,6 +42,8 @@ from fencepost.worker.protocol import (
     Target,
     WebhookTarget,
 )
+from fencepost.worker.protocol.frozen_target import target_digest
+from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker
 from tests.rigs.clock import VirtualClock, VirtualLoop

@@ -8,8 +8,8 @@ import msgspec
 from fencepost.cluster import messages as voters
 from fencepost.cluster.entry import COMPARE, CONFIGURE, NO_OP, REGULAR, Change, encode_change, raise_to
 from fencepost.worker import protocol as workers
-from fencepost.worker.places import Places, Taken
-from fencepost.worker.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.slots import Places, Taken
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.worker import claim
 
 

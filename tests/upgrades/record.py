@@ -19,8 +19,8 @@ from fencepost.runner.checkpoint.apply.restore import restore
 from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.checkpoint.states import notice
 from fencepost.runner.schedule_spec import OnNews
-from fencepost.worker.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol import Accept, CannotTell, HandOver, PollReply
+from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from tests.rigs.checkpoint import owned_book
 from tests.rigs.processes import Cluster, running_cluster, wait_for
 from tests.rigs.side_effects import UNTIL_LET_GO, let_go

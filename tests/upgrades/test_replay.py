@@ -18,8 +18,8 @@ from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.checkpoint.states import notice
 from fencepost.runner.checkpoint.tables.transaction import Cause
 from fencepost.runner.schedule_spec import OnNews
-from fencepost.worker.frozen_target import target_bytes, target_digest
-from fencepost.worker.targets import Target, extensions_of
+from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
+from fencepost.worker.protocol.targets import Target, extensions_of
 from tests.rigs.releases import PREVIOUS
 from tests.upgrades.freeze import HERE, MANIFEST, RELEASES, checksums, freeze
 from tests.upgrades.replay import load_logs, replay

@@ -15,7 +15,6 @@ from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Consume
 from fencepost.worker.outcome import Outcome
-from fencepost.worker.places import Places
 from fencepost.worker.protocol import (
     Accept,
     AnyReport,
@@ -30,6 +29,7 @@ from fencepost.worker.protocol import (
     PollReply,
     Reports,
 )
+from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing
 from tests.rigs.clock import VirtualLoop
 from tests.rigs.worker import Attempt, Work, World, check, claim

@@ -6,8 +6,8 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.log import get_logger
-from fencepost.worker.frozen_target import UNREADABLE
 from fencepost.worker.protocol import Claim, OutputWanted, PollReply, Stop
+from fencepost.worker.protocol.frozen_target import UNREADABLE
 
 _ITEMS: Final[Mapping[str, type]] = {"claims": Claim, "stops": Stop, "wanted": OutputWanted}
 

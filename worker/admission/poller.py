@@ -13,7 +13,6 @@ from fencepost.worker.ledger.incarnation import Incarnation, lineage_of
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Lineage, LineageRelation
 from fencepost.worker.ledger.row import LedgerRow
-from fencepost.worker.places import KINDS, MAX_PLACES, Group, Kind, Occupancy
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import (
     MAX_ITEMS,
@@ -26,8 +25,9 @@ from fencepost.worker.protocol import (
     Stop,
     kind_of,
 )
-from fencepost.worker.targets import supported_extensions
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import KINDS, MAX_PLACES, Group, Kind, Occupancy
+from fencepost.worker.protocol.targets import supported_extensions
+from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.polling")

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.outcome import Outcome, Receipt
-from fencepost.worker.places import Kind, KindName
 from fencepost.worker.protocol import Claim, RemoteTarget, StreamName
+from fencepost.worker.protocol.slots import Kind, KindName
 
 OUTLIVES_WORKER: Final = frozenset[Kind]({"command", "remote"})
 """Work of these kinds goes on without the process that submitted it, and its engine can be asked on by the next one."""

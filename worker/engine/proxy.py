@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass, field
 from urllib.parse import unquote
 
-from fencepost.worker.http_rules import split_url
+from fencepost.worker.protocol.http_rules import split_url
 
 
 @dataclass(frozen=True, slots=True)

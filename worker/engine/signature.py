@@ -15,8 +15,8 @@ import msgspec
 
 from fencepost.worker.engine.task_result import describe_exception
 from fencepost.worker.errors import Unfit
+from fencepost.worker.protocol.task_form import MAX_PARAMETERS, Parameter, Shape, TaskForm
 from fencepost.worker.task import Function
-from fencepost.worker.task_form import MAX_PARAMETERS, Parameter, Shape, TaskForm
 
 _NAMED: Final = {inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY}
 _FIRST: Final = {inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD}

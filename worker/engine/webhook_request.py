@@ -15,9 +15,9 @@ from yarl import URL
 
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.http_rules import Unsendable, check_header, split_url
 from fencepost.worker.protocol import Claim, Endpoint, RemoteTarget, WebhookTarget
-from fencepost.worker.targets import method_of
+from fencepost.worker.protocol.http_rules import Unsendable, check_header, split_url
+from fencepost.worker.protocol.targets import method_of
 
 SIGNATURES: Final = ("webhook-signature", "X-Signature")
 OURS: Final = (

@@ -13,8 +13,8 @@ from msgspec.structs import replace
 
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.outcome import Outcome, Receipt
-from fencepost.worker.places import KindName
 from fencepost.worker.protocol import Binding, Claim
+from fencepost.worker.protocol.slots import KindName
 
 MAX_EVIDENCE: Final = 1024
 

@@ -26,8 +26,8 @@ from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, forget
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import NAME, instant_text
 from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys
-from fencepost.worker.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol import CommandTarget
+from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
 NO_SUCH_SCHEDULE: Final = "no_such_schedule"
 NO_TARGET: Final = CommandTarget(argv=("",))

@@ -8,7 +8,6 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.records import AttemptState, RunState, Word
-from fencepost.worker.places import Kind
 from fencepost.worker.protocol import (
     Accept,
     AnyReport,
@@ -20,6 +19,7 @@ from fencepost.worker.protocol import (
     HandOver,
     Quiet,
 )
+from fencepost.worker.protocol.slots import Kind
 
 NOT_CONSUMED: Final = "not_consumed"
 """Reason of an attempt that its own incarnation fenced durably before it consumed the permit."""

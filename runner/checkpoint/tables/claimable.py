@@ -17,7 +17,7 @@ from msgspec import Struct
 from fencepost.runner.checkpoint.tables.schema import BESIDE, HOLDING, IN_LINE, NEXT_ATTEMPT
 from fencepost.runner.ids import NOTICE
 from fencepost.runner.schedule_spec import REMOTE, kind_needed
-from fencepost.worker.places import Kind
+from fencepost.worker.protocol.slots import Kind
 
 MAX_SCHEDULES: Final = 1_000
 """Schedules looked at in one look, over all places."""

@@ -14,8 +14,8 @@ from fencepost.runner.checkpoint.tables.cursors import RunMark
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
-from fencepost.worker.frozen_target import target_digest
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
+from fencepost.worker.protocol.frozen_target import target_digest
 
 # The audit event of a deletion outlives the schedule's row, under every cluster version.
 _DELETED: Final = "SELECT 1 FROM events WHERE op = 'delete' AND why = ? AND at_ms >= ? AND at_ms < ? LIMIT 1"

@@ -7,7 +7,7 @@ from typing import Final
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.tables.schema import PLANNED, PLANS
-from fencepost.worker.places import Kind
+from fencepost.worker.protocol.slots import Kind
 
 MAX_PLANNED: Final = 200
 """So many are read: where there are more, those are enough to tell that places are shared."""

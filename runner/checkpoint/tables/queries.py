@@ -36,8 +36,8 @@ from fencepost.runner.checkpoint.tables.rows import (
     schedule_of,
 )
 from fencepost.runner.checkpoint.tables.schema import CHANGES, HOLDING, OPEN, RUNS_AFTER, SENDING
-from fencepost.worker.frozen_target import digest_of
 from fencepost.worker.protocol import Target
+from fencepost.worker.protocol.frozen_target import digest_of
 
 _HEAD: Final = f"SELECT {', '.join(Head.__struct_fields__)} FROM head"
 _RUNS: Final = f"SELECT {RUN_COLUMNS} FROM runs JOIN schedules USING (schedule_id)"

@@ -14,8 +14,8 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.request_kinds import Change
 from fencepost.runner.ports import Node
 from fencepost.runner.workers.task_fit import CallTrouble
-from fencepost.worker.places import Places, Taken
 from fencepost.worker.protocol import OutputPiece, StreamName, Target
+from fencepost.worker.protocol.slots import Places, Taken
 
 T = TypeVar("T")
 

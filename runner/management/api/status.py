@@ -31,7 +31,7 @@ from fencepost.runner.management.api.ports import Owner
 from fencepost.runner.management.api.reads import untold
 from fencepost.runner.management.forms.blocked import uncalled
 from fencepost.runner.management.forms.endpoints import advice
-from fencepost.worker.places import Places, Taken
+from fencepost.worker.protocol.slots import Places, Taken
 
 MOST_TROUBLED: Final = 100
 MOST_CALLS: Final = 1_000

@@ -6,8 +6,8 @@ from fencepost.models.requests import EndpointBody
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.schedule_spec import EndpointSpec
-from fencepost.worker.http_rules import Unsendable, check_header, split_url
 from fencepost.worker.protocol import Endpoint, Value
+from fencepost.worker.protocol.http_rules import Unsendable, check_header, split_url
 
 MAX_URL_CHARS: Final = 2_048
 MAX_HEADERS: Final = 50

@@ -1,4 +1,4 @@
-"""How much work each worker of a plan may have at once, counted by hand; the product says it in `worker/places.py`."""
+"""How much work each worker of a plan may have at once, counted by hand; the product says it in `worker/protocol/slots.py`."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import TYPE_CHECKING, NamedTuple

@@ -14,7 +14,7 @@ from fencepost.worker.admission.http_client import HttpAdmission
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
-from fencepost.worker.places import Places
+from fencepost.worker.protocol.slots import Places
 from fencepost.worker.worker import Worker
 from tests import promises
 from tests.explore.simulate.engine import SimulatedEngine

@@ -14,7 +14,7 @@ from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config import console_file, files
 from fencepost.config.layout import Layout
 from fencepost.runner.settings import Timing as RunnerTiming
-from fencepost.worker.places import MAX_PLACES
+from fencepost.worker.protocol.slots import MAX_PLACES
 from fencepost.worker.timing import Timing as WorkerTiming
 
 PAGE = (Path(__file__).parents[3] / "docs" / "reference" / "configuration.md").read_text()

@@ -8,7 +8,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config import init
 from fencepost.config.files import load_client, load_node, load_worker
 from fencepost.errors import Mistake
-from fencepost.worker.places import Places
+from fencepost.worker.protocol.slots import Places
 from tests.rigs.configuration import layout, numbers
 
 ROOT = Path(__file__).parents[3]

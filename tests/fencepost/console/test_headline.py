@@ -9,7 +9,7 @@ import pytest
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.schedule_spec import Cron, PoolSpec
 from fencepost.runner.workers.registry import WorkerContact
-from fencepost.worker.places import Places
+from fencepost.worker.protocol.slots import Places
 from tests.rigs import payouts
 from tests.rigs.console import Console, console
 

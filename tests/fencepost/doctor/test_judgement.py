@@ -14,7 +14,7 @@ from fencepost.doctor.facts import Answer, ClientFacts, Disk, Facts, NodeFacts, 
 from fencepost.doctor.judgement import judge
 from fencepost.doctor.report import as_page
 from fencepost.runner.settings import Timing
-from fencepost.worker.places import Places
+from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing as WorkerTiming
 
 LISTEN = Listen(Address("10.0.0.1", 7101), Address("10.0.0.1", 7201), Address("127.0.0.1", 7301))

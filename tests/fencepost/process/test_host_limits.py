@@ -8,7 +8,7 @@ import pytest
 
 from fencepost.cluster.errors import Unfit
 from fencepost.process import host_limits
-from fencepost.worker.places import KINDS, Places
+from fencepost.worker.protocol.slots import KINDS, Places
 
 INFINITE = resource.RLIM_INFINITY
 Limits = dict[int, tuple[int, int]]

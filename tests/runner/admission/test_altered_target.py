@@ -2,8 +2,8 @@
 
 import asyncio
 
-from fencepost.worker.frozen_target import target_digest
 from fencepost.worker.protocol import CommandTarget, NotOwner
+from fencepost.worker.protocol.frozen_target import target_digest
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY
 from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter

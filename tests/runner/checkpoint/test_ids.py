@@ -5,8 +5,8 @@ import msgspec
 import pytest
 
 from fencepost.runner import ids
-from fencepost.worker.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, WebhookTarget
+from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from tests.rigs.checkpoint import CLUSTER, SCHEDULE
 
 AT_MS = 1_772_323_200_000

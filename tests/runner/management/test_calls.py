@@ -9,7 +9,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.task_fit import CallTrouble, trouble_of
 from fencepost.worker.protocol import Accept, Target, TaskTarget
-from fencepost.worker.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.live_management import LiveOwner, change, live_cluster, permitted
 from tests.rigs.management import TENANT, decoded
 from tests.rigs.rows import contact

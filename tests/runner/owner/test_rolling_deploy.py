@@ -4,7 +4,7 @@ import asyncio
 
 from fencepost.runner.schedule_spec import CatchUp
 from fencepost.worker.protocol import TaskTarget
-from fencepost.worker.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, running, tick, triggered, voter
 

@@ -12,9 +12,9 @@ from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.assignment import Room, match, rooms, taken_by
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
-from fencepost.worker.frozen_target import target_bytes
 from fencepost.worker.protocol import TaskTarget
-from fencepost.worker.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.frozen_target import target_bytes
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.rows import attempt, by_worker, contact, held, pool
 
 

@@ -14,8 +14,8 @@ from fencepost.runner.workers.assignment import match, rooms
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
 from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
-from fencepost.worker.places import KINDS, Kind, Places, Taken
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import KINDS, Kind, Places, Taken
+from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.rows import attempt, by_worker, contact, held, pool
 
 POOLS = ("default", "gpu", "big")

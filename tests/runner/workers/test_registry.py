@@ -16,7 +16,7 @@ from fencepost.runner.workers.registry import (
     WorkerRegistry,
 )
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
-from fencepost.worker.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.pairs import in_state
 
 

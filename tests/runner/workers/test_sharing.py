@@ -12,8 +12,8 @@ from fencepost.runner.checkpoint.tables.planned import Planned
 from fencepost.runner.workers.assignment import match, rooms
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
-from fencepost.worker.places import Kind
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.rows import attempt, by_worker, contact, held, pool
 
 BOTH = (Planned("default", "command", "a"), Planned("default", "command", "b"))

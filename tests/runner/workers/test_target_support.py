@@ -8,8 +8,8 @@ import pytest
 from fencepost.runner.management.api import reads
 from fencepost.runner.schedule_spec import EndpointSpec
 from fencepost.worker import targets
-from fencepost.worker.targets import CommandTarget, Endpoint, RemoteTarget, TaskTarget, WebhookTarget, kind_of
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.targets import CommandTarget, Endpoint, RemoteTarget, TaskTarget, WebhookTarget, kind_of
+from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.clock import simulate
 from tests.rigs.management import OPERATOR
 from tests.rigs.runner import FakeWorker, running, tick, triggered, voter

@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.workers.task_fit import fault_of, trouble_of
 from fencepost.worker.protocol import TaskTarget
-from fencepost.worker.task_form import Parameter, TaskForm
+from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.rows import contact
 
 CLOSE = TaskForm(

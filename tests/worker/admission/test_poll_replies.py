@@ -4,8 +4,8 @@ import msgspec
 import pytest
 
 from fencepost.worker.admission.poll_replies import read_poll_reply
-from fencepost.worker.frozen_target import UNREADABLE, target_digest
 from fencepost.worker.protocol import OutputWanted, PollReply, Stop
+from fencepost.worker.protocol.frozen_target import UNREADABLE, target_digest
 from tests.rigs.clock import VirtualLoop
 from tests.rigs.worker import World, claim
 

@@ -21,7 +21,7 @@ from fencepost.worker.engine.remote import RemoteEngine, RemoteJob
 from fencepost.worker.engine.remote_answer import Answer, job_of
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import request_of
-from fencepost.worker.targets import extensions_of
+from fencepost.worker.protocol.targets import extensions_of
 from tests.rigs.clock import VirtualClock, simulate
 from tests.rigs.receiver import delivery, keep_secret, receiver, sent, webhooks
 from tests.rigs.remote_engines import job, remote

@@ -13,7 +13,7 @@ import pydantic
 import pytest
 
 from fencepost.worker.engine.signature import BadArguments, signatures
-from fencepost.worker.task_form import Parameter
+from fencepost.worker.protocol.task_form import Parameter
 from tests.rigs.tasks import outcome_of, start, until
 
 

@@ -20,8 +20,8 @@ from fencepost.worker.ledger.earlier_lives import judge
 from fencepost.worker.ledger.row import LedgerRow, Lose, RowState
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import MAX_TAIL_BYTES, TaskTarget
+from fencepost.worker.protocol.task_form import Parameter
 from fencepost.worker.task import Run, registered, task
-from fencepost.worker.task_form import Parameter
 from tests.rigs.commands import HostClock
 from tests.rigs.ledger import BINDING
 from tests.rigs.worker import claim

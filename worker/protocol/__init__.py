@@ -12,22 +12,22 @@ from typing import Annotated, Final, Literal
 
 from msgspec import Meta, Struct
 
-from fencepost.worker.places import MAX_PLACES, MAX_POOLS, KindName, Places, Taken
-from fencepost.worker.targets import LARGEST as LARGEST
-from fencepost.worker.targets import MAX_SECRETS as MAX_SECRETS
-from fencepost.worker.targets import NAME_PATTERN as NAME_PATTERN
-from fencepost.worker.targets import CommandTarget as CommandTarget
-from fencepost.worker.targets import Endpoint as Endpoint
-from fencepost.worker.targets import Name as Name
-from fencepost.worker.targets import Ordinal as Ordinal
-from fencepost.worker.targets import RemoteTarget as RemoteTarget
-from fencepost.worker.targets import SecretName as SecretName
-from fencepost.worker.targets import Target as Target
-from fencepost.worker.targets import TaskTarget as TaskTarget
-from fencepost.worker.targets import Value as Value
-from fencepost.worker.targets import WebhookTarget as WebhookTarget
-from fencepost.worker.targets import kind_of as kind_of
-from fencepost.worker.task_form import TaskForm
+from fencepost.worker.protocol.slots import MAX_PLACES, MAX_POOLS, KindName, Places, Taken
+from fencepost.worker.protocol.targets import LARGEST as LARGEST
+from fencepost.worker.protocol.targets import MAX_SECRETS as MAX_SECRETS
+from fencepost.worker.protocol.targets import NAME_PATTERN as NAME_PATTERN
+from fencepost.worker.protocol.targets import CommandTarget as CommandTarget
+from fencepost.worker.protocol.targets import Endpoint as Endpoint
+from fencepost.worker.protocol.targets import Name as Name
+from fencepost.worker.protocol.targets import Ordinal as Ordinal
+from fencepost.worker.protocol.targets import RemoteTarget as RemoteTarget
+from fencepost.worker.protocol.targets import SecretName as SecretName
+from fencepost.worker.protocol.targets import Target as Target
+from fencepost.worker.protocol.targets import TaskTarget as TaskTarget
+from fencepost.worker.protocol.targets import Value as Value
+from fencepost.worker.protocol.targets import WebhookTarget as WebhookTarget
+from fencepost.worker.protocol.targets import kind_of as kind_of
+from fencepost.worker.protocol.task_form import TaskForm
 
 VERSION: Final = 1
 MAX_ITEMS: Final = 1_000

@@ -1,0 +1,145 @@
+"""Job targets and endpoints: the description of the work that a worker launches.
+
+A target's JSON is hashed, so a new field must default to `UNSET`. Such a field is an *extension*. Workers list the
+extensions they support in every poll, and the owner assigns a run only to a worker that supports all those it uses.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Any, Final, Literal, cast, get_args
+
+from msgspec import UNSET, Meta, Struct, UnsetType
+from msgspec.structs import fields
+
+from fencepost.worker.protocol.slots import Kind
+
+MAX_SECRETS: Final = 2
+NAME_PATTERN: Final = r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?"
+LARGEST: Final = (1 << 53) - 1  # what every JSON reader keeps exactly
+Ordinal = Annotated[int, Meta(ge=1, le=LARGEST)]
+Name = Annotated[str, Meta(max_length=64, pattern=rf"^{NAME_PATTERN}\Z")]
+
+
+class SecretName(Struct, frozen=True, forbid_unknown_fields=True):
+    """A reference to a secret, which the worker reads from `secrets/NAMESPACE/NAME`. Its value is never stored or shown.
+
+    Attributes:
+        secret: the file's name; the namespace is the schedule's own.
+    """
+
+    secret: Name
+
+
+Value = str | SecretName
+
+
+class CommandTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="command"):
+    """A command to run on the worker's host; argv is never passed through a shell.
+
+    Attributes:
+        argv: program and arguments, at least the program.
+        env: variables added to PATH, HOME, USER, LOGNAME, SHELL, LANG, LC_*, TZ and FENCEPOST_*.
+        cwd: working directory, or None for the worker's own.
+        timeout_ms: how long it may run, milliseconds, or None for no limit.
+        user: user to run as, which the worker's configuration must allow; None for the worker's user.
+        umask: octal umask; None for the worker's.
+        nofile: open file limit per process; None to inherit the worker's original limit.
+        memory_mib: address space limit per process; None for no limit.
+        cpu_s: CPU time limit per process, in seconds; None for no limit.
+    """
+
+    argv: Annotated[tuple[str, ...], Meta(min_length=1)]
+    env: dict[str, Value] = {}
+    cwd: str | None = None
+    timeout_ms: Ordinal | None = None
+    user: Annotated[str, Meta(min_length=1, max_length=64)] | None = None
+    umask: Annotated[str, Meta(pattern=r"^[0-7]{3}\Z")] | None = None
+    nofile: Ordinal | None = None
+    memory_mib: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
+    cpu_s: Annotated[int, Meta(ge=1, le=1 << 30)] | None = None
+
+
+class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="webhook"):
+    """An HTTP request to an endpoint.
+
+    Attributes:
+        endpoint: the name of an endpoint of the schedule's namespace.
+        body: sent byte for byte as UTF-8, the same on every try.
+        method: the HTTP method; POST if omitted. A GET is sent without a body.
+    """
+
+    endpoint: Name
+    body: str = "{}"
+    method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"] | UnsetType = UNSET
+
+
+def method_of(target: WebhookTarget) -> str:
+    """Return the HTTP method of a webhook."""
+    return "POST" if target.method is UNSET else target.method
+
+
+class TaskTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="task"):
+    """A Python function to call on a worker that has registered it.
+
+    Attributes:
+        task: the name that `@task` gives to the function.
+        args: its arguments by name, as JSON.
+        timeout_ms: how long it may run, milliseconds, or None for no limit.
+    """
+
+    task: Name
+    args: dict[str, Any] = {}
+    timeout_ms: Ordinal | None = None
+
+
+class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="remote"):
+    """A job for a remote engine: a service that runs jobs and reports their status.
+
+    Attributes:
+        endpoint: name of an endpoint in the schedule's namespace.
+        body: request body, sent verbatim as UTF-8.
+        timeout_ms: run time after which the job is asked to stop; None for no limit.
+    """
+
+    endpoint: Name
+    body: str = "{}"
+    timeout_ms: Ordinal | None = None
+
+
+Target = CommandTarget | WebhookTarget | TaskTarget | RemoteTarget
+
+
+def kind_of(target: Target) -> Kind:
+    """Return which engine a target is for: its tag on the wire."""
+    return cast("Kind", target.__struct_config__.tag)
+
+
+class Endpoint(Struct, frozen=True, forbid_unknown_fields=True):
+    """The destination of a webhook or remote job, as configured at the time of this attempt.
+
+    Attributes:
+        headers: additional headers; they never override Fencepost's own.
+        sign_with: names of the signing secrets, newest first; two during a rotation.
+        timeout_ms: timeout of one request, from connecting to the end of the response.
+    """
+
+    url: Value
+    timeout_ms: Ordinal
+    headers: dict[str, Value] = {}
+    sign_with: Annotated[tuple[Name, ...], Meta(max_length=MAX_SECRETS)] = ()
+
+
+_EXTENSION_FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
+    form.__struct_config__.tag: tuple(field.name for field in fields(form) if field.default is UNSET)
+    for form in get_args(Target)
+}
+
+
+def supported_extensions() -> frozenset[str]:
+    """Return the extensions that this build supports, each as `KIND.FIELD`."""
+    return frozenset(f"{kind}.{name}" for kind, names in _EXTENSION_FIELDS.items() for name in names)
+
+
+def extensions_of(target: Target) -> frozenset[str]:
+    """Return the extensions that a target uses, each as `KIND.FIELD`."""
+    kind = kind_of(target)
+    return frozenset(f"{kind}.{name}" for name in _EXTENSION_FIELDS[kind] if getattr(target, name) is not UNSET)
