@@ -14,7 +14,6 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.ports import Clock, Status
 from fencepost.runner.checkpoint.ops import Apply, Backfill, Note, Op, Redeliver, Rerun, SetEnabled, Trigger
 from fencepost.runner.checkpoint.ops.results import News, OpResult
-from fencepost.runner.checkpoint.states.notice import name_of
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, outcomes
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
 from fencepost.runner.owner.proposer import Proposer
@@ -272,4 +271,4 @@ def _log_news(news: News) -> None:
     about = {"run_id": news.run_id, "reason": news.reason, "exit_code": news.exit_code, "http_status": news.http_status}
     told = {name: value for name, value in about.items() if value is not None}
     log = _log.info if news.kind == "recovered" or news.is_over else _log.warning
-    log(news.kind, of=name_of(news), **told)
+    log(news.kind, of=news.subject, **told)

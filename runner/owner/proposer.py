@@ -14,7 +14,7 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
-from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.checkpoint.ops.versions import downgrade, version_of
 from fencepost.runner.owner.op_queue import QueuedOp, answer_all
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
 from fencepost.runner.owner.quarantine import ASIDE_S, subject_of
@@ -120,6 +120,7 @@ def _known(slots: Sequence[Slot], version: int) -> list[Slot]:
     """Leave out what a voter of the cluster's version could not apply; an own operation waits for the others' upgrade."""
     if version == ops.VERSION:
         return list(slots)
+    slots = [Slot(downgrade(slot.op, version), slot.entry, slot.needs) for slot in slots]
     strange = [slot for slot in slots if version_of(slot.op) > version]
     for slot in strange:
         _refuse(slot, NotApplied(Why.NOT_YET, _UPGRADING))

@@ -31,8 +31,10 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Poo
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable, Walk, claimable
 from fencepost.runner.checkpoint.tables.deliverable import Place, deliverable
+from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
 from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
+from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.op_queue import WORKERS_WORDS, QueuedOp
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.proposer import Slot
@@ -133,6 +135,7 @@ class View:
     trouble: ClusterView | None
     expired: ScanResult | None
     resuming: tuple[str, ...] = ()
+    drafts: Mapping[str, Draft] = field(default_factory=dict)
 
 
 def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
@@ -186,6 +189,7 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
             ClusterView(queries.waiting_pools(db), queries.drained(db), queries.troubles(db)) if wants.looks else None
         ),
         resuming=tuple(coverage.expired_pauses(db, wants.now_ms, MAX_CLOSING)),
+        drafts=drafts(db, [each.run_id for each in (*found, *deliveries)]),
         expired=_expired(db, wants),
     )
 
@@ -371,6 +375,7 @@ def plan_turn(
     own = _own(found, view, owned, caught, now, timing, lose_silent=now.drained and not found.moves)
     bearable = (op for op in own if not owned.quarantine.holds(subject_of(op), owned.served.served_s))
     found.slots += [Slot(op) for op in islice(bearable, min(owned.most, MAX_OWN))]
+    found.slots = with_notifications(found.slots, view.drafts)
     return found
 
 

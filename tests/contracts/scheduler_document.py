@@ -3,7 +3,7 @@
 import sys
 from typing import Any, Final
 
-from fencepost.runner.checkpoint.states.notice import TYPES
+from fencepost.runner.notification_text import TYPES
 from tests.contracts.openapi_parts import yaml_text
 
 ABOUT: Final = (

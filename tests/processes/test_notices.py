@@ -49,7 +49,7 @@ def test_who_is_on_call_hears_of_a_failure_and_of_the_recovery(tmp_path: Path) -
 
         cluster.told("trigger", "ops/backup")
         wait_for("news of the failure", lambda: len(told()) == 1)
-        assert told()[0].startswith("ops/backup failed (exit code 1): its run of ")
+        assert told()[0].startswith("ops/backup failed (exit code 1): run scheduled for ")
         (log,) = (
             line
             for line in (tmp_path / "node1.log").read_text().splitlines()
@@ -61,7 +61,7 @@ def test_who_is_on_call_hears_of_a_failure_and_of_the_recovery(tmp_path: Path) -
         cluster.told("trigger", "ops/backup")
         wait_for("the recovery in a notice", lambda: notices(cluster) == 2)
         cluster.told("notify", "test", "ops/on-call")
-        wait_for("the test, alone", lambda: told()[1:] == ["This is a test of ops/on-call. Nothing has happened."])
+        wait_for("the test, alone", lambda: told()[1:] == ["Test notification from ops/on-call. No action is needed."])
         assert notices(cluster) == 3
 
 

@@ -14,6 +14,8 @@ from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import claimable, queries
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
+from fencepost.runner.checkpoint.tables.notifications import drafts
+from fencepost.runner.notification_text import render
 from fencepost.worker.protocol import AnyReport, Binding, Finish
 from tests.rigs import rows
 from tests.rigs.in_memory import InMemory
@@ -118,6 +120,8 @@ class Book:
     def claim(self, run_id: str, n: int = 1, worker: str = "w1/a", **changes: Any) -> OpResult:
         name, incarnation = worker.split("/")
         values = {"run_id": run_id, "attempt": n, "worker": name, "incarnation": incarnation, "ledger": f"{name}-disk"}
+        if draft := drafts(self.db, [run_id]).get(run_id):
+            values["notification"] = render(draft)
         return self.do(ops.ClaimOp(**{**values, "authorities": ("default",), **changes}))
 
     def binding(self, run_id: str, n: int = 1) -> Binding:

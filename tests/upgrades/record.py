@@ -7,6 +7,7 @@ import sys
 import tarfile
 import tempfile
 from contextlib import contextmanager
+from importlib import import_module
 from pathlib import Path
 from unittest.mock import patch
 
@@ -17,7 +18,6 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import restore
 from fencepost.runner.checkpoint.ops.results import News
-from fencepost.runner.checkpoint.states import notice
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol import Accept, CannotTell, HandOver, PollReply
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
@@ -152,6 +152,9 @@ def record_targets():
 
 def record_notifications():
     """Return every notification template, rendered in each format."""
+    if ops.VERSION > 1:
+        return {}  # only version 1 renders notifications in the state machine
+    notice = import_module("fencepost.runner.checkpoint.states.notice")
     details = [{}, {"is_over": True}, {"reason": "frozen", "until_ms": 9_000, "count": 9}, {"reason": "timeout"}]
     details += [{"exit_code": 3, "http_status": 500, "output": "disk full"}]
     news = [News(kind, "demo", "tick", 2_000, "r1", 1_000, **more) for kind in notice.TYPES for more in details]

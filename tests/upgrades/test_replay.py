@@ -12,10 +12,9 @@ from typing import get_args
 import msgspec
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint import legacy_text, ops
 from fencepost.runner.checkpoint.apply import schedules
 from fencepost.runner.checkpoint.ops.results import News
-from fencepost.runner.checkpoint.states import notice
 from fencepost.runner.checkpoint.tables.transaction import Cause
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
@@ -62,7 +61,9 @@ def test_the_logs_cover_every_operation_type():
 
 
 def test_replay_detects_a_reworded_notification(monkeypatch):
-    monkeypatch.setitem(notice._TEXTS, "failed", notice._TEXTS["failed"].replace("its run of", "run scheduled for"))
+    monkeypatch.setitem(
+        legacy_text._TEXTS, "failed", legacy_text._TEXTS["failed"].replace("its run of", "run scheduled for")
+    )
     with pytest.raises(AssertionError, match=r"test_notices::.*: (result|rows) of"):
         assert_same_replay(PREVIOUS, "test_notices")
 
@@ -76,13 +77,12 @@ def test_replay_detects_a_reworded_audit_event(monkeypatch):
         assert_same_replay(PREVIOUS, "test_stories")
 
 
-@each_release
-def test_every_notification_has_the_same_text(release):
-    saved = json.loads((RELEASES / release / "notifications.json").read_text())
+def test_version_1_notifications_keep_their_text():
+    saved = json.loads((RELEASES / "3f39708" / "notifications.json").read_text())
     news = msgspec.convert(saved["news"], list[News])
     for trigger, body in saved["bodies"]:
-        assert notice.body_of(msgspec.convert(trigger, OnNews), "demo/rule", news, 99) == body
-    assert notice.environment(news, 99) == saved["environment"]
+        assert legacy_text.notification_body(msgspec.convert(trigger, OnNews).body, "demo/rule", news, 99) == body
+    assert legacy_text.notification_env(news, 99) == saved["environment"]
 
 
 @each_release

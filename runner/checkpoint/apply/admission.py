@@ -56,7 +56,9 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if endpoint is None and run.endpoint is not None:
         return OpResult("denied", "no_such_endpoint")
     assert commit.head.owner is not None, "the machine applies nothing before an Acquire"
-    told = notices.frozen_target(commit, run)
+    notification = notices.target_for_claim(commit, run, op)
+    if isinstance(notification, OpResult):
+        return notification
     command = commands.Claim(
         run_id=op.run_id,
         n=op.attempt,
@@ -67,7 +69,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         epoch=commit.head.epoch,
         generation=commit.head.generation,
         pool=run.pool,
-        digest=run.digest if told is None else target_digest(told),
+        digest=run.digest if notification is None else target_digest(notification),
         authorities=frozenset(op.authorities),
         namespace=run.namespace,
         namespaces=_set(op.namespaces),
@@ -87,8 +89,8 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if not run.holds_slot and not run.beside:
         commit.take_slot(run.schedule_id, run.run_id)
         run = replace(run, holds_slot=True)
-    if told is not None:
-        run = notices.freeze(commit, run, told)
+    if notification is not None:
+        run = notices.freeze(commit, run, notification)
     if endpoint is not None:
         commit.cache.move_endpoint(endpoints_of.claimed(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))

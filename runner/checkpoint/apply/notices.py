@@ -9,17 +9,21 @@ from fnmatch import fnmatchcase
 from typing import Final, TypedDict, Unpack
 
 import msgspec
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.common import NewsKind
+from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, fell_into_freeze
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notice_run
-from fencepost.runner.checkpoint.ops import ClusterTrouble, Overdue
+from fencepost.runner.checkpoint.ops import ClaimOp, ClusterTrouble, Overdue
+from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import News, OpResult
+from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule, ScheduleMoves
 from fencepost.runner.checkpoint.states import run as runs_of
-from fencepost.runner.checkpoint.states.notice import MOST_NAMED, body_of, environment, name_of
 from fencepost.runner.checkpoint.tables import payloads, queries
+from fencepost.runner.checkpoint.tables.notifications import TEST_SUFFIX, Draft, batch_of, decode_news, draft_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.frozen_target import digest_of, target_bytes
@@ -28,6 +32,8 @@ from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
 QUIET_MS: Final = 30_000
 """A rule tells at once what comes after a calm, then at most so often: what happens meanwhile is one notice."""
 
+MAX_LISTED: Final = 20
+"""How many events one notification lists; it only counts the rest."""
 FAILED: Final = "failed"
 
 _KINDS: Final[dict[RunState, tuple[NewsKind, str | None]]] = {
@@ -39,13 +45,11 @@ _KINDS: Final[dict[RunState, tuple[NewsKind, str | None]]] = {
 }
 """What kind of news a run's state is; the second part is the one reason for which it is, None for any."""
 
-_READ: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
 _WRITE: Final = (
     "INSERT OR REPLACE INTO notices (schedule_id, run_id, count, news, quiet_until_ms) VALUES (?, ?, ?, ?, ?)"
 )
 
 _encoder = msgspec.msgpack.Encoder()
-_news = msgspec.msgpack.Decoder(list[News])
 
 
 class Expected(TypedDict):
@@ -53,15 +57,6 @@ class Expected(TypedDict):
 
     well_ms: int | None
     overdue_ms: int | None
-
-
-class _Gathered(msgspec.Struct, frozen=True, gc=False):
-    """The row of a rule: the notice that gathers news, None if none does, and when the next one may go out."""
-
-    run_id: str | None
-    count: int
-    news: bytes
-    quiet_until_ms: int
 
 
 def of_run(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
@@ -144,45 +139,54 @@ def of_endpoint(commit: Commit, namespace: str, name: str) -> None:
 
 
 def test(commit: Commit, rule: Schedule) -> str:
-    """Send at once a notice that says nothing but that it is a test; return its run.
-
-    No news joins it: nobody reads on after "nothing has happened".
-    """
+    """Queue a test notification and return its run id. Real events never join it, because readers would ignore them."""
     news = News("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
-    run = _notice(commit, rule, news, commit.now_ms)
-    said = target_bytes(_saying(rule, queries.target(commit.tables, run.digest), [news], 1))
-    run = replace(run, digest=digest_of(said))
-    payloads.keep(commit.tables, run.digest, said)
+    if commit.version >= STORED_FACTS:
+        run = _notice(commit, rule, news, commit.now_ms, TEST_SUFFIX)
+    else:
+        assert isinstance(rule.spec.trigger, OnNews)
+        run = _notice(commit, rule, news, commit.now_ms)
+        draft = Draft(news.subject, rule.spec.trigger, run.endpoint is not None, [news], 1)
+        run = _store_target(commit, run, _with_text(commit, run, _render_v1(draft)))
     commit.cache.insert_run(run)
     return run.run_id
 
 
-def frozen_target(commit: Commit, run: Run) -> Target | None:
-    """Return what a notice that still gathers news says, as it would be frozen now; None for any other run."""
-    if not run.is_notice:
+def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult | None:
+    """Return the final target if this is a notification's first claim, or a denial if its text is missing or stale."""
+    draft = draft_of(commit.tables, run) if run.is_notice else None
+    if draft is None:
         return None
-    gathered = _gathered(commit, run.schedule_id)
-    rule = commit.cache.schedule(run.schedule_id)
-    if gathered is None or gathered.run_id != run.run_id or rule is None or not isinstance(rule.spec.trigger, OnNews):
-        return None
-    return _saying(rule, queries.target(commit.tables, run.digest), _news.decode(gathered.news), gathered.count)
+    rendered = op.notification if commit.version >= STORED_FACTS else _render_v1(draft)
+    if rendered is UNSET or rendered.count != draft.count:
+        return OpResult("denied", "stale_plan")
+    return _with_text(commit, run, rendered)
 
 
-def _saying(rule: Schedule, target: Target, news: Sequence[News], count: int) -> Target:
-    """Return a rule's target with what a notice tells in it."""
+def _render_v1(draft: Draft) -> RenderedNotification:
+    body = legacy_text.notification_body(draft.trigger.body, draft.rule, draft.news, draft.count)
+    return RenderedNotification(draft.count, body, legacy_text.notification_env(draft.news, draft.count))
+
+
+def _with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Target:
+    target = queries.target(commit.tables, run.digest)
     if isinstance(target, WebhookTarget):
-        assert isinstance(rule.spec.trigger, OnNews), "a rule's trigger is news"
-        return replace(target, body=body_of(rule.spec.trigger, f"{rule.spec.namespace}/{rule.spec.name}", news, count))
+        return replace(target, body=rendered.body)
     assert isinstance(target, CommandTarget), "a rule sends webhooks or runs a command"
-    return replace(target, env={**target.env, **environment(news, count)})
+    return replace(target, env={**target.env, **rendered.env})
 
 
 def freeze(commit: Commit, run: Run, target: Target) -> Run:
-    """Freeze what a notice says, and let later news gather in another one; return the run with its target."""
-    written = target_bytes(target)
-    digest = digest_of(written)
-    payloads.keep(commit.tables, digest, written)
-    commit.tables.execute(_WRITE, (run.schedule_id, None, 0, b"", commit.now_ms + QUIET_MS))
+    """Fix a notification's target for all its attempts. Later events go into a new notification."""
+    if not run.occurrence.endswith(TEST_SUFFIX):
+        commit.tables.execute(_WRITE, (run.schedule_id, None, 0, b"", commit.now_ms + QUIET_MS))
+    return _store_target(commit, run, target)
+
+
+def _store_target(commit: Commit, run: Run, target: Target) -> Run:
+    encoded = target_bytes(target)
+    digest = digest_of(encoded)
+    payloads.keep(commit.tables, digest, encoded)
     return replace(run, digest=digest)
 
 
@@ -237,10 +241,10 @@ def _tell_rules(commit: Commit, namespace: str, news: News) -> None:
 
 def _gather(commit: Commit, rule: Schedule, news: News) -> str:
     """Add news to the notice of a rule that waits, or make one; return its run."""
-    found = _gathered(commit, rule.schedule_id)
+    found = batch_of(commit.tables, rule.schedule_id)
     waiting = None if found is None or found.run_id is None else commit.cache.run(found.run_id)
     if found is not None and waiting is not None and waiting.ended_ms is None:
-        kept = found.news if found.count >= MOST_NAMED else _encoder.encode([*_news.decode(found.news), news])
+        kept = found.news if found.count >= MAX_LISTED else _encoder.encode([*decode_news(found.news), news])
         row = (rule.schedule_id, waiting.run_id, found.count + 1, kept, found.quiet_until_ms)
         commit.tables.execute(_WRITE, row)
         return waiting.run_id
@@ -251,18 +255,13 @@ def _gather(commit: Commit, rule: Schedule, news: News) -> str:
     return run.run_id
 
 
-def _notice(commit: Commit, rule: Schedule, news: News, start_ms: int) -> Run:
+def _notice(commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "") -> Run:
     """Return the run of a new notice, whose first event it puts on record."""
-    what = f"{news.kind} {name_of(news)}"
+    what = f"{news.kind} {news.subject}"
     line = commit.event(Cause(commit.voter, "notice", what), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
     # The id of its first event, which no other generation has, so that its key is of this notice alone.
-    notice_id = f"{commit.head.generation}.{commit.revision}.{line}"
+    notice_id = f"{commit.head.generation}.{commit.revision}.{line}{suffix}"
     placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)
     run = notice_run(commit, rule, notice_id, placement)
     commit.note(f"run:{run.run_id}")
     return run
-
-
-def _gathered(commit: Commit, schedule_id: str) -> _Gathered | None:
-    row = commit.tables.execute(_READ, (schedule_id,)).fetchone()
-    return None if row is None else _Gathered(*row)

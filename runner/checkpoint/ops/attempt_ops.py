@@ -1,8 +1,20 @@
 """Operations on attempts: claims and permits, workers' reports, and deadlines that passed."""
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.worker.protocol import AnyReport, Binding
+
+
+class RenderedNotification(Struct, frozen=True):
+    """A webhook body or a command's environment variables; opaque to the state machine.
+
+    Attributes:
+        count: how many events it was rendered from. The claim is denied if more have arrived.
+    """
+
+    count: int
+    body: str = ""
+    env: dict[str, str] = {}
 
 
 class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
@@ -11,6 +23,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
     Attributes:
         authorities: the pools that the worker's credential is for.
         namespaces: the tenants that it is for; None for all.
+        notification: required for the first claim of a notification, from cluster version 2.
     """
 
     run_id: str
@@ -20,6 +33,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
     ledger: str
     authorities: tuple[str, ...]
     namespaces: tuple[str, ...] | None = None
+    notification: RenderedNotification | UnsetType = UNSET
 
 
 class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):

@@ -51,6 +51,11 @@ class News(Struct, frozen=True, omit_defaults=True):
     output: str = ""
     is_over: bool = False
 
+    @property
+    def subject(self) -> str:
+        """NAMESPACE/NAME of the schedule or endpoint, or the name of the pool or voter."""
+        return f"{self.namespace}/{self.of}" if self.namespace else self.of
+
 
 class OpResult(Struct, frozen=True, gc=False, omit_defaults=True):
     """The typed result of one op.

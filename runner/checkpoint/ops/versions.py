@@ -4,8 +4,10 @@ from collections.abc import Mapping
 from typing import Final
 
 from msgspec import UNSET, Struct
+from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops import Apply, Backfill, EndPause, Rerun, SetEnabled, SkipSlice
+from fencepost.runner.checkpoint.ops import Apply, Backfill, ClaimOp, EndPause, Op, Rerun, SetEnabled, SkipSlice
+from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.schedule_ops import PinZone
 from fencepost.worker.targets import WebhookTarget
 
@@ -13,6 +15,8 @@ FIRST: Final = 1
 OCCURRENCE_RULES: Final = 2
 """The cluster version from which operations obey `states.occurrence`."""
 
+STORED_FACTS: Final = 2
+"""The cluster version from which the state machine stores codes and fields instead of sentences."""
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     EndPause: 2,
     SkipSlice: 2,
@@ -24,9 +28,21 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     (Rerun, "force"): 2,
     (SetEnabled, "until_ms"): 2,
     PinZone: 2,
+    (ClaimOp, "notification"): 2,
+    RenderedNotification: 2,
     (WebhookTarget, "method"): 2,
 }
 """Which version brought an operation, or a field of what stands in one; a field counts where it is set."""
+
+
+_DISPENSABLE: Final[Mapping[type[Struct], str]] = {ClaimOp: "notification"}
+"""Fields that an operation can do without before `STORED_FACTS`."""
+
+
+def downgrade(op: Op, version: int) -> Op:
+    """Remove the dispensable field that a cluster version lacks, so that the operation need not wait for the upgrade."""
+    name = _DISPENSABLE.get(type(op))
+    return op if name is None or version >= STORED_FACTS else replace(op, **{name: UNSET})
 
 
 def version_of(value: object) -> int:

@@ -3,13 +3,19 @@
 import json
 
 import pytest
+from msgspec import UNSET
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
+from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.notifications import drafts
 from fencepost.runner.management.api import reads
+from fencepost.runner.owner.notification_claims import with_notifications
+from fencepost.runner.owner.proposer import Slot
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.rigs import rows
 from tests.rigs.checkpoint import HOUR_MS, Book, delivering, spec
@@ -52,7 +58,7 @@ def test_a_failure_is_told_once_until_it_is_well_again() -> None:
     first = ended(book, 1_000, succeeded=False)
     (notice,) = notices(book)
     assert sent(book, notice) == {
-        "text": f"demo/tick failed (exit code 1): its run of 1970-01-01T00:00:01Z. See `fencepost show {first}`."
+        "text": f"demo/tick failed (exit code 1): run scheduled for 1970-01-01T00:00:01Z. See `fencepost show {first}`."
     }
     ended(book, 60_000, succeeded=False)
     ended(book, 120_000, succeeded=False)
@@ -60,7 +66,9 @@ def test_a_failure_is_told_once_until_it_is_well_again() -> None:
     ended(book, 180_000, succeeded=True)
     ended(book, 240_000, succeeded=True)
     _, recovered = notices(book)
-    assert sent(book, recovered) == {"text": "demo/tick is well again: its run of 1970-01-01T00:03:00Z succeeded."}
+    assert sent(book, recovered) == {
+        "text": "demo/tick recovered: the run scheduled for 1970-01-01T00:03:00Z succeeded."
+    }
     ended(book, 300_000, succeeded=False)
     assert len(notices(book)) == 3
 
@@ -69,7 +77,7 @@ def test_a_timeout_is_told_as_that_and_not_as_the_signal_that_ended_it() -> None
     book = told()
     book.finish(book.admitted(1_000), succeeded=False, reason="timeout", exit_code=-9)
     (notice,) = notices(book)
-    assert str(sent(book, notice)["text"]).startswith("demo/tick failed (timeout): its run of ")
+    assert str(sent(book, notice)["text"]).startswith("demo/tick failed (timeout): run scheduled for ")
 
 
 def test_what_nobody_can_tell_names_the_command_that_helps() -> None:
@@ -78,7 +86,7 @@ def test_what_nobody_can_tell_names_the_command_that_helps() -> None:
     book.lose(run_id)
     (notice,) = notices(book)
     text = str(sent(book, notice)["text"])
-    assert "demo/tick: nobody can tell how its run of 1970-01-01T00:00:01Z ended" in text
+    assert "demo/tick has an unknown outcome (worker out of contact)" in text
     assert f"fencepost show {run_id}" in text
 
 
@@ -87,9 +95,7 @@ def test_missed_instants_are_told_with_their_number() -> None:
     book.now_ms = 10 * HOUR_MS
     book.materialise(missed=(schedule_spec.Missed(1_000, 5_000, 5, "missed_window"),))
     (notice,) = notices(book)
-    assert "did not run, planned for 1970-01-01T00:00:01Z to 1970-01-01T00:00:05Z, 5 times" in str(
-        sent(book, notice)["text"]
-    )
+    assert "missed 5 runs from 1970-01-01T00:00:01Z to 1970-01-01T00:00:05Z" in str(sent(book, notice)["text"])
 
 
 def set_frozen(book: Book, at_ms: int, *, frozen: bool) -> None:
@@ -100,11 +106,11 @@ def set_frozen(book: Book, at_ms: int, *, frozen: bool) -> None:
 @pytest.mark.parametrize(
     ("first_ms", "last_ms", "why"),
     [
-        (1_000, 19_000, "it could not start in time, and was not caught up. See `fencepost why demo/tick`"),
+        (1_000, 19_000, "the catch-up policy did not allow a late start. See `fencepost why demo/tick`"),
         (20_000, 20_000, "the cluster was frozen"),
         (10_000, 50_000, "the cluster was frozen"),
         (40_000, 50_000, "the cluster was frozen"),
-        (41_000, 50_000, "it could not start in time, and was not caught up. See `fencepost why demo/tick`"),
+        (41_000, 50_000, "the catch-up policy did not allow a late start. See `fencepost why demo/tick`"),
     ],
 )
 def test_what_fell_into_a_freeze_is_told_as_that(first_ms: int, last_ms: int, why: str) -> None:
@@ -128,7 +134,7 @@ def test_a_run_whose_time_ends_in_a_freeze_is_told_as_that() -> None:
     (notice,) = notices(book)
     (event,) = sent(book, notice)["events"]  # type: ignore[misc]  # a list
     assert event["reason"] == "frozen"
-    assert event["text"] == "demo/tick did not run, planned for 1970-01-01T00:00:01Z: the cluster was frozen."
+    assert event["text"] == "demo/tick missed its run at 1970-01-01T00:00:01Z: the cluster was frozen."
 
 
 def test_what_happens_while_a_notice_waits_is_in_it_and_what_comes_after_waits_for_the_next_one() -> None:
@@ -212,7 +218,7 @@ def test_a_trigger_sends_a_test() -> None:
     made = book.do(ops.Trigger(book.operation(), "demo", "on-call"))
     (notice,) = notices(book)
     assert made.detail["run_id"] == notice.run_id
-    assert sent(book, notice) == {"text": "This is a test of demo/on-call. Nothing has happened."}
+    assert sent(book, notice) == {"text": "Test notification from demo/on-call. No action is needed."}
 
 
 def test_a_test_and_real_news_never_share_a_notice() -> None:
@@ -224,8 +230,8 @@ def test_a_test_and_real_news_never_share_a_notice() -> None:
     said = [str(sent(book, notice)["text"]) for notice in notices(book)]
     assert len(said) == 3
     assert "failed" in said[0]
-    assert "well again" in said[0]
-    assert said[1:] == ["This is a test of demo/on-call. Nothing has happened."] * 2
+    assert "recovered" in said[0]
+    assert said[1:] == ["Test notification from demo/on-call. No action is needed."] * 2
 
 
 def test_a_disabled_rule_is_silent() -> None:
@@ -250,7 +256,7 @@ def test_an_endpoint_that_is_switched_off_is_told_elsewhere(status: int) -> None
             Finish, run_id, succeeded=False, reason="http", exit_code=None, http_status=status, ended_ms=book.now_ms
         )
     (notice,) = notices(book)
-    assert "Endpoint demo/gone said twice that it is gone" in str(sent(book, notice)["text"])
+    assert "Endpoint demo/gone was disabled after two 410" in str(sent(book, notice)["text"])
 
 
 def test_a_success_that_stays_away_is_told_once_and_counts_from_the_last_one() -> None:
@@ -287,13 +293,13 @@ def test_a_trouble_of_the_cluster_is_told_once_and_so_is_its_end() -> None:
     book.do(gone)
     assert book.do(gone).detail == {"unchanged": True}, "whoever owns next sees that it was told"
     (notice,) = notices(book)
-    assert str(sent(book, notice)["text"]).startswith("Runs wait in pool reports")
+    assert str(sent(book, notice)["text"]).startswith("Pool reports has pending runs")
     book.do(ops.ClusterTrouble("voter_away", "node3", is_over=False))
     assert len(notices(book)) == 1, "it asked for one kind"
     book.now_ms += 1
     book.do(ops.ClusterTrouble("no_worker", "reports", is_over=True))
     _, over = notices(book)
-    assert "has a worker again" in str(sent(book, over)["text"])
+    assert "recovered: it has a worker" in str(sent(book, over)["text"])
 
 
 def test_a_command_is_told_in_its_environment_with_the_end_of_the_output() -> None:
@@ -309,8 +315,8 @@ def test_a_command_is_told_in_its_environment_with_the_end_of_the_output() -> No
     assert target.argv == mail.argv
     assert target.env == {
         "TO": "ops",
-        "FENCEPOST_SUBJECT": "demo/tick failed (exit code 1): its run of 1970-01-01T00:00:01Z",
-        "FENCEPOST_NOTICE": "demo/tick failed (exit code 1): its run of 1970-01-01T00:00:01Z."
+        "FENCEPOST_SUBJECT": "demo/tick failed (exit code 1): run scheduled for 1970-01-01T00:00:01Z",
+        "FENCEPOST_NOTICE": "demo/tick failed (exit code 1): run scheduled for 1970-01-01T00:00:01Z."
         f" See `fencepost show {run_id}`.\n\ndisk full",
     }
 
@@ -321,3 +327,25 @@ def test_what_a_deleted_rule_has_gathered_still_goes_out() -> None:
     book.do(ops.Delete(book.operation(), "demo", "on-call"))
     (notice,) = notices(book)
     assert "failed" in str(sent(book, notice)["text"])
+
+
+def test_the_state_machine_stores_the_text_that_the_owner_rendered() -> None:
+    book = told()
+    ended(book, 1_000, succeeded=False)
+    (notice,) = notices(book)
+    for missing_or_stale in (UNSET, RenderedNotification(2, "{}")):
+        assert book.claim(notice.run_id, notification=missing_or_stale).reason == "stale_plan"
+    assert book.claim(notice.run_id, notification=RenderedNotification(1, '"any wording"')).kind == "claimed"
+    assert queries.target(book.db, book.run(notice.run_id).digest).body == '"any wording"'
+
+
+def test_an_event_in_the_same_command_neither_blocks_the_claim_nor_is_lost() -> None:
+    book = told()
+    ended(book, 1_000, succeeded=False)
+    (notice,) = notices(book)
+    lose = ops.LoseOp(book.admitted(2_000), 1, "not_held")
+    claim = ops.ClaimOp(notice.run_id, 1, "w1", "a", "w1-disk", ("default",))
+    slots = with_notifications([Slot(lose), Slot(claim)], drafts(book.db, [notice.run_id, lose.run_id]))
+    assert [each.kind for each in book.send(*(slot.op for slot in slots)).results] == ["claimed", "recorded"]
+    assert lose.run_id in sent(book, notices(book)[1])["text"]
+    assert downgrade(slots[0].op, 1) == claim

@@ -1,4 +1,8 @@
-"""What a notice says: the news that a rule gathered, as a text for people or as events for programs. Pure."""
+"""The frozen wording of cluster version 1, which stored sentences where later versions store codes and fields.
+
+Voters hash this text, so changing one character stops a voter during a rolling upgrade or a log replay. Never edit it.
+Current wording is in `runner/notification_text.py` and `runner/management/forms/fact_text.py`.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -7,12 +11,8 @@ import msgspec
 
 from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.ids import instant_text
-from fencepost.runner.schedule_spec import OnNews
 
-MOST_NAMED: Final = 20
-"""News that one notice names; it counts the others."""
-
-TYPES: Final[dict[str, str]] = {
+_TYPES: Final[dict[str, str]] = {
     "failed": "schedule.run.failed",
     "recovered": "schedule.run.recovered",
     "unknown": "schedule.run.unknown",
@@ -24,7 +24,6 @@ TYPES: Final[dict[str, str]] = {
     "endpoint_off": "endpoint.off",
     "test": "notice.test",
 }
-"""The name of each kind in an event (contracts/openapi/scheduler.yaml)."""
 
 _TEXTS: Final[dict[str, str]] = {
     "failed": "{name} failed{why}: its run of {planned}. See `fencepost show {run_id}`.",
@@ -58,65 +57,51 @@ _ABOUT: Final = {"endpoint_off": "endpoint", "no_worker": "pool", "voter_away": 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
-def body_of(trigger: OnNews, rule: str, news: Sequence[News], count: int) -> str:
-    """Return the body of a notice, JSON.
-
-    Args:
-        trigger: the rule's, which says for whom it is.
-        rule: its namespace and name.
-        news: what it tells, oldest first, `MOST_NAMED` at most.
-        count: how much happened in all.
-    """
-    if trigger.body == "events":
-        events = [_event(each) for each in news]
+def notification_body(style: str, rule: str, news: Sequence[News], count: int) -> str:
+    """Return the JSON body of a webhook notification."""
+    if style == "events":
+        events = [_news_event(each) for each in news]
         return _encoder.encode({"notice": rule, "count": count, "events": events}).decode()
-    lines = [text_of(each) for each in news]
+    lines = [_news_text(each) for each in news]
     if count > len(news):
         lines.append(f"… and {count - len(news)} more: `fencepost runs` lists them.")
     return _encoder.encode({"text": "\n".join(lines)}).decode()
 
 
-def environment(news: Sequence[News], count: int) -> dict[str, str]:
-    """Return what the command of a rule is given: a subject of one line, and the whole text with the ends of outputs."""
-    lines = [text_of(each) for each in news]
+def notification_env(news: Sequence[News], count: int) -> dict[str, str]:
+    """Return the environment variables of a command notification."""
+    lines = [_news_text(each) for each in news]
     parts = [
         f"{line}\n\n{each.output.strip()}" if each.output else line for line, each in zip(lines, news, strict=True)
     ]
     more = [f"… and {count - len(news)} more."] if count > len(news) else []
     subject = lines[0].split(". ")[0].rstrip(".") + (f", and {count - 1} more" if count > 1 else "")
-    told = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *more])}
-    return {name: "".join(each for each in text if each >= " " or each in "\n\t") for name, text in told.items()}
+    fields = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *more])}
+    return {name: "".join(each for each in text if each >= " " or each in "\n\t") for name, text in fields.items()}
 
 
-def name_of(news: News) -> str:
-    """Return what something happened to, as people name it."""
-    return f"{news.namespace}/{news.of}" if news.namespace else news.of
-
-
-def text_of(news: News) -> str:
-    """Return a line or two for a person: what happened, to what, and what to do next."""
+def _news_text(news: News) -> str:
     planned = "" if news.planned_ms is None else instant_text(news.planned_ms)
     more = "" if news.until_ms is None else f" to {instant_text(news.until_ms)}, {news.count} times"
     words = _TEXTS.get(f"{news.kind}, {'over' if news.is_over else news.reason}", _TEXTS[news.kind])
-    return words.format(name=name_of(news), why=_why(news), planned=planned, more=more, run_id=news.run_id)
+    return words.format(name=news.subject, why=_news_cause(news), planned=planned, more=more, run_id=news.run_id)
 
 
-def _why(news: News) -> str:
-    if news.reason == "timeout":  # its exit code is only that of the signal that ended it
+def _news_cause(news: News) -> str:
+    if news.reason == "timeout":
         return " (timeout)"
-    said = [
+    statuses = [
         *([f"exit code {news.exit_code}"] if news.exit_code is not None else []),
         *([f"HTTP status {news.http_status}"] if news.http_status is not None else []),
     ]
-    words = said or ([news.reason.replace("_", " ")] if news.reason else [])
+    words = statuses or ([news.reason.replace("_", " ")] if news.reason else [])
     return f" ({', '.join(words)})" if words else ""
 
 
-def _event(news: News) -> dict[str, object]:
-    """Return one event; what is not known or does not apply is left out."""
+def _news_event(news: News) -> dict[str, object]:
     about = _ABOUT.get(news.kind, "schedule")
-    told: dict[str, object] = {
-        "type": TYPES[news.kind],
+    fields: dict[str, object] = {
+        "type": _TYPES[news.kind],
         "at": instant_text(news.at_ms),
         "namespace": news.namespace or None,
         about: news.of,
@@ -128,6 +113,6 @@ def _event(news: News) -> dict[str, object]:
         "exit_code": news.exit_code,
         "http_status": news.http_status,
         "is_over": news.is_over or None,
-        "text": text_of(news),
+        "text": _news_text(news),
     }
-    return {key: value for key, value in told.items() if value is not None}
+    return {key: value for key, value in fields.items() if value is not None}

@@ -1,0 +1,43 @@
+"""Templates that turn fields into text and back. `legacy_text` depends on their exact behavior.
+
+`{name}` is a field, `{name:, }` is a list with its separator, and `[...]` is omitted unless all its fields are set.
+"""
+
+import re
+from functools import cache
+from typing import Final
+
+_OPTIONAL: Final = re.compile(r"\[(.*?)\]")
+_FIELD: Final = re.compile(r"\{(\w+)(?::(.*?))?\}")
+
+
+def fill(template: str, fields: object) -> str:
+    """Substitute the attributes of `fields`. Their values are never interpreted as template syntax."""
+
+    def include(part: re.Match[str]) -> str:
+        return part[1] if all(getattr(fields, name) is not None for name, _ in _FIELD.findall(part[1])) else ""
+
+    def substitute(field: re.Match[str]) -> str:
+        value = getattr(fields, field[1])
+        if isinstance(value, dict):
+            value = [f"{key} = {each}" for key, each in value.items()]
+        return str(value) if field[2] is None else field[2].join(value)
+
+    return _FIELD.sub(substitute, _OPTIONAL.sub(include, template))
+
+
+def parse(template: str, text: str) -> dict[str, object] | None:
+    """Return the fields that produce `text`, or None if it does not match. An ambiguous field takes the shortest match."""
+    match = _compile(template).fullmatch(text)
+    if match is None:
+        return None
+    present = ((name, separator) for name, separator in _FIELD.findall(template) if match[name] is not None)
+    return {name: match[name].split(separator) if separator else match[name] for name, separator in present}
+
+
+@cache
+def _compile(template: str) -> re.Pattern[str]:
+    def translate(token: re.Match[str]) -> str:
+        return f"(?P<{token[1]}>.*?)" if token[1] else {"[": "(?:", "]": ")?"}.get(token[0], re.escape(token[0]))
+
+    return re.compile(re.sub(f"{_FIELD.pattern}|.", translate, template), re.DOTALL)

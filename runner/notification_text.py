@@ -1,0 +1,127 @@
+"""Renders notifications. The owner does this when it proposes a claim, so voters need not agree on the wording."""
+
+from typing import Final
+
+import msgspec
+
+from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
+from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.tables.notifications import Draft
+from fencepost.runner.ids import instant_text
+
+TYPES: Final[dict[str, str]] = {
+    "failed": "schedule.run.failed",
+    "recovered": "schedule.run.recovered",
+    "unknown": "schedule.run.unknown",
+    "missed": "schedule.run.missed",
+    "succeeded": "schedule.run.succeeded",
+    "overdue": "schedule.overdue",
+    "no_worker": "pool.no_worker",
+    "voter_away": "voter.away",
+    "endpoint_off": "endpoint.off",
+    "test": "notice.test",
+}
+"""The public `type` of each kind of event (contracts/openapi/scheduler.yaml)."""
+_TEXTS: Final = {
+    "failed": ("{name} failed{cause}: run scheduled for {at}", "See `fencepost show {run_id}`."),
+    "recovered": ("{name} recovered: the run scheduled for {at} succeeded", ""),
+    "succeeded": ("{name} succeeded: run scheduled for {at}", ""),
+    "unknown": (
+        "{name} has an unknown outcome{cause}: run scheduled for {at}",
+        "It will not be retried automatically. See `fencepost show {run_id}` for evidence and next steps.",
+    ),
+    "missed": ("{name} missed {runs}: the catch-up policy did not allow a late start", "See `fencepost why {name}`."),
+    "missed:frozen": ("{name} missed {runs}: the cluster was frozen", ""),
+    "overdue": ("{name} is overdue: no run has succeeded since {at}", "See `fencepost runs --schedule {name}`."),
+    "endpoint_off": (
+        "Endpoint {name} was disabled after two 410 Gone responses",
+        "Run `fencepost endpoint enable {name}` to resume deliveries.",
+    ),
+    "no_worker": (
+        "Pool {name} has pending runs but has had no available worker for 5 minutes",
+        "Check `fencepost status` and the worker logs, then start a worker for this pool or `fencepost undrain` one.",
+    ),
+    "no_worker:over": ("Pool {name} recovered: it has a worker or no pending runs", ""),
+    "voter_away": (
+        "Voter {name} has been unreachable for 5 minutes",
+        "Scheduling stops if the cluster loses its majority. See `fencepost status`.",
+    ),
+    "voter_away:over": ("Voter {name} is reachable again", ""),
+    "test": ("Test notification from {name}", "No action is needed."),
+}
+"""Headline and advice, by kind or by `kind:variant`."""
+_ABOUT: Final = {"endpoint_off": "endpoint", "no_worker": "pool", "voter_away": "voter"}
+_encoder = msgspec.json.Encoder(order="deterministic")
+
+
+def render(draft: Draft) -> RenderedNotification:
+    """Return the request body or, for a command, the environment variables that carry a notification."""
+    if draft.is_webhook:
+        return RenderedNotification(draft.count, body=_encoder.encode(_body(draft)).decode())
+    return RenderedNotification(draft.count, env=_environment(draft))
+
+
+def event_text(news: News) -> str:
+    """Return an event's headline, followed by any advice."""
+    headline, advice = _headline_and_advice(news)
+    return f"{headline}. {advice}".rstrip()
+
+
+def _body(draft: Draft) -> dict[str, object]:
+    if draft.trigger.body == "events":
+        return {"notice": draft.rule, "count": draft.count, "events": [_event(each) for each in draft.news]}
+    return {"text": "\n".join([*map(event_text, draft.news), *_overflow(draft)])}
+
+
+def _environment(draft: Draft) -> dict[str, str]:
+    """Return the subject line and the full text with job output, without control characters."""
+    parts = [f"{event_text(each)}\n\n{each.output.strip()}".rstrip() for each in draft.news]
+    subject = _headline_and_advice(draft.news[0])[0] + (f", and {draft.count - 1} more" if draft.count > 1 else "")
+    env = {"FENCEPOST_SUBJECT": subject, "FENCEPOST_NOTICE": "\n\n".join([*parts, *_overflow(draft)])}
+    return {name: "".join(char for char in text if char >= " " or char in "\n\t") for name, text in env.items()}
+
+
+def _overflow(draft: Draft) -> list[str]:
+    """Return a line that counts the unlisted events, if there are any."""
+    unlisted = draft.count - len(draft.news)
+    return [f"… and {unlisted} more: `fencepost runs` lists them."] if unlisted else []
+
+
+def _headline_and_advice(news: News) -> tuple[str, str]:
+    at = "" if news.planned_ms is None else instant_text(news.planned_ms)
+    runs = (
+        f"its run at {at}" if news.until_ms is None else f"{news.count} runs from {at} to {instant_text(news.until_ms)}"
+    )
+    headline, advice = _TEXTS.get(f"{news.kind}:{'over' if news.is_over else news.reason}", _TEXTS[news.kind])
+    fields = {"name": news.subject, "cause": _cause(news), "at": at, "runs": runs, "run_id": news.run_id}
+    return headline.format_map(fields), advice.format_map(fields)
+
+
+def _cause(news: News) -> str:
+    if news.reason != "timeout":  # after a timeout, the exit code only reflects the kill signal
+        if news.exit_code is not None:
+            return f" (exit code {news.exit_code})"
+        if news.http_status is not None:
+            return f" (HTTP status {news.http_status})"
+    return f" ({news.reason.replace('_', ' ')})" if news.reason else ""
+
+
+def _event(news: News) -> dict[str, object]:
+    """Return an event's JSON object, without fields that do not apply."""
+    about = _ABOUT.get(news.kind, "schedule")
+    fields: dict[str, object] = {
+        "type": TYPES[news.kind],
+        "at": instant_text(news.at_ms),
+        "namespace": news.namespace or None,
+        about: news.of,
+        "run_id": news.run_id,
+        "scheduled_for": None if news.planned_ms is None else instant_text(news.planned_ms),
+        "scheduled_until": None if news.until_ms is None else instant_text(news.until_ms),
+        "count": None if news.count == 1 else news.count,
+        "reason": news.reason,
+        "exit_code": news.exit_code,
+        "http_status": news.http_status,
+        "is_over": news.is_over or None,
+        "text": event_text(news),
+    }
+    return {key: value for key, value in fields.items() if value is not None}
