@@ -20,11 +20,11 @@ from pathlib import Path
 from typing import TextIO
 from urllib.parse import urlsplit
 
-from fencepost.cli.client import Client, Patience, over_http
 from fencepost.cli.commands import parser
 from fencepost.cli.output import Page, as_json, plain
 from fencepost.cli.parser import Help
 from fencepost.cli.shell import Shell, schedule_name
+from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.cluster.errors import Unfit
 from fencepost.config import init, prepare
 from fencepost.config.console_file import load_console
@@ -66,7 +66,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 def _dispatch(words: Sequence[str], environ: Mapping[str, str]) -> int:
     try:
-        arguments = parser().understood(words)
+        arguments = parser().parse_words(words)
     except Help as wanted:
         _say(str(wanted))
         return Exit.DONE
@@ -133,14 +133,14 @@ def _after_init(arguments: Namespace) -> str:
 
 
 def _doctor(arguments: Namespace) -> Exit:
-    from fencepost.doctor.judgement import judge  # noqa: PLC0415 - no other command waits for it
-    from fencepost.doctor.look import Clocks, look  # noqa: PLC0415 - the same
+    from fencepost.doctor.checks import evaluate  # noqa: PLC0415 - no other command waits for it
+    from fencepost.doctor.collect import Clocks, collect_facts  # noqa: PLC0415 - the same
     from fencepost.doctor.report import as_page  # noqa: PLC0415 - the same
 
     config = os.environ.get("FENCEPOST_CONFIG")
     installed = [each for each in ETC if any(each.glob("*.toml"))] or [*ETC[:1]]
     named = arguments.config or ([Path(config).parent] if config else installed)
-    findings = judge(look(named, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)))
+    findings = evaluate(collect_facts(named, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)))
     write = _draw if sys.stdout is not None and sys.stdout.isatty() else plain
     _say(as_json([asdict(each) for each in findings]) if arguments.json else write(as_page(findings), False))  # noqa: FBT003 -- as `Draw` says
     return Exit.REFUSED if any(each.verdict == "wrong" for each in findings) else Exit.DONE
@@ -165,11 +165,11 @@ def _init(arguments: Namespace) -> Exit:
 
 
 def _prepare(arguments: Namespace) -> Exit:
-    from fencepost.doctor.look import Clocks, generation_told  # noqa: PLC0415 - few commands wait for it
+    from fencepost.doctor.collect import Clocks, peer_generation  # noqa: PLC0415 - few commands wait for it
 
     config = load_node(arguments.config)
     clocks = Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)
-    generation = arguments.generation or generation_told(config, clocks)
+    generation = arguments.generation or peer_generation(config, clocks)
     disk_id = prepare.prepare(config, secrets.token_hex, generation or 1)
     if generation is None:
         _warn(prepare.UNTOLD)
@@ -275,15 +275,15 @@ def _completion(arguments: Namespace) -> Exit:
 
 
 def _join(arguments: Namespace) -> Exit:
-    from fencepost.cli.join import joined  # noqa: PLC0415 - no other command waits for it
+    from fencepost.cli.join import redeem_invitation  # noqa: PLC0415 - no other command waits for it
 
     if _is_terminal():
         text = getpass("invitation (it is not shown): ")
     else:
         text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
     randomness = secrets.SystemRandom()
-    patience = Patience(mono_s=time.monotonic, pause=time.sleep)
-    next_step = joined(
+    patience = RetryPolicy(mono_s=time.monotonic, pause=time.sleep)
+    next_step = redeem_invitation(
         arguments.folder,
         Invitation.read(text),
         patience,
@@ -313,14 +313,14 @@ _ALONE = {
 def _client_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
     shell = Shell(
         connect=cache(lambda: _client(_config(arguments, environ))),
-        say=lambda text, _: _say(text),
-        say_error=lambda text: _write(text, sys.stderr),
+        write=lambda text, _: _say(text),
+        write_error=lambda text: _write(text, sys.stderr),
         warn=_warn,
         deprecated=_warn,
         now_ms=lambda: time.time_ns() // 1_000_000,
-        draw=_draw if sys.stdout is not None and sys.stdout.isatty() else plain,
-        ask=_ask if _is_terminal() else None,
-        pause=time.sleep,
+        render=_draw if sys.stdout is not None and sys.stdout.isatty() else plain,
+        confirm=_ask if _is_terminal() else None,
+        sleep=time.sleep,
         recovery=lambda: recovery_beside(_config(arguments, environ)),
     )
     done: Exit = arguments.do(arguments, shell)
@@ -333,7 +333,7 @@ def _draw(page: Page, local: bool) -> str:  # noqa: FBT001 -- as `Draw` says
 
     from fencepost.cli.terminal import Terminal  # noqa: PLC0415 - the same
 
-    return Terminal(Console(), datetime.fromtimestamp(time.time_ns() / 1e9, UTC), local).drawn(page)
+    return Terminal(Console(), datetime.fromtimestamp(time.time_ns() / 1e9, UTC), local).render(page)
 
 
 def _config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
@@ -365,7 +365,7 @@ def _stays_here(config: ClientConfig) -> bool:
 
 
 def _client(path: Path) -> Client:
-    return over_http(load_client(path), Patience(mono_s=time.monotonic, pause=time.sleep))
+    return http_client(load_client(path), RetryPolicy(mono_s=time.monotonic, pause=time.sleep))
 
 
 def _is_terminal() -> bool:

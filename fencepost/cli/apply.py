@@ -33,7 +33,7 @@ def add_apply(commands: Commands) -> None:
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:
-    if STDIN in arguments.file and shell.body is None and shell.pause is None:
+    if STDIN in arguments.file and shell.body is None and shell.sleep is None:
         raise Mistake("-f - is for a shell: commands come from this standard input")
     body = msgspec.json.encode(load_set(arguments.file)) if shell.body is None else shell.body
     left_out = _left_out(body, shell) if arguments.prune else []
@@ -59,7 +59,7 @@ def _rehearsed(arguments: Namespace, shell: Shell, body: bytes, left_out: Sequen
     preview = answer.content
     ends: list[Part] = [Bad(f"would end {name}") for name in left_out]
     page = [*told(preview, schedule_text.preview), *ends, *differences(preview, body, shell.client)]
-    shell.say(shell.draw(page, False), preview)  # noqa: FBT003 -- as `Draw` says
+    shell.write(shell.render(page, False), preview)  # noqa: FBT003 -- as `Draw` says
     changes = any(preview.get(key) for key in ("creates", "changes", "revives", "pools", "endpoints"))
     return Exit.CHANGES if changes or left_out else Exit.DONE
 
@@ -86,11 +86,11 @@ def _confirm(left_out: Sequence[str], shell: Shell) -> None:
         Mistake: nobody can be asked.
         Failure: the answer is no.
     """
-    if shell.ask is None:
+    if shell.confirm is None:
         raise Mistake(f"this would end {', '.join(left_out)}; add --yes if that is meant")
     lines = [f"would end {name}" for name in left_out]
     question = "Their open runs go on, and an apply that names them brings them back. End them? [y/N]"
-    if not shell.ask("\n".join([*lines, question])):
+    if not shell.confirm("\n".join([*lines, question])):
         raise Failure("nothing was changed")
 
 
@@ -113,7 +113,7 @@ def _ended(left_out: Sequence[str], key: str, shell: Shell) -> Exit:
             except Uncertain as fault:
                 raise Uncertain(key, f"applied, but whether {name} has ended is not known: {fault}") from fault
             else:
-                shell.say(f"ended: {name}", None)
+                shell.write(f"ended: {name}", None)
         if len(refused) == len(left):
             break
         left = list(refused)

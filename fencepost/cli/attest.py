@@ -10,10 +10,10 @@ import msgspec
 
 from fencepost import deprecated
 from fencepost.cli import output, run_text
-from fencepost.cli.client import Answer
 from fencepost.cli.parser import Commands, Parser, between, text_argument
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change, run_path
 from fencepost.cli.shell import OTHER_FORM, Shell, add_change
-from fencepost.cli.which_run import WHAT, run_path, run_to_change
+from fencepost.client.failover import Result
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Mistake, Uncertain
 from fencepost.models.common import MAX_ATTESTED
@@ -40,7 +40,7 @@ def add_attest(commands: Commands) -> None:
         "%(prog)s (RUN N [--row-revision R] | --worker W --incarnation I [--row RUN:N:R ...])"
         " --attester NAME --statement TEXT --evidence TEXT [--despite-evidence TEXT] [--config FILE] [--key K]"
     )
-    attest.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=WHAT)
+    attest.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=RUN_HELP)
     attest.add_argument("attempt", metavar="N", nargs="?", type=between(1, MAX_ATTEMPT), help="attempt number")
     add_statement(attest)
     attest.add_argument(
@@ -104,9 +104,9 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
     """Attest exactly what was read: the voter refuses other rows, and other revisions of them."""
-    attested = attestation(arguments, shell)
+    attested = _prepare(arguments, shell)
     if attested.attests:
-        shell.say("\n".join(f"attesting {output.cell(line)}" for line in attested.attests), None)
+        shell.write("\n".join(f"attesting {output.cell(line)}" for line in attested.attests), None)
     try:
         return shell.change(arguments, attested.path, attested.body)
     except Uncertain as lost:
@@ -156,7 +156,7 @@ class _Uncertain(msgspec.Struct):
     row_revision: int
 
 
-def attestation(arguments: Namespace, shell: Shell) -> Attestation:
+def _prepare(arguments: Namespace, shell: Shell) -> Attestation:
     """Return what is to be sent. Rows that were not given are read, and a person at a terminal confirms them.
 
     Raises:
@@ -166,14 +166,14 @@ def attestation(arguments: Namespace, shell: Shell) -> Attestation:
     one = (arguments.run, arguments.attempt)
     whole = (arguments.worker, arguments.incarnation)
     if None not in one and not any((*whole, arguments.rows)):
-        return _of_one(arguments, shell)
+        return _for_attempt(arguments, shell)
     if all(whole) and one == (None, None) and arguments.row_revision is None:
-        return _of_all(arguments, shell)
+        return _for_incarnation(arguments, shell)
     raise Mistake(_USAGE)
 
 
-def _of_one(arguments: Namespace, shell: Shell) -> Attestation:
-    run_id = run_to_change(arguments.run, arguments.key, shell)
+def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
+    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     row_revision = arguments.row_revision
     if row_revision is None:
         row = _attempt(run_id, arguments.attempt, shell)
@@ -196,7 +196,7 @@ def _of_one(arguments: Namespace, shell: Shell) -> Attestation:
     return Attestation("/v1/attest", msgspec.json.encode(body), (), read_now)
 
 
-def _of_all(arguments: Namespace, shell: Shell) -> Attestation:
+def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     attests: tuple[str, ...]
     if arguments.rows is None:
         rows = _rows(arguments.worker, arguments.incarnation, shell)
@@ -229,13 +229,15 @@ def _confirm(arguments: Namespace, shell: Shell, rows: Sequence[str], options: s
         Failure: the answer is no.
     """
     read_now = "; ".join(output.cell(row) for row in rows)
-    if shell.ask is None:
+    if shell.confirm is None:
         if shell.deprecated is None or not deprecated.may_bind_current_revision(arguments.despite):
             raise Mistake(
                 f"a row revision is required: {read_now}; once you have verified that the work stopped, add {options}"
             )
         shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))
-    elif not shell.ask("\n".join((*map(output.cell, rows), "Did you make sure that nothing of it is alive? [y/N]"))):
+    elif not shell.confirm(
+        "\n".join((*map(output.cell, rows), "Did you make sure that nothing of it is alive? [y/N]"))
+    ):
         raise Failure("nothing was attested")
 
 
@@ -255,7 +257,7 @@ def _rows(worker: str, incarnation: str, shell: Shell) -> Sequence[_Uncertain]:
     return rows
 
 
-def _read(answer: Answer, form: type[F], shell: Shell) -> F:
+def _read(answer: Result, form: type[F], shell: Shell) -> F:
     shell.warn_if_stale(answer)
     try:
         return msgspec.convert(answer.content, form)

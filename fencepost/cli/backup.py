@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.cli.parser import Commands, add_command, between
-from fencepost.cli.shell import Shell, add_client, add_forms
+from fencepost.cli.shell import Shell, add_client, add_output_options
 from fencepost.errors import Exit
 
 MOST_KEPT: Final = 10_000
@@ -20,19 +20,19 @@ def add_backup(commands: Commands) -> None:
     backup.add_argument("--from", dest="stopped", metavar="DIR", type=Path, help=stopped)
     kept = "keep only this cluster's newest N backups in the directory, including this one (default: keep all)"
     backup.add_argument("--keep", metavar="N", type=between(1, MOST_KEPT), help=kept)
-    add_forms(backup)
+    add_output_options(backup)
     actions = backup.add_subparsers(dest="action", metavar="ACTION")
     what = "Verify backup files and summarize their contents. Prints no secrets. Works offline."
     verify = add_command(actions, "verify", what)
     verify.set_defaults(do=_verify)
     verify.add_argument("files", metavar="FILE", nargs="+", type=Path, help="backup files")
-    add_forms(verify)
+    add_output_options(verify)
 
 
 def _take(arguments: Namespace, shell: Shell) -> Exit:
-    from fencepost.cli.backup_file import take  # noqa: PLC0415 - reading images takes a moment to load
+    from fencepost.cli.backup_file import create_backup  # noqa: PLC0415 - reading images takes a moment to load
 
-    return take(arguments, shell)
+    return create_backup(arguments, shell)
 
 
 def _verify(arguments: Namespace, shell: Shell) -> Exit:

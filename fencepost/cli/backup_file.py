@@ -16,9 +16,9 @@ from typing import IO, Any, Final
 
 import msgspec
 
-from fencepost.cli.client import Answer, Lost
 from fencepost.cli.output import Good, Part, Table
 from fencepost.cli.shell import Shell
+from fencepost.client.failover import ResponseLost, Result
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import Unsound
@@ -40,16 +40,18 @@ _ABANDONED_S: Final = 6 * 3600
 # ---- taking one
 
 
-def take(arguments: Namespace, shell: Shell) -> Exit:
+def create_backup(arguments: Namespace, shell: Shell) -> Exit:
     """Take a backup, and delete older ones; whatever fails once it is written is a warning."""
     folder: Path | None = arguments.into
     if folder is None:
         raise Mistake("say where it goes: --into DIR")
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
-        _sweep(folder, shell.now_ms() / 1000)
+        _delete_abandoned(folder, shell.now_ms() / 1000)
         path, origin, is_sound = (
-            _of_running(folder, shell) if arguments.stopped is None else _of_stopped(folder, arguments.stopped, shell)
+            _back_up_running(folder, shell)
+            if arguments.stopped is None
+            else _back_up_stopped(folder, arguments.stopped, shell)
         )
     except (Unsound, Unfit) as fault:
         raise Failure(f"no backup was written: {fault}") from fault
@@ -60,36 +62,36 @@ def take(arguments: Namespace, shell: Shell) -> Exit:
     done = {"file": str(path), "voter": origin.voter, "applied_index": origin.applied_index}
     said = Good(f"{path}: all that {origin.voter} had on record at {instant_text(origin.taken_ms)}, checked")
     try:
-        shell.show(arguments, Answer(done), lambda _: [said])
+        shell.show(arguments, Result(done), lambda _: [said])
     except Unwritten as fault:
         shell.warn(f"{path} is written, but {fault}")
     return Exit.DONE
 
 
-def _of_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
+def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
     """Ask a voter for a copy of its tables, write the backup, and tell the cluster of it; return whether it is up to date."""
     download = shell.client.download
     if download is None:
         raise Mistake("a backup goes into a file of whoever asks: say this in a shell")
     with NamedTemporaryFile(dir=folder, prefix=_BEGUN, suffix=_UNFINISHED) as copy:
-        answer = download("/v1/backup", partial(_keep_copy, folder, copy))
+        answer = download("/v1/backup", partial(_save_download, folder, copy))
         with closing(open_reader(Path(copy.name))) as db:
-            path, origin = _written(folder, db, answer.content.get("fencepost-voter", "a voter"), shell.now_ms())
+            path, origin = _write_backup(folder, db, answer.content.get("fencepost-voter", "a voter"), shell.now_ms())
     if answer.stale_index is not None:
         shell.warn(f"{origin.voter} knows of no leader: the backup holds what it had heard of until then")
     else:
-        _tell(shell, origin)
+        _record_backup(shell, origin)
     return path, origin, answer.stale_index is None
 
 
-def _of_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
+def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
     """Write the backup of a voter that does not run, also of one that cannot start; return whether nothing is wrong with it."""
     require_disk(data_dir)
     lock = FolderLock.take(data_dir)
     try:
         voter, tables = read_identity(data_dir).name, data_dir / checkpoint_db_schema.FILE_NAME
         with unchanged(tables) as db:
-            path, origin = _written(folder, db, voter, _newest_change_ms(db, shell.now_ms()))
+            path, origin = _write_backup(folder, db, voter, _newest_change_ms(db, shell.now_ms()))
         log, committed, doubt = data_dir / raft_db_schema.FILE_NAME, origin.applied_index + 1, None
         with suppress(Unfit), unchanged(log) as db:
             _, _, committed, _, doubt = raft_db_schema.read_raft_state(log, db)
@@ -106,7 +108,7 @@ def _of_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image
 
 def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
     """Return until when a stopped voter's tables know anything: its backup is as old as that, whenever it is taken."""
-    with suppress(sqlite3.Error):  # `_written` says what is wrong with them
+    with suppress(sqlite3.Error):  # `_write_backup` says what is wrong with them
         (changed_ms,) = db.execute("SELECT now_ms FROM head").fetchone()
         if not changed_ms:
             raise Unsound("this voter never had anything on record; take it from another one")
@@ -114,7 +116,7 @@ def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
     return now_ms
 
 
-def _keep_copy(folder: Path, copy: IO[bytes], headers: Mapping[str, str], pieces: Iterator[bytes]) -> None:
+def _save_download(folder: Path, copy: IO[bytes], headers: Mapping[str, str], pieces: Iterator[bytes]) -> None:
     """Write a voter's copy to this disk, if it has room for that and for the backup."""
     needed, free = 2 * int(headers.get("content-length", "0")) + LOW_BYTES, free_bytes_of(folder)()
     if free < needed:
@@ -128,16 +130,16 @@ def _keep_copy(folder: Path, copy: IO[bytes], headers: Mapping[str, str], pieces
         copy.write(piece)
     copy.flush()
     if headers.get("repr-digest") != f"sha-256=:{b64encode(digest.digest()).decode()}:":
-        raise Lost("the copy has changed on its way")
+        raise ResponseLost("the copy has changed on its way")
 
 
-def _written(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int) -> tuple[Path, image.Origin]:
+def _write_backup(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int) -> tuple[Path, image.Origin]:
     """Write the backup of a voter's tables: it gets its name once it is on disk, and was read back from there."""
     file = NamedTemporaryFile(dir=folder, prefix=_BEGUN, suffix=_UNFINISHED, delete=False)  # noqa: SIM115 -- closed below
     unfinished = Path(file.name)
     try:
         with file:
-            _demand_whole(db)
+            _check_integrity(db)
             origin = image.write(db, file, voter=voter, taken_ms=now_ms)
             file.flush()
             os.fsync(file.fileno())
@@ -155,7 +157,7 @@ def _written(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int) -> t
     return path, origin
 
 
-def _demand_whole(db: sqlite3.Connection) -> None:
+def _check_integrity(db: sqlite3.Connection) -> None:
     """Raise Unsound if the tables are damaged: a backup of those must not take the place of a good one."""
     with suppress(sqlite3.Error):
         if db.execute("PRAGMA quick_check(1)").fetchone() == ("ok",):
@@ -163,7 +165,7 @@ def _demand_whole(db: sqlite3.Connection) -> None:
     raise Unsound("this voter's tables are damaged on its disk; take it from another one, and replace this one's disk")
 
 
-def _tell(shell: Shell, origin: image.Origin) -> None:
+def _record_backup(shell: Shell, origin: image.Origin) -> None:
     """Let the cluster know, so that `status` and alerts can tell how old the newest backup is."""
     body = msgspec.json.encode(BackupBody(origin.voter, origin.applied_index))
     try:
@@ -193,7 +195,7 @@ def _stamp(ms: int) -> str:
     return f"{datetime.fromtimestamp(ms // 1000, UTC):%Y%m%dT%H%M%S}.{ms % 1000:03}Z"
 
 
-def _sweep(folder: Path, now_s: float) -> None:
+def _delete_abandoned(folder: Path, now_s: float) -> None:
     """Delete what killed processes have left unfinished."""
     for each in folder.glob(f"{_BEGUN}*{_UNFINISHED}"):
         with suppress(OSError):  # another process has finished it, or swept too
@@ -210,7 +212,7 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
     for path in arguments.files:
         try:
             with path.open("rb") as file:
-                found.append({"file": str(path), **contents(file)})
+                found.append({"file": str(path), **summarize(file)})
         except (KeyError, ValueError, TypeError, OverflowError):
             faults.append(f"{path} is whole, but this version cannot list it; use the one that wrote it")
         except Unsound as fault:
@@ -218,7 +220,7 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
         except OSError as fault:
             faults.append(f"{path} cannot be read: {fault.strerror}")
     if found:
-        shell.show(arguments, Answer(found), lambda backups: [part for each in backups for part in listed(each)])
+        shell.show(arguments, Result(found), lambda backups: [part for each in backups for part in _summary_page(each)])
     for line in faults[:-1]:
         shell.warn(line)
     if faults:
@@ -226,7 +228,7 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
     return Exit.DONE
 
 
-def contents(backup: IO[bytes]) -> dict[str, Any]:
+def summarize(backup: IO[bytes]) -> dict[str, Any]:
     """Return what a whole backup holds, without anything that people wrote into it but names.
 
     Raises:
@@ -253,7 +255,7 @@ def contents(backup: IO[bytes]) -> dict[str, Any]:
     return found
 
 
-def listed(answer: Mapping[str, Any]) -> Sequence[Part]:
+def _summary_page(answer: Mapping[str, Any]) -> Sequence[Part]:
     """Return what a backup holds, for a person."""
     by_namespace: dict[str, int] = {}
     for name in answer["schedules"]:

@@ -7,10 +7,19 @@ from typing import Final
 import msgspec
 
 from fencepost.cli import schedule_text
-from fencepost.cli.logs import await_answer, await_end, ended_attempts
+from fencepost.cli.logs import finished_attempts, wait_for_first_attempt, wait_for_run
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
-from fencepost.cli.shell import Do, Shell, add_change, add_forms, add_read, add_span, instant, schedule_name
-from fencepost.cli.which_run import WHAT, run_to_change
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
+from fencepost.cli.shell import (
+    Handler,
+    Shell,
+    add_change,
+    add_output_options,
+    add_read,
+    add_time_range,
+    schedule_name,
+    time_argument,
+)
 from fencepost.errors import Exit, Mistake
 from fencepost.models.requests import (
     BackfillBody,
@@ -51,10 +60,10 @@ def add_changes(commands: Commands) -> None:
     cancel = add_change(
         commands, "cancel", "Cancel a run. It stays Cancelling until the work is confirmed stopped.", _cancel
     )
-    cancel.add_argument("run", metavar="RUN", type=text_argument, help=WHAT)
+    cancel.add_argument("run", metavar="RUN", type=text_argument, help=RUN_HELP)
     what = "Start a new attempt of a finished run. Keeps the scheduled time and idempotency key."
     rerun = add_change(commands, "rerun", what, _rerun)
-    rerun.add_argument("run", metavar="RUN", type=text_argument, help=WHAT)
+    rerun.add_argument("run", metavar="RUN", type=text_argument, help=RUN_HELP)
     rerun.add_argument("--succeeded", action="store_true", help="allow rerunning a run that succeeded")
     rerun.add_argument(
         "--force", action="store_true", help="allow rerunning a run whose result was restored from a backup"
@@ -106,7 +115,7 @@ def _test_rule(arguments: Namespace, shell: Shell) -> Exit:
     body = msgspec.json.encode(ManualBody(name.namespace, name.name))
     pause = _pause(arguments, shell)
     done, answer = shell.changed(arguments, "/v1/trigger", body)
-    return done if pause is None or done is not Exit.DONE else await_answer(answer["run_id"], shell, pause)
+    return done if pause is None or done is not Exit.DONE else wait_for_first_attempt(answer["run_id"], shell, pause)
 
 
 def _endpoint(arguments: Namespace, shell: Shell) -> Exit:
@@ -115,7 +124,7 @@ def _endpoint(arguments: Namespace, shell: Shell) -> Exit:
     return shell.change(arguments, f"/v1/endpoints/{arguments.action}", body)
 
 
-def _of_schedule(commands: Commands, name: str, what: str, do: Do) -> Parser:
+def _of_schedule(commands: Commands, name: str, what: str, do: Handler) -> Parser:
     command = add_change(commands, name, what, do)
     command.add_argument("schedule", metavar="NS/NAME", help="schedule name")
     return command
@@ -135,14 +144,14 @@ def _pause(arguments: Namespace, shell: Shell) -> Callable[[float], None] | None
     Raises:
         Mistake: nothing can be waited for here. Call it before the change, which is not made then.
     """
-    if arguments.wait and shell.pause is None:
+    if arguments.wait and shell.sleep is None:
         raise Mistake("--wait is for a shell")
-    return shell.pause if arguments.wait else None
+    return shell.sleep if arguments.wait else None
 
 
 def _awaited(run_id: str, shell: Shell, pause: Callable[[float], None], shown: Collection[int] = ()) -> Exit:
     try:
-        return await_end(run_id, shell, pause, shown)
+        return wait_for_run(run_id, shell, pause, shown)
     except KeyboardInterrupt:
         shell.warn(f"the run goes on; `fencepost cancel {run_id}` stops it")
         raise
@@ -156,7 +165,7 @@ def _enable(arguments: Namespace, shell: Shell) -> Exit:
 
 def _disable(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
-    until = None if arguments.until is None else instant(arguments.until, "--until")
+    until = None if arguments.until is None else time_argument(arguments.until, "--until")
     return shell.change(arguments, "/v1/disable", msgspec.json.encode(DisableBody(name.namespace, name.name, until)))
 
 
@@ -172,7 +181,7 @@ def _add_backfill(commands: Commands) -> None:
         "Run past occurrences that never launched. Keeps their scheduled times and idempotency keys.",
         _backfill,
     )
-    add_span(backfill)
+    add_time_range(backfill)
     what = "also run skipped occurrences; excluded and shadow ones are left alone"
     backfill.add_argument("--include-skipped", action="store_true", help=what)
     what = "also run occurrences that MAY ALREADY HAVE RUN: pruned, before a restore, or served by an earlier trigger"
@@ -180,7 +189,7 @@ def _add_backfill(commands: Commands) -> None:
     backfill.add_argument(
         "--dry-run", action="store_true", help="show the effect on each occurrence without changing anything"
     )
-    add_forms(backfill, " (with --dry-run)")
+    add_output_options(backfill, " (with --dry-run)")
 
 
 def _backfill(arguments: Namespace, shell: Shell) -> Exit:
@@ -189,8 +198,8 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
         BackfillBody(
             namespace=name.namespace,
             name=name.name,
-            first=instant(arguments.first, "--from"),
-            last=instant(arguments.last, "--to"),
+            first=time_argument(arguments.first, "--from"),
+            last=time_argument(arguments.last, "--to"),
             dry_run=arguments.dry_run,
             include_skipped=arguments.include_skipped,
             force=arguments.force,
@@ -202,15 +211,15 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _cancel(arguments: Namespace, shell: Shell) -> Exit:
-    run_id = run_to_change(arguments.run, arguments.key, shell)
+    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     return shell.change(arguments, "/v1/cancel", msgspec.json.encode(CancelBody(run_id)))
 
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
-    run_id = run_to_change(arguments.run, arguments.key, shell)
+    run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
     pause = _pause(arguments, shell)
-    before = () if pause is None else ended_attempts(run_id, shell)
+    before = () if pause is None else finished_attempts(run_id, shell)
     done, _ = shell.changed(arguments, "/v1/rerun", msgspec.json.encode(body), aside=arguments.wait)
     return done if pause is None else _awaited(run_id, shell, pause, before)
 
@@ -218,14 +227,14 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
 def _add_redeliver(commands: Commands) -> None:
     what = "Send webhooks again. Keeps their scheduled times and idempotency keys, and restarts the deadline."
     redeliver = add_change(commands, "redeliver", what, _redeliver)
-    redeliver.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=f"a finished delivery: {WHAT}")
+    redeliver.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=f"a finished delivery: {RUN_HELP}")
     redeliver.add_argument(
         "--endpoint", metavar="NS/NAME", help="redeliver this endpoint's failed and missed deliveries; requires --since"
     )
     redeliver.add_argument("--since", metavar="ISO", help="earliest scheduled time (UTC unless it has an offset)")
     redeliver.add_argument("--delivered", action="store_true", help="include successful deliveries")
     redeliver.add_argument("--dry-run", action="store_true", help="count the deliveries without sending them")
-    add_forms(redeliver, " (with --dry-run)")
+    add_output_options(redeliver, " (with --dry-run)")
 
 
 def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
@@ -237,9 +246,9 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
     endpoint = None if arguments.endpoint is None else schedule_name(arguments.endpoint, "endpoint")
     body = msgspec.json.encode(
         RedeliverBody(
-            run_id=None if arguments.run is None else run_to_change(arguments.run, arguments.key, shell),
+            run_id=None if arguments.run is None else resolve_run_for_change(arguments.run, arguments.key, shell),
             endpoint=None if endpoint is None else f"{endpoint.namespace}/{endpoint.name}",
-            since=None if arguments.since is None else instant(arguments.since, "--since"),
+            since=None if arguments.since is None else time_argument(arguments.since, "--since"),
             delivered=arguments.delivered,
             dry_run=arguments.dry_run,
         )

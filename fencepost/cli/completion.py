@@ -23,15 +23,15 @@ _NAMES: Final = {
 
 def script(top: Parser, shell: str) -> str:
     """Return the script for a shell."""
-    _name_what_completes(top)
+    _attach_completers(top)
     return str(shtab.complete(top, shell=shell)).rstrip("\n")
 
 
-def _name_what_completes(parser: Parser) -> None:
+def _attach_completers(parser: Parser) -> None:
     for action in parser.arguments:
         if action.type is Path:
             action.complete = shtab.DIRECTORY if action.metavar == "DIR" else shtab.FILE  # type: ignore[attr-defined]
         elif "NS/NAME" in str(action.metavar):
             action.complete = _NAMES  # type: ignore[attr-defined]
     for below in parser.commands:
-        _name_what_completes(below)
+        _attach_completers(below)

@@ -117,7 +117,7 @@ def _invite(arguments: Namespace, shell: Shell, path: str, body_with: Any) -> Ex
     where = "the new host" if done["role"] == "worker" else "the host of a voter"
     shell.warn(f"on {where}, `fencepost join DIR` asks for the line below; it works once, until {done['until']}")
     try:
-        shell.say(invitation.line(), done)
+        shell.write(invitation.line(), done)
     except (Unwritten, KeyboardInterrupt) as fault:
         shell.warn(f"done, but the invitation is lost; repeat with --key {key}: {str(fault) or 'interrupted'}")
         return Exit.REFUSED
@@ -131,7 +131,7 @@ def _revoke(arguments: Namespace, shell: Shell) -> Exit:
     outcome, done = shell.changed(arguments, "/v1/credentials/revoke", msgspec.json.encode(body))
     for name in done.get("let_in", ()):
         what = f"{name} came in through {arguments.name}, and goes on"
-        if arguments.yes or shell.ask is None or not shell.ask(f"{what}. Revoke it, too? [y/N]"):
+        if arguments.yes or shell.confirm is None or not shell.confirm(f"{what}. Revoke it, too? [y/N]"):
             shell.warn(f"{what}; `fencepost credential revoke {name}` ends it")
         else:
             outcome = _revoke(Namespace(**{**vars(arguments), "name": name, "key": None}), shell)
@@ -150,10 +150,10 @@ def _confirm(name: str, shell: Shell) -> None:
     if not count:
         return
     what = f"{name} has {count} open attempt{'s' if count > 1 else ''}: what runs goes on there, and nobody hears how it ends"
-    if shell.ask is None:
+    if shell.confirm is None:
         raise Mistake(f"{what}; `fencepost drain {name}` empties it first, --yes revokes it all the same")
     then = "It will be Unknown, and wait for a human. `fencepost drain` empties a worker first. Revoke it now? [y/N]"
-    if not shell.ask(f"{what}.\n{then}"):
+    if not shell.confirm(f"{what}.\n{then}"):
         raise Failure("nothing was changed")
 
 

@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli.client import Client
 from fencepost.cli.output import Bad, Good, Part, cell
+from fencepost.client.sync import Client
 from fencepost.errors import Failure
 from fencepost.models.requests import ApplyBody, EndpointBody, ScheduleBody
 from fencepost.runner.management.definitions.schedule import spec_of

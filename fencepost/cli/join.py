@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.cli.client import Patience, over_http
+from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config import join
 from fencepost.config.files import ClientConfig
 from fencepost.config.invitation import Invitation
@@ -19,7 +19,7 @@ from fencepost.models.requests import JoinBody
 TRIES: Final = 3
 
 
-class Unjoined(Uncertain):
+class JoinUncertain(Uncertain):
     """No voter said whether the credential was taken up."""
 
     def repeat_with(self) -> str:
@@ -27,7 +27,7 @@ class Unjoined(Uncertain):
         return "the same invitation"
 
 
-def _encrypted(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
+def _prepare_tls(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
     """Return a fresh key, the request for its certificate, and a context that trusts the cluster's hosts alone.
 
     Raises:
@@ -44,19 +44,19 @@ def _encrypted(ca: str) -> tuple[bytes, str, ssl.SSLContext]:
     return key, request.decode("ascii"), trusting
 
 
-def joined(
+def redeem_invitation(
     folder: Path,
     invitation: Invitation,
-    patience: Patience,
+    patience: RetryPolicy,
     fresh_key: Callable[[], str],
     token_hex: Callable[[int], str],
 ) -> str:
     """Join, and return what to do next, for a person; raises as `fencepost.config.join.join`."""
     config = ClientConfig(management_urls=tuple(invitation.admission_urls), token=invitation.secret.encode("ascii"))
-    key, request, trusting = (b"", None, None) if invitation.ca is None else _encrypted(invitation.ca)
+    key, request, trusting = (b"", None, None) if invitation.ca is None else _prepare_tls(invitation.ca)
     if invitation.role != "worker":
         request = None  # people call their own host alone
-    client = over_http(config, patience, trusting)
+    client = http_client(config, patience, trusting)
 
     def take_up(digest: str) -> str | None:
         """Say it again while the answer is lost: the same value is taken up once."""
@@ -70,7 +70,7 @@ def joined(
                 raise Failure(words) from fault
             except Uncertain as fault:
                 if not left:
-                    raise Unjoined(fault.key, str(fault)) from fault
+                    raise JoinUncertain(fault.key, str(fault)) from fault
             else:
                 return None if request is None else answer["certificate"] + key.decode("ascii")
         raise AssertionError("the last try returns or raises")

@@ -52,7 +52,7 @@ class _OneSecret(SecretFiles):
 
 
 def _listen(arguments: Namespace, shell: Shell) -> Exit:
-    if shell.pause is None or arguments.json:
+    if shell.sleep is None or arguments.json:
         raise Mistake("`webhook listen` is for a shell, and for text")
     if not arguments.forward_to.startswith(("http://", "https://")):
         raise Mistake("--forward-to takes an address that begins with http:// or https://")
@@ -69,16 +69,16 @@ def _listen(arguments: Namespace, shell: Shell) -> Exit:
 
 def _follow(shell: Shell, query: dict[str, str], url: str) -> None:
     """Look for new runs until interrupted."""
-    assert shell.pause is not None, "it was looked at before"
+    assert shell.sleep is not None, "it was looked at before"
     seen = {run["run_id"] for run in _runs(shell, query)}
     secret = _OneSecret()
-    shell.say(f"copies go to {url}, signed with {secret.text} (Ctrl-C ends this)", None)
+    shell.write(f"copies go to {url}, signed with {secret.text} (Ctrl-C ends this)", None)
     while True:
         for run in reversed(_runs(shell, query)):
             if run["run_id"] not in seen:
                 seen.add(run["run_id"])
                 _copy(shell, run, url, secret)
-        shell.pause(LOOK_S)
+        shell.sleep(LOOK_S)
 
 
 def _runs(shell: Shell, query: dict[str, str]) -> list[dict[str, Any]]:
@@ -102,7 +102,7 @@ def _copy(shell: Shell, run: dict[str, Any], url: str, secret: SecretFiles) -> N
         request = request_of(claim, secret, now_ms=shell.now_ms())
     except Refused as refused:
         raise Mistake(f"--forward-to: {refused}") from None
-    shell.say(f"{at}  {name}  {_answer(request)}", None)
+    shell.write(f"{at}  {name}  {_answer(request)}", None)
 
 
 def _answer(request: Request) -> str:

@@ -15,7 +15,7 @@ from rich.live import Live
 from rich.text import Text
 
 from fencepost.cli.terminal import Terminal
-from fencepost.cli.top import Picture, screen
+from fencepost.cli.top import Snapshot, screen
 from fencepost.errors import Failure
 
 LOOK_S: Final = 2.0  # between two pictures
@@ -27,10 +27,10 @@ AROUND: Final = 12  # lines that are not rows of lists, as a rule
 class _Watcher:
     """Takes one picture after the other in a thread of its own."""
 
-    def __init__(self, look: Callable[[], Picture]) -> None:
+    def __init__(self, look: Callable[[], Snapshot]) -> None:
         self._look = look
         self._ended = Event()
-        self.picture: Picture | None = None
+        self.picture: Snapshot | None = None
         self.trouble: str | None = None
 
     def run(self) -> None:
@@ -45,7 +45,7 @@ class _Watcher:
         self._ended.set()
 
 
-def watch(look: Callable[[], Picture], now_ms: Callable[[], int], *, local: bool) -> None:
+def watch(look: Callable[[], Snapshot], now_ms: Callable[[], int], *, local: bool) -> None:
     """Show pictures until q or Ctrl-C; the terminal is as it was before then.
 
     Args:

@@ -10,11 +10,11 @@ from textwrap import shorten
 from types import MappingProxyType
 from typing import Any, Final
 
-from fencepost.cli.client import Answer
 from fencepost.cli.output import cell
 from fencepost.cli.parser import Commands, between, text_argument
+from fencepost.cli.run_lookup import resolve_run_id, run_path
 from fencepost.cli.shell import OTHER_FORM, Shell, add_read, schedule_name
-from fencepost.cli.which_run import run_id, run_path
+from fencepost.client.failover import Result
 from fencepost.errors import Exit, Failure, Mistake, NotYetKnown, Unanswered
 from fencepost.models.requests import MAX_ATTEMPT
 
@@ -41,13 +41,13 @@ def add_logs(commands: Commands) -> None:
     )
 
 
-def ended_attempts(run_id: str, shell: Shell) -> Collection[int]:
+def finished_attempts(run_id: str, shell: Shell) -> Collection[int]:
     """Return the attempts of a run that have ended."""
     attempts = shell.client.read(run_path(run_id)).content["attempts"]
     return [each["n"] for each in attempts if each["ended_at"] is not None]
 
 
-def await_end(run_id: str, shell: Shell, pause: Callable[[float], None], earlier: Collection[int] = ()) -> Exit:
+def wait_for_run(run_id: str, shell: Shell, pause: Callable[[float], None], earlier: Collection[int] = ()) -> Exit:
     """Show what a run's command writes until it has ended, then how; success is `Exit.DONE`.
 
     Args:
@@ -74,13 +74,13 @@ def await_end(run_id: str, shell: Shell, pause: Callable[[float], None], earlier
     last = run["attempts"][-1] if run["attempts"] else {}
     is_whole = _wrote(streams) and not are_open
     if last.get("tail") and not is_whole:  # why it was not started, what a task raised, how an endpoint answered
-        shell.say_error("\n".join(map(cell, last["tail"].splitlines())))
+        shell.write_error("\n".join(map(cell, last["tail"].splitlines())))
     how = f", {code}" if (code := _code(last)) else ""
     shell.warn(f"{run['state']}{how}; `fencepost show {run_id}` has the rest")
     return Exit.DONE if run["state"] == "Succeeded" else Exit.REFUSED
 
 
-def await_answer(run_id: str, shell: Shell, pause: Callable[[float], None]) -> Exit:
+def wait_for_first_attempt(run_id: str, shell: Shell, pause: Callable[[float], None]) -> Exit:
     """Wait until a first attempt has ended, and say how: a webhook that failed is tried again for hours."""
     waiting = _Waiting(shell)
     while True:
@@ -164,17 +164,17 @@ def _begun(run_id: str, shell: Shell, pause: Callable[[float], None]) -> dict[st
 
 
 def _logs(arguments: Namespace, shell: Shell) -> Exit:
-    if arguments.follow and (shell.pause is None or arguments.json):
+    if arguments.follow and (shell.sleep is None or arguments.json):
         raise Mistake("--follow is for a shell, and for text")
     if "/" in arguments.run:
         arguments.run = _newest(shell, arguments.run)
-    arguments.run = run_id(arguments.run, shell)
+    arguments.run = resolve_run_id(arguments.run, shell)
     attempt = _Attempt(shell, arguments.run, arguments.attempt)
-    streams = [_Stream(attempt, name, attempt.say) for name in STREAMS if getattr(arguments, name)]
+    streams = [_Stream(attempt, name, attempt.write) for name in STREAMS if getattr(arguments, name)]
     if len(streams) != 1:
         streams = _both(attempt)
-    if arguments.follow and shell.pause is not None:
-        _follow([*streams], shell.pause)
+    if arguments.follow and shell.sleep is not None:
+        _follow([*streams], shell.sleep)
     else:
         for each in streams:
             while each.look():
@@ -194,9 +194,9 @@ class _Attempt:
     run_id: str
     n: int | None
 
-    def say(self, text: str) -> None:
+    def write(self, text: str) -> None:
         """Show a text on standard output."""
-        self.shell.say(text, None)
+        self.shell.write(text, None)
 
 
 @dataclass(slots=True)
@@ -212,7 +212,7 @@ class _Stream:
 
     attempt: _Attempt
     name: str
-    say: Callable[[str], None]
+    write: Callable[[str], None]
     piece: dict[str, Any] = field(default_factory=lambda: {"next": 0})
     text: str = ""
     _decoder: IncrementalDecoder = field(default_factory=lambda: _LINES(errors="replace"))
@@ -243,18 +243,18 @@ class _Stream:
         lines, newline, rest = self.text.rpartition("\n")
         if newline:
             self.text = rest
-            self.say(lines)
+            self.write(lines)
 
     def show_rest(self) -> None:
         """Show what was not shown."""
         if self.text:
-            self.say(self.text.removesuffix("\n"))
+            self.write(self.text.removesuffix("\n"))
         self.text = ""
 
 
 def _both(attempt: _Attempt) -> list[_Stream]:
     """Return both streams of an attempt, each shown where it was written to: a pipe gets the output alone."""
-    return [_Stream(attempt, "stdout", attempt.say), _Stream(attempt, "stderr", attempt.shell.say_error)]
+    return [_Stream(attempt, "stdout", attempt.write), _Stream(attempt, "stderr", attempt.shell.write_error)]
 
 
 def _follow(are_open: list[_Stream], pause: Callable[[float], None]) -> None:
@@ -298,7 +298,7 @@ def _ended(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) 
     if arguments.json:
         form = {key: streams[0].piece[key] for key in ("run_id", "attempt", "worker")}
         texts = {each.name: each.text for each in streams}
-        return attempt.shell.show(arguments, Answer(form | {"may_grow": may_grow} | texts), str)
+        return attempt.shell.show(arguments, Result(form | {"may_grow": may_grow} | texts), str)
     for each in streams:
         each.show_rest()
     if not _wrote(streams):

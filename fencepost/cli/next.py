@@ -24,7 +24,7 @@ def is_schedule(what: str) -> bool:
     return "/" in what and not what.startswith("@") and len(what.split()) == 1
 
 
-def timing(
+def parse_timing(
     expression: str, timezone: str, *, dst_gap: str = "next", dst_fold: str = "first", exclude: Sequence[str] = ()
 ) -> Timing:
     """Return the timing that the arguments of `next` describe.
@@ -40,7 +40,7 @@ def timing(
     return found
 
 
-def following(when: Timing, after_ms: int, count: int) -> list[Row]:
+def next_occurrences(when: Timing, after_ms: int, count: int) -> list[Row]:
     """Return the next instants strictly after one that run, as `{at, local, rule}`.
 
     Raises:
@@ -53,7 +53,7 @@ def following(when: Timing, after_ms: int, count: int) -> list[Row]:
     return rows
 
 
-def explained(when: Timing, after_ms: int, count: int) -> list[Row]:
+def explain_occurrences(when: Timing, after_ms: int, count: int) -> list[Row]:
     """Return the next planned instants strictly after one, with those that are skipped; `because` gives the reason."""
     return [to_builtins(form) for form in islice(next_instants.explained(when, after_ms), count)]
 
@@ -66,7 +66,7 @@ def _as_mistake() -> Iterator[None]:
         raise Mistake(str(fault)) from fault
 
 
-def instant_ms(text: str, option: str) -> int:
+def parse_time_ms(text: str, option: str) -> int:
     """Return an ISO 8601 instant in milliseconds since the epoch; UTC unless it says otherwise.
 
     Args:

@@ -14,11 +14,11 @@ from typing import Final, TypeAlias
 
 from fencepost.runner.checkpoint.records import RunState
 
-_INSTANT: Final = re.compile(r"`[^`]*`|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
+_TIMESTAMP: Final = re.compile(r"`[^`]*`|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 """An instant as voters write it, wherever it stands in a text; or a command, in which it has to stay so."""
 
 
-class Near(str):
+class RelativeTime(str):
     """An instant of which a person wants to know how far away it is."""
 
     __slots__ = ()
@@ -30,7 +30,7 @@ class Bad(str):
     __slots__ = ()
 
 
-class Waits(str):
+class Warn(str):
     """What waits for something."""
 
     __slots__ = ()
@@ -48,7 +48,7 @@ class Verbatim(str):
     __slots__ = ()
 
 
-class Ready(str):
+class ShellCommand(str):
     """A command to copy; where it does not fit, it goes on in the next line as a shell takes it."""
 
     __slots__ = ()
@@ -74,14 +74,14 @@ Part: TypeAlias = str | Table
 """A `str` of no kind above is a line of prose; an empty one stands between paragraphs."""
 Page: TypeAlias = str | Sequence[Part]
 """All that a command tells; a `str` is a text that is shown as it is."""
-Draw: TypeAlias = Callable[[Page, bool], str]
+Render: TypeAlias = Callable[[Page, bool], str]
 """Writes a page; the second argument asks for local time in the place of UTC."""
 
-_OF_STATE: Final[dict[str, type[str]]] = {
+_STATE_STYLES: Final[dict[str, type[str]]] = {
     RunState.SUCCEEDED.value: Good,
     RunState.ACTIVE.value: Good,
-    RunState.PENDING.value: Waits,
-    RunState.CANCELLING.value: Waits,
+    RunState.PENDING.value: Warn,
+    RunState.CANCELLING.value: Warn,
     RunState.FAILED.value: Bad,
     RunState.UNKNOWN.value: Bad,
 }
@@ -89,7 +89,7 @@ _OF_STATE: Final[dict[str, type[str]]] = {
 
 def state(text: str, *, stuck: bool = False) -> str:
     """Return a state as good, waiting or bad; `stuck` says that it ends only if a human does something."""
-    return (Bad if stuck else _OF_STATE.get(text, str))(text)
+    return (Bad if stuck else _STATE_STYLES.get(text, str))(text)
 
 
 def as_json(answer: object) -> str:
@@ -97,7 +97,7 @@ def as_json(answer: object) -> str:
     return json.dumps(answer, indent=2)
 
 
-def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- as `Draw` says
+def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- as `Render` says
     """Return a page for a pipe."""
     return page if isinstance(page, str) else "\n".join(_plain(part, local=local) for part in page)
 
@@ -115,18 +115,18 @@ def _plain(part: Part, *, local: bool) -> str:
 
 
 def _in_local_time(text: str) -> str:
-    return retold(text, lambda at: at.astimezone().isoformat())
+    return replace_timestamps(text, lambda at: at.astimezone().isoformat())
 
 
-def retold(text: str, tell: Callable[[datetime], str]) -> str:
+def replace_timestamps(text: str, tell: Callable[[datetime], str]) -> str:
     """Return a text with each instant told in another way; commands in backticks stay as they are."""
 
     def told(found: re.Match[str]) -> str:
         with suppress(ValueError, OverflowError):  # what others wrote may only look like an instant
-            return found[0] if found[0][0] == "`" else tell(moment(found[0]))
+            return found[0] if found[0][0] == "`" else tell(parse_time(found[0]))
         return found[0]
 
-    return _INSTANT.sub(told, text)
+    return _TIMESTAMP.sub(told, text)
 
 
 def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -135,7 +135,7 @@ def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
     return ["  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True)).rstrip() for row in rows]
 
 
-def moment(text: str) -> datetime:
+def parse_time(text: str) -> datetime:
     """Return the instant that a voter wrote."""
     return datetime.fromisoformat(text).astimezone(UTC)
 
@@ -156,7 +156,7 @@ def printable(text: str) -> str:
     return "".join(letter if letter.isprintable() else "\N{REPLACEMENT CHARACTER}" for letter in text)
 
 
-def length_text(length_s: float) -> str:
+def format_duration(length_s: float) -> str:
     """Return a length of time as people say it: `0.3 s`, `42 s`, `3 m 20 s`, `5 h 12 m`, `3 d 4 h`."""
     whole_s = round(length_s)
     for size_s, unit, part_s, part in ((86_400, "d", 3_600, "h"), (3_600, "h", 60, "m"), (60, "m", 1, "s")):

@@ -10,7 +10,7 @@ from fencepost.config.nearest import quoted, suggestion
 from fencepost.errors import Mistake
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
-OTHERS_SAY: Final = MappingProxyType(
+SYNONYMS: Final = MappingProxyType(
     {
         "kill": "cancel",
         "pause": "disable",
@@ -30,7 +30,7 @@ class Help(Exception):  # it ends a command, and nothing is wrong
     """The command line asks for help; the message is the help."""
 
 
-class _Once(argparse.Action):
+class _StoreOnce(argparse.Action):
     """Stores an option's value, and refuses a second one: two readers would believe different ones."""
 
     def __call__(
@@ -52,7 +52,7 @@ class Parser(argparse.ArgumentParser):
 
     def __init__(self, **settings: Any) -> None:  # noqa: ANN401  # argparse's own
         super().__init__(**settings)
-        self.register("action", None, _Once)
+        self.register("action", None, _StoreOnce)
         self.examples: Sequence[str] = ()
 
     def format_help(self) -> str:
@@ -69,7 +69,7 @@ class Parser(argparse.ArgumentParser):
         if action.choices is not None and value not in action.choices:
             what = "command" if isinstance(action.choices, dict) else action.dest
             word, known = str(value), list(map(str, action.choices))
-            meant = OTHERS_SAY.get(word)
+            meant = SYNONYMS.get(word)
             hint = f"did you mean {quoted(meant)}?" if meant in known else suggestion(word, known)
             self.error(f"{quoted(word)} is no {what}; {hint}")
 
@@ -96,7 +96,7 @@ class Parser(argparse.ArgumentParser):
         del file
         raise Help(self.format_help().rstrip())
 
-    def understood(self, words: Sequence[str]) -> argparse.Namespace:
+    def parse_words(self, words: Sequence[str]) -> argparse.Namespace:
         """Return the arguments that words mean; `help COMMAND` is `COMMAND --help`.
 
         Raises:
@@ -157,7 +157,7 @@ class Parser(argparse.ArgumentParser):
         metavar = str(action.metavar or "")
         told = ": ".join(part for part in (metavar if len(metavar) > 1 else "", action.help) if part)
         value: dict[str, Any] = {"type": "string"}
-        if isinstance(action.type, WholeNumber):
+        if isinstance(action.type, IntegerRange):
             value = {"type": "integer", "minimum": action.type.low, "maximum": action.type.high}
         elif action.nargs == 0:
             value = {"type": "boolean"}
@@ -192,7 +192,7 @@ def summary(description: str) -> str:
 
 
 @dataclass(frozen=True, slots=True)
-class WholeNumber:
+class IntegerRange:
     """What argparse takes for the type of a whole number in a range, both ends included."""
 
     low: int
@@ -206,7 +206,7 @@ class WholeNumber:
         return int(text)
 
 
-between: Final = WholeNumber
+between: Final = IntegerRange
 
 
 def text_argument(text: str) -> str:

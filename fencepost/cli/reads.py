@@ -7,11 +7,12 @@ from functools import partial
 from typing import Final, get_args
 
 from fencepost.cli import run_text, schedule_text, status_text
-from fencepost.cli.client import Answer, Client
-from fencepost.cli.next import explained, following, instant_ms, is_schedule, timing
+from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_time_ms, parse_timing
 from fencepost.cli.parser import Commands, between, text_argument
-from fencepost.cli.shell import Shell, add_read, instant, schedule_name, told
-from fencepost.cli.which_run import WHAT, run_id, run_path
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id, run_path
+from fencepost.cli.shell import Shell, add_read, schedule_name, time_argument, told
+from fencepost.client.failover import Result
+from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
 from fencepost.models.common import Fold, Gap
@@ -42,7 +43,7 @@ def add_reads(commands: Commands) -> None:
         "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
     )
     events = add_read(commands, "events", "Show the audit log, newest first.", _events)
-    events.add_argument("--run", metavar="RUN", type=text_argument, help=f"show only this run: {WHAT}")
+    events.add_argument("--run", metavar="RUN", type=text_argument, help=f"show only this run: {RUN_HELP}")
     what = "List undelivered webhooks and their last responses."
     deliveries = add_read(commands, "deliveries", what, _deliveries)
     deliveries.add_argument("--endpoint", metavar="NS/NAME", help="show only this endpoint")
@@ -93,7 +94,7 @@ def _status(arguments: Namespace, shell: Shell) -> Exit:
     return shell.show(arguments, whole_status(shell.client), status_text.status)
 
 
-def whole_status(client: Client) -> Answer:
+def whole_status(client: Client) -> Result:
     """Return what one voter says, with what only the owner hears of the workers."""
     answer = client.read("/v1/status")
     content = answer.content
@@ -140,7 +141,7 @@ def _deliveries(arguments: Namespace, shell: Shell) -> Exit:
 def _events(arguments: Namespace, shell: Shell) -> Exit:
     query = {"limit": str(arguments.limit)}
     if arguments.run is not None:
-        query["run_id"] = run_id(arguments.run, shell)
+        query["run_id"] = resolve_run_id(arguments.run, shell)
     return shell.show_page(arguments, "/v1/events", query, run_text.events)
 
 
@@ -178,7 +179,7 @@ def since(text: str, now_ms: int, option: str) -> str:
     try:
         return instant_text(now_ms - milliseconds(text))
     except BadDuration:
-        return instant(text, option)
+        return time_argument(text, option)
 
 
 def _unknown(arguments: Namespace, shell: Shell) -> Exit:
@@ -195,7 +196,7 @@ def _why(arguments: Namespace, shell: Shell) -> Exit:
     query = {"namespace": name.namespace, "name": name.name}
     if arguments.first is not None:
         query["from"] = since(arguments.first, now_ms, "--from")
-    query["to"] = instant_text(now_ms) if arguments.last is None else instant(arguments.last, "--to")
+    query["to"] = instant_text(now_ms) if arguments.last is None else time_argument(arguments.last, "--to")
     answer = shell.client.read("/v1/why", query)
     return shell.show(arguments, answer, schedule_text.why)
 
@@ -236,16 +237,16 @@ def _next(arguments: Namespace, shell: Shell) -> Exit:
 
 def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
     """Ask the calendar alone; no voter is needed."""
-    when = timing(
+    when = parse_timing(
         arguments.schedule,
         arguments.tz or "UTC",
         dst_gap=arguments.dst_gap or "next",
         dst_fold=arguments.dst_fold or "first",
         exclude=arguments.exclude or (),
     )
-    after_ms = shell.now_ms() if arguments.after is None else instant_ms(arguments.after, "--after")
-    rows = (explained if arguments.explain else following)(when, after_ms, arguments.n)
-    return shell.show(arguments, Answer(rows), schedule_text.planned)
+    after_ms = shell.now_ms() if arguments.after is None else parse_time_ms(arguments.after, "--after")
+    rows = (explain_occurrences if arguments.explain else next_occurrences)(when, after_ms, arguments.n)
+    return shell.show(arguments, Result(rows), schedule_text.planned)
 
 
 def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
@@ -257,7 +258,7 @@ def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
     query = {"namespace": name.namespace, "name": name.name, "n": str(arguments.n)}
     if arguments.after is not None:
-        query["after"] = instant(arguments.after, "--after")
+        query["after"] = time_argument(arguments.after, "--after")
     if arguments.explain:
         query["explain"] = "true"
     answer = shell.client.read("/v1/next", query)

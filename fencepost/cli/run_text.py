@@ -6,7 +6,18 @@ from datetime import datetime
 from itertools import groupby, islice
 from typing import Any, Final
 
-from fencepost.cli.output import Bad, Near, Page, Part, Ready, Table, Verbatim, cell, length_text, state
+from fencepost.cli.output import (
+    Bad,
+    Page,
+    Part,
+    RelativeTime,
+    ShellCommand,
+    Table,
+    Verbatim,
+    cell,
+    format_duration,
+    state,
+)
 from fencepost.runner.management.forms.explain import WHY
 
 Row = Mapping[str, Any]
@@ -58,7 +69,7 @@ def _took(attempts: Sequence[Row]) -> str | None:
     if not attempts or not attempts[-1].get("started_at") or not attempts[-1].get("ended_at"):
         return None
     began, ended = (datetime.fromisoformat(attempts[-1][key]) for key in ("started_at", "ended_at"))
-    return length_text(max(0.0, (ended - began).total_seconds())).replace(" ", "")
+    return format_duration(max(0.0, (ended - began).total_seconds())).replace(" ", "")
 
 
 def events(rows: Sequence[Row]) -> Page:
@@ -81,7 +92,7 @@ def unknown(rows: Sequence[Row], recovery: str | None = None) -> Page:
         (
             *(f"{row['namespace']}/{row['schedule']}", row["run_id"], row["attempt"]),
             f"{row['state']}, released" if row["released"] else state(row["state"], stuck=True),
-            row["since"] and Near(row["since"]),
+            row["since"] and RelativeTime(row["since"]),
             *(row["worker"], row["incarnation"], row["row_revision"], row["why"]),
         )
         for row in rows
@@ -96,7 +107,7 @@ def unknown(rows: Sequence[Row], recovery: str | None = None) -> Page:
     return [table, "", *([first] if may_report else []), hint, *islice(_attest_commands(rows, recovery), MOST_COMMANDS)]
 
 
-def _attest_commands(rows: Sequence[Row], recovery: str | None) -> Iterator[Ready]:
+def _attest_commands(rows: Sequence[Row], recovery: str | None) -> Iterator[ShellCommand]:
     """Yield one command for all that a lost process life left, else one for each attempt.
 
     The command for all retires that life, so it is none for a worker that is there and cannot tell how some of it ended.
@@ -110,14 +121,14 @@ def _attest_commands(rows: Sequence[Row], recovery: str | None) -> Iterator[Read
             yield attest_command(row["run_id"], row["attempt"], row["row_revision"], recovery)
 
 
-def attest_command(run_id: str, n: int, row_revision: int, recovery: str | None = None) -> Ready:
+def attest_command(run_id: str, n: int, row_revision: int, recovery: str | None = None) -> ShellCommand:
     """Return the command that attests an attempt as it was read; its texts are the person's own. `recovery` as in `run`."""
     return _attest(f"{cell(run_id)} {n} --row-revision {row_revision}", recovery)
 
 
-def _attest(what: str, recovery: str | None) -> Ready:
+def _attest(what: str, recovery: str | None) -> ShellCommand:
     config = recovery or "DIR/recovery.toml"
-    return Ready(f"  fencepost attest {what} --config {config} --attester NAME --statement TEXT --evidence TEXT")
+    return ShellCommand(f"  fencepost attest {what} --config {config} --attester NAME --statement TEXT --evidence TEXT")
 
 
 def run(answer: Row, recovery: str | None = None) -> Page:
@@ -167,7 +178,7 @@ def _sheet(answer: Row) -> Iterator[tuple[str, object]]:
         yield "why", why
     yield ("triggered" if answer.get("triggered_at") else "planned for"), _instant(answer)
     if answer.get("caught_up"):
-        yield "caught up", f"{length_text(answer['late_s'])} late, by the policy {answer['caught_up']}"
+        yield "caught up", f"{format_duration(answer['late_s'])} late, by the policy {answer['caught_up']}"
     if answer.get("endpoint"):
         yield "endpoint", answer["endpoint"]
         yield "key", answer["idempotency_key"]

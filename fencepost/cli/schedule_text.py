@@ -5,7 +5,7 @@ from itertools import groupby
 from typing import Any, Final
 
 from fencepost.cli.change_text import backfill_hints, named, outcome
-from fencepost.cli.output import Bad, Near, Page, Part, Table, cell, state
+from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, cell, state
 from fencepost.runner.management.forms.blocked import WAITING
 from fencepost.schedules.duration import in_words
 
@@ -19,8 +19,8 @@ def schedules(rows: Sequence[Row]) -> Page:
     listed = [
         (
             *(f"{row['namespace']}/{row['name']}", _trigger(row), row["timezone"], row["pool"], row["enabled"]),
-            row["next"] and Near(row["next"]["at"]),
-            *((None, None) if row["last"] is None else (state(row["last"]["state"]), Near(row["last"]["at"]))),
+            row["next"] and RelativeTime(row["next"]["at"]),
+            *((None, None) if row["last"] is None else (state(row["last"]["state"]), RelativeTime(row["last"]["at"]))),
             _wrong(row),
         )
         for row in rows
@@ -59,7 +59,11 @@ def endpoints(rows: Sequence[Row]) -> Page:
     listed = [
         (
             *(f"{row['namespace']}/{row['name']}", (Bad if row["says"] else str)(row["state"])),
-            *(f"{row['under_way']} of {row['places']}", row["waiting"], row["next_try"] and Near(row["next_try"])),
+            *(
+                f"{row['under_way']} of {row['places']}",
+                row["waiting"],
+                row["next_try"] and RelativeTime(row["next_try"]),
+            ),
             f"secret {row['url']['secret']}" if isinstance(row["url"], dict) else row["url"],
         )
         for row in rows
@@ -91,7 +95,7 @@ def deliveries(rows: Sequence[Row]) -> Page:
     listed = [
         (
             *(f"{row['namespace']}/{row['schedule']}", row["scheduled_for"], row["endpoint"], state(row["state"])),
-            *(row["tries"], row["next_try"] and Near(row["next_try"]), row["run_id"]),
+            *(row["tries"], row["next_try"] and RelativeTime(row["next_try"]), row["run_id"]),
             "; ".join(_answered(row)),
         )
         for row in rows

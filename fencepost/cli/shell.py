@@ -9,9 +9,10 @@ from secrets import SystemRandom
 from typing import Any, Final, TypeAlias, TypeVar
 
 from fencepost.cli import change_text, output
-from fencepost.cli.client import Answer, Client, with_query
-from fencepost.cli.next import instant_ms
+from fencepost.cli.next import parse_time_ms
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.client.failover import Result
+from fencepost.client.sync import Client, with_query
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, Mistake, Unwritten
@@ -35,21 +36,21 @@ class Shell:
         warn: gives the person one line that is no answer.
         now_ms: wall clock, milliseconds since the epoch.
         draw: writes what a command tells as this person, or a pipe, is to read it.
-        ask: puts a question to a person at a terminal and returns whether it was answered with yes; None where none sits.
-        pause: waits so many seconds before a command that follows something looks again; None where none may follow.
+        confirm: puts a question to a person at a terminal and returns whether it was answered with yes; None where none sits.
+        sleep: waits so many seconds before a command that follows something looks again; None where none may follow.
         recovery: returns the configuration that attests, as the person would type it; None if it is not known.
         body: of an `apply` that brings its schedules along instead of naming a file.
         deprecated: reports the use of a deprecated alias; None where aliases are not accepted.
     """
 
     connect: Callable[[], Client]
-    say: Callable[[str, object], None]
-    say_error: Callable[[str], None]
+    write: Callable[[str, object], None]
+    write_error: Callable[[str], None]
     warn: Callable[[str], None]
     now_ms: Callable[[], int]
-    draw: output.Draw = output.plain
-    ask: Callable[[str], bool] | None = None
-    pause: Callable[[float], None] | None = None
+    render: output.Render = output.plain
+    confirm: Callable[[str], bool] | None = None
+    sleep: Callable[[float], None] | None = None
     recovery: Callable[[], str | None] = lambda: None
     body: bytes | None = None
     deprecated: Callable[[str], None] | None = None
@@ -59,13 +60,13 @@ class Shell:
         """Return the client."""
         return self.connect()
 
-    def show(self, arguments: Namespace, answer: Answer, text: Callable[[Any], output.Page]) -> Exit:
+    def show(self, arguments: Namespace, answer: Result, text: Callable[[Any], output.Page]) -> Exit:
         """Show an answer, as text or with `--json` as it is."""
         self.warn_if_stale(answer)
         if arguments.json:
-            self.say(output.as_json(answer.content), answer.content)
+            self.write(output.as_json(answer.content), answer.content)
         else:
-            self.say(self.draw(told(answer.content, text), arguments.local), answer.content)
+            self.write(self.render(told(answer.content, text), arguments.local), answer.content)
         return Exit.DONE
 
     def show_page(
@@ -93,8 +94,8 @@ class Shell:
         key = self.key(arguments)
         done = self.client.change(worded(arguments, path), body, key).content
         try:
-            outcome = self.draw(change_text.outcome(done), False)  # noqa: FBT003 -- as `Draw` says
-            self.say_error(outcome) if aside else self.say(outcome, done)
+            outcome = self.render(change_text.outcome(done), False)  # noqa: FBT003 -- as `Draw` says
+            self.write_error(outcome) if aside else self.write(outcome, done)
         except (Unwritten, KeyboardInterrupt) as fault:
             what = "on record" if change_text.is_skipped(done) else "done"
             self.warn(f"{what} (key {key}), but {str(fault) or 'interrupted while writing the output'}")
@@ -105,9 +106,9 @@ class Shell:
 
     def key(self, arguments: Namespace) -> str:
         """Return the operation key of a change: the one that the person repeats, or a fresh one."""
-        return uuid7(self.now_ms(), SystemRandom()) if arguments.key is None else given_key(arguments.key)
+        return uuid7(self.now_ms(), SystemRandom()) if arguments.key is None else parse_key(arguments.key)
 
-    def warn_if_stale(self, answer: Answer) -> None:
+    def warn_if_stale(self, answer: Result) -> None:
         """Warn if a voter answered from its own checkpoint."""
         if answer.stale_index is not None:
             self.warn(
@@ -115,24 +116,24 @@ class Shell:
             )
 
 
-Do: TypeAlias = Callable[[Namespace, Shell], Exit]
+Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
 """Carries out a command; raises Mistake, Failure, Uncertain or Unwritten."""
 
 
-def add_read(commands: Commands, name: str, what: str, do: Do) -> Parser:
+def add_read(commands: Commands, name: str, what: str, do: Handler) -> Parser:
     """Add a command that changes nothing."""
     command = add_client(commands, name, what, do)
-    add_forms(command)
+    add_output_options(command)
     return command
 
 
-def add_forms(command: Parser, what: str = "") -> None:
+def add_output_options(command: Parser, what: str = "") -> None:
     """Add the forms in which an answer can be had; `what` says of which answer, if not of every one."""
     command.add_argument("--json", action="store_true", help=f"print JSON{what}")
     command.add_argument("--local", action="store_true", help=f"show times in the local time zone instead of UTC{what}")
 
 
-def add_change(commands: Commands, name: str, what: str, do: Do) -> Parser:
+def add_change(commands: Commands, name: str, what: str, do: Handler) -> Parser:
     """Add a command that asks for a change."""
     command = add_client(commands, name, what, partial(_change, do))
     command.add_argument(
@@ -142,7 +143,7 @@ def add_change(commands: Commands, name: str, what: str, do: Do) -> Parser:
     return command
 
 
-def _change(do: Do, arguments: Namespace, shell: Shell) -> Exit:
+def _change(do: Handler, arguments: Namespace, shell: Shell) -> Exit:
     """Carry out a command that changes something, with a client that knows whether a person repeats it."""
     connect = cache(lambda: replace(shell.connect(), repeats=arguments.key is not None))
     return do(arguments, replace(shell, connect=connect))
@@ -153,14 +154,14 @@ def worded(arguments: Namespace, path: str) -> str:
     return path if arguments.because is None else with_query(path, because=arguments.because)
 
 
-def add_span(command: Parser) -> None:
+def add_time_range(command: Parser) -> None:
     """Add `--from` and `--to`, both included."""
     for name, what in (("from", "first"), ("to", "last")):
         told = f"{what} scheduled time, inclusive (UTC unless it has an offset)"
         command.add_argument(f"--{name}", dest=what, required=True, metavar="ISO", help=told)
 
 
-def add_client(commands: Commands, name: str, what: str, do: Do) -> Parser:
+def add_client(commands: Commands, name: str, what: str, do: Handler) -> Parser:
     """Add a command that speaks to voters."""
     command = add_command(commands, name, what)
     command.set_defaults(do=do)
@@ -185,7 +186,7 @@ def told(content: Any, text: Callable[[Any], F]) -> F:  # noqa: ANN401  # whatev
         raise Failure(OTHER_FORM) from fault
 
 
-def given_key(text: str) -> str:
+def parse_key(text: str) -> str:
     """Return a key that a person repeats, as it goes on the wire.
 
     Raises:
@@ -209,6 +210,6 @@ def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
     return ScheduleName(namespace, name)
 
 
-def instant(text: str, option: str) -> str:
+def time_argument(text: str, option: str) -> str:
     """Return an instant that an option states, as it goes on the wire; raises Mistake as `instant_ms`."""
-    return instant_text(instant_ms(text, option))
+    return instant_text(parse_time_ms(text, option))

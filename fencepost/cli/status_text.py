@@ -5,7 +5,7 @@ from itertools import groupby
 from math import inf
 from typing import Any, Final
 
-from fencepost.cli.output import Bad, Good, Page, Part, Table, Waits, cell, length_text
+from fencepost.cli.output import Bad, Good, Page, Part, Table, Warn, cell, format_duration
 
 Row = Mapping[str, Any]
 MOST_NAMED: Final = 5
@@ -81,7 +81,7 @@ def _decides(answer: Row) -> str:
     here += f"; away: {', '.join(away)}" if away else ""
     if answer["owner"] is None:
         return Bad(f"Nobody decides now: nothing is started. {here}.")
-    return (Waits if away else Good)(f"{cell(answer['owner'])} decides. {here}.")
+    return (Warn if away else Good)(f"{cell(answer['owner'])} decides. {here}.")
 
 
 def _needs(answer: Row) -> Iterator[str]:
@@ -178,7 +178,7 @@ def _away(answer: Row) -> Iterator[str]:
 def _out_of_contact(answer: Row) -> Iterator[str]:
     """Yield which workers are lost, by their credentials: of the copies of a program one that polls is enough."""
     lost = [
-        f"{name} ({length_text(min(each['last_contact_s'] for each in copies))})"
+        f"{name} ({format_duration(min(each['last_contact_s'] for each in copies))})"
         for name, copies in _by_credential(answer["workers"] or ())
         if all(_is_lost(each, answer) and not each.get("drained") for each in copies)
     ]
@@ -258,7 +258,7 @@ def _upgrading(answer: Row) -> Iterator[str]:
     now = answer.get("cluster_version", 0)
     newer = [cell(each["name"]) for each in answer["voters"] if (each.get("version") or 0) > now]
     if newer:
-        yield Waits(
+        yield Warn(
             f"An upgrade is under way: {', '.join(newer)} can do more than the others. What is new has to wait until all voters"
             " run the new program; then none can go back: docs/how-to/upgrade.md."
         )
@@ -268,7 +268,7 @@ def _mixed_tzdata(answer: Row) -> Iterator[str]:
     versions = {each["name"]: each["tzdata"] for each in answer["voters"] if each.get("tzdata")}
     if len(set(versions.values())) > 1:
         listed = ", ".join(f"{cell(name)} {cell(version)}" for name, version in versions.items())
-        yield Waits(
+        yield Warn(
             f"Voters have different tzdata versions ({listed}), so a failover can move run times."
             " Install the same version on every voter and restart them one at a time."
         )

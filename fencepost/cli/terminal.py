@@ -18,17 +18,17 @@ from rich.text import Text
 from fencepost.cli.output import (
     Bad,
     Good,
-    Near,
     Page,
     Part,
-    Ready,
+    RelativeTime,
+    ShellCommand,
     Table,
     Verbatim,
-    Waits,
+    Warn,
     cell,
-    moment,
+    parse_time,
     plain,
-    retold,
+    replace_timestamps,
 )
 
 GAP: Final = 2  # columns between two cells
@@ -36,7 +36,7 @@ MIN_PROSE: Final = 28  # a column of free text that would be narrower stands bel
 BELOW: Final = 4  # how far it is indented there
 FAR: Final = timedelta(days=2)  # from there on a date says more than an age
 HEADING: Final = "bold"
-STYLES: Final[dict[type, str]] = {Bad: "red", Waits: "yellow", Good: "green"}
+STYLES: Final[dict[type, str]] = {Bad: "red", Warn: "yellow", Good: "green"}
 MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _RUN_ID: Final = re.compile(r"\b[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{4}([0-9a-f]{8})\b")
 """No other id is a UUID of version 8; wherever a command takes a run, its last 8 digits do."""
@@ -58,7 +58,7 @@ class Terminal:
     now: datetime
     local: bool
 
-    def drawn(self, page: Page) -> str:
+    def render(self, page: Page) -> str:
         """Return a page with everything that gives it its colours."""
         if isinstance(page, str):
             return page
@@ -75,8 +75,8 @@ class Terminal:
                     yield from self._table(part)
                 case Verbatim():
                     yield from map(Text, part.split("\n"))
-                case Ready():
-                    yield from _continued(plain([part]), self.console.width)
+                case ShellCommand():
+                    yield from _wrap_command(plain([part]), self.console.width)
                 case _:
                     yield from self._prose(part)
 
@@ -85,7 +85,7 @@ class Terminal:
         told = self._told(plain([line]))
         indent = len(told) - len(told.lstrip(" -"))
         style = STYLES.get(type(line), "")
-        for n, each in enumerate(wrapped(told[indent:], self.console.width - indent)):
+        for n, each in enumerate(wrap_text(told[indent:], self.console.width - indent)):
             yield Text(f"{told[:indent] if n == 0 else ' ' * indent}{each}", style)
 
     def _table(self, table: Table) -> Iterator[Text]:
@@ -101,7 +101,7 @@ class Terminal:
         rows = [[self._cell(each) for each in row] for row in table.rows]
         rows = [[Text(each, HEADING) for each in table.headings], *rows] if table.headings else rows
         for heading in table.spare:
-            if _least_width(rows, kept) > self.console.width:
+            if _min_width(rows, kept) > self.console.width:
                 kept.remove(table.headings.index(heading))
         rows = [[row[i] for i in kept] for row in rows]
         between = [max(row[i].cell_len for row in rows) for i in range(1, len(kept) - 1)]
@@ -126,13 +126,13 @@ class Terminal:
                 return
             line, rest = Text(" " * BELOW), self.console.width - BELOW
         indent = line.cell_len
-        for n, part in enumerate(wrapped(row[-1].plain, rest)):
+        for n, part in enumerate(wrap_text(row[-1].plain, rest)):
             yield (line if n == 0 else Text(" " * indent)) + Text(part, row[-1].style)
 
     def _cell(self, value: object) -> Text:
         match value:
-            case Near():
-                return Text(self._distance(moment(value)))
+            case RelativeTime():
+                return Text(self._distance(parse_time(value)))
             case Verbatim():
                 return Text(cell(value))
             case _:
@@ -140,7 +140,7 @@ class Terminal:
 
     def _told(self, text: str) -> str:
         """Return a text with its instants in the time that is asked for, and its runs by their last digits."""
-        return _RUN_ID.sub(r"\1", retold(text, self._instant))
+        return _RUN_ID.sub(r"\1", replace_timestamps(text, self._instant))
 
     def _instant(self, at: datetime) -> str:
         """Return an instant, its zone always beside it: `Dec 17 06:18:36Z`, `Dec 17 07:30 CET`."""
@@ -154,11 +154,11 @@ class Terminal:
         away = at - self.now
         if abs(away) >= FAR:
             return self._instant(at)
-        length = rounded(abs(away).total_seconds())
+        length = format_coarse_duration(abs(away).total_seconds())
         return f"in {length}" if away > timedelta() else f"{length} ago"
 
 
-def rounded(length_s: float) -> str:
+def format_coarse_duration(length_s: float) -> str:
     """Return a length of time in one unit: `42 s`, `3 min`, `5 h`."""
     for size_s, unit in ((3_600, "h"), (60, "min")):
         if length_s >= size_s:
@@ -166,7 +166,7 @@ def rounded(length_s: float) -> str:
     return f"{length_s:.0f} s"
 
 
-def wrapped(text: str, width: int) -> list[str]:
+def wrap_text(text: str, width: int) -> list[str]:
     """Return a text as lines that end between words; a longer word stays whole, and a command in backticks that fits."""
     glued = _COMMAND.sub(lambda found: found[0].replace(" ", GLUE) if len(found[0]) <= width else found[0], text)
     lines = textwrap.wrap(glued, width, break_long_words=False, break_on_hyphens=False)
@@ -189,13 +189,13 @@ def _first_width(rows: Sequence[Sequence[Text]], room: int) -> int:
     )
 
 
-def _least_width(rows: Sequence[Sequence[Text]], kept: Sequence[int]) -> int:
+def _min_width(rows: Sequence[Sequence[Text]], kept: Sequence[int]) -> int:
     """Return how wide some columns are at least; free text needs no more than `MIN_PROSE`."""
     *widths, last = (max(row[i].cell_len for row in rows) for i in kept)
     return sum(widths) + GAP * len(widths) + min(last, MIN_PROSE)
 
 
-def _continued(command: str, width: int) -> Iterator[Text]:
+def _wrap_command(command: str, width: int) -> Iterator[Text]:
     """Yield a command in lines that a shell takes as one."""
     line, indent = "", " " * (len(command) - len(command.lstrip()))
     for word in re.split(r" (?=--)", command.strip()):  # an option stays with its value

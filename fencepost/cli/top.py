@@ -6,13 +6,13 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final
 
-from fencepost.cli.client import Client
-from fencepost.cli.output import Bad, Near, Page, Part, Table, length_text, moment
+from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, format_duration, parse_time
 from fencepost.cli.parser import Commands
 from fencepost.cli.reads import whole_status
 from fencepost.cli.run_text import run_row
 from fencepost.cli.shell import Shell, add_client, told
 from fencepost.cli.status_text import headline
+from fencepost.client.sync import Client
 from fencepost.errors import Exit, Failure, Mistake
 from fencepost.runner.ids import instant_text
 
@@ -25,7 +25,7 @@ Row = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Picture:
+class Snapshot:
     """What a voter said at one moment.
 
     Attributes:
@@ -51,21 +51,21 @@ def add_top(commands: Commands) -> None:
 
 
 def _top(arguments: Namespace, shell: Shell) -> Exit:
-    if shell.ask is None:
+    if shell.confirm is None:
         raise Mistake("`fencepost top` is for a person at a terminal; `fencepost status` tells a program")
     from fencepost.cli.live import watch  # noqa: PLC0415 - only a terminal needs what it loads
 
-    client, before = shell.client, list[Picture]()
+    client, before = shell.client, list[Snapshot]()
 
-    def look() -> Picture:
-        before[:] = [taken(client, shell.now_ms(), before[0] if before else None)]
+    def look() -> Snapshot:
+        before[:] = [fetch_snapshot(client, shell.now_ms(), before[0] if before else None)]
         return before[0]
 
     watch(look, shell.now_ms, local=arguments.local)
     return Exit.DONE
 
 
-def taken(client: Client, now_ms: int, before: Picture | None) -> Picture:
+def fetch_snapshot(client: Client, now_ms: int, before: Snapshot | None) -> Snapshot:
     """Ask for everything that has changed since the picture before.
 
     Raises:
@@ -75,11 +75,11 @@ def taken(client: Client, now_ms: int, before: Picture | None) -> Picture:
     active = client.read("/v1/runs", {"state": "Active", "limit": _NEWEST}).content
     newest = client.read("/v1/runs", {"limit": _NEWEST}).content
     if before is not None and now_ms - before.planned_ms < SCHEDULES_MS:
-        return Picture(now_ms, status, active, newest, before.planned, before.planned_ms)
-    return Picture(now_ms, status, active, newest, client.read("/v1/schedules").content, now_ms)
+        return Snapshot(now_ms, status, active, newest, before.planned, before.planned_ms)
+    return Snapshot(now_ms, status, active, newest, client.read("/v1/schedules").content, now_ms)
 
 
-def screen(picture: Picture | None, trouble: str | None, now_ms: int, rows: int) -> Page:
+def screen(picture: Snapshot | None, trouble: str | None, now_ms: int, rows: int) -> Page:
     """Return the whole screen.
 
     Args:
@@ -90,7 +90,7 @@ def screen(picture: Picture | None, trouble: str | None, now_ms: int, rows: int)
     """
     if picture is None:
         return [Bad(trouble) if trouble else "Asking …", "", "q ends this."]
-    age = length_text((now_ms - picture.at_ms) / 1_000)
+    age = format_duration((now_ms - picture.at_ms) / 1_000)
     old: list[Part] = [Bad(f"This is how it was {age} ago: {trouble}")] if trouble else []
     try:
         return [*old, *told(picture, lambda _: list(_lists(picture, now_ms, rows)))]
@@ -98,7 +98,7 @@ def screen(picture: Picture | None, trouble: str | None, now_ms: int, rows: int)
         return [Bad(str(fault))]
 
 
-def _lists(picture: Picture, now_ms: int, rows: int) -> Iterator[Part]:
+def _lists(picture: Snapshot, now_ms: int, rows: int) -> Iterator[Part]:
     yield f"{instant_text(now_ms // 1_000 * 1_000)}; q ends this."
     yield from headline(picture.status)
     yield ""
@@ -106,7 +106,7 @@ def _lists(picture: Picture, now_ms: int, rows: int) -> Iterator[Part]:
     yield _first(Table(("RUNNING", "SINCE", "WORKER", "RUN"), active, empty="Nothing runs."), rows)
     yield ""
     due = sorted((row["next"]["at"], f"{row['namespace']}/{row['name']}") for row in picture.planned if row["next"])
-    coming = [(name, Near(at), at) for at, name in due if moment(at).timestamp() * 1_000 >= now_ms]
+    coming = [(name, RelativeTime(at), at) for at, name in due if parse_time(at).timestamp() * 1_000 >= now_ms]
     yield _first(Table(("NEXT", "IN", "AT"), coming, empty="Nothing is planned."), rows)
     yield ""
     ended = sorted((row for row in picture.newest if row["state"] not in _OPEN), key=_ended_at, reverse=True)
@@ -122,13 +122,13 @@ def _name(row: Row) -> str:
     return f"{row['namespace']}/{row['schedule']}"
 
 
-def _since(row: Row) -> tuple[Near | None, str | None]:
+def _since(row: Row) -> tuple[RelativeTime | None, str | None]:
     """Return since when the last attempt of a run goes on, and on which worker."""
     last = row["attempts"][-1] if row["attempts"] else {}
     started = last.get("started_at")
-    return (Near(started) if started else None), last.get("worker")
+    return (RelativeTime(started) if started else None), last.get("worker")
 
 
 def _ended_at(row: Row) -> datetime:
     last = row["attempts"][-1] if row["attempts"] else {}
-    return moment(last.get("ended_at") or row.get("scheduled_until") or row["scheduled_for"] or row["triggered_at"])
+    return parse_time(last.get("ended_at") or row.get("scheduled_until") or row["scheduled_for"] or row["triggered_at"])

@@ -11,17 +11,17 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 from urllib.parse import urlencode
 
-from fencepost.cli.calls import Answer, asking, changing
-from fencepost.console.voters import Voters
+from fencepost.client.aio import AsyncClient
+from fencepost.client.failover import Result, change_steps, read_steps
 from fencepost.errors import Failure, Forbidden, Unrecognised
 
 FRESH_S: Final = 0.9
 """A little less than the pause between two messages of a live page."""
-PATIENCE_S: Final = 2.0
+PAGE_WAIT_S: Final = 2.0
 """A page waits so long for an answer, then shows what it has; the question goes on."""
 IMPATIENCE_S: Final = 0.1
 """The same while answers are late already: a page asks several questions, one after the other."""
-ANSWER_S: Final = 5.0
+VOTER_TIMEOUT_S: Final = 5.0
 """So long each voter has for a page's question, before the next one is asked."""
 LATE: Final = "The voters have not answered yet."
 KEPT_S: Final = 600.0
@@ -29,7 +29,7 @@ KEPT_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Heard:
+class Fetched:
     """An answer, or why there is none.
 
     Attributes:
@@ -58,18 +58,18 @@ class Heard:
 class _Question:
     """What was asked, when it was asked last, and what is being asked now."""
 
-    heard: Heard = field(default_factory=Heard)
+    heard: Fetched = field(default_factory=Fetched)
     asked_s: float = float("-inf")
     wanted_s: float = 0.0
     since: object = None
-    under_way: "asyncio.Task[Heard] | None" = None
+    under_way: "asyncio.Task[Fetched] | None" = None
 
 
 @dataclass(slots=True, eq=False)
 class Account:
     """One credential, in memory alone, and what was asked with it."""
 
-    voters: Voters
+    voters: AsyncClient
     token: bytes = field(repr=False)
     wall_ms: Callable[[], int]
     _questions: dict[str, _Question] = field(default_factory=dict, repr=False)
@@ -77,7 +77,7 @@ class Account:
 
     async def read(
         self, path: str, query: Mapping[str, str] | None = None, *, fresh_s: float = FRESH_S, since: object = None
-    ) -> Heard:
+    ) -> Fetched:
         """Return what the voters say, at most `fresh_s` old if they answer soon.
 
         Args:
@@ -96,13 +96,13 @@ class Account:
             question.under_way = asyncio.ensure_future(self._heard(target, question))
         if (task := question.under_way) is None:
             return question.heard
-        done, _ = await asyncio.wait({task}, timeout=IMPATIENCE_S if self._is_late else PATIENCE_S)
+        done, _ = await asyncio.wait({task}, timeout=IMPATIENCE_S if self._is_late else PAGE_WAIT_S)
         if done:
             return task.result()
         self._is_late = True
         return replace(question.heard, trouble=question.heard.trouble or LATE)
 
-    async def ask(self, path: str, query: Mapping[str, str] | None = None, answer_s: float | None = None) -> Heard:
+    async def ask(self, path: str, query: Mapping[str, str] | None = None, answer_s: float | None = None) -> Fetched:
         """Return what the voters say now, and keep nothing of it: for what is long, and never asked again.
 
         Args:
@@ -111,17 +111,17 @@ class Account:
         Raises:
             Unrecognised: the credential is not valid any more.
         """
-        return await self._answered(_target(path, query), Heard(), answer_s=answer_s)
+        return await self._answered(_target(path, query), Fetched(), answer_s=answer_s)
 
-    async def rehearse(self, path: str, body: Mapping[str, object]) -> Heard:
+    async def rehearse(self, path: str, body: Mapping[str, object]) -> Fetched:
         """Return what a change would do, of a path that can say that; nothing is changed.
 
         Raises:
             Unrecognised: the credential is not valid any more.
         """
-        return await self._answered(path, Heard(), json.dumps({**body, "dry_run": True}).encode())
+        return await self._answered(path, Fetched(), json.dumps({**body, "dry_run": True}).encode())
 
-    async def change(self, path: str, body: Mapping[str, object], key: str, because: str) -> Answer:
+    async def change(self, path: str, body: Mapping[str, object], key: str, because: str) -> Result:
         """Ask for a change under a key; `because` goes into the trail, if it says something.
 
         Raises:
@@ -129,32 +129,34 @@ class Account:
             Uncertain: it may be done now, later or never; a repeat with the same key is the same change.
         """
         path += f"?{urlencode({'because': because})}" if because else ""
-        steps = changing(self.voters.in_turn, path, json.dumps(body).encode(), key, self.voters.mono_s)
+        steps = change_steps(self.voters.in_turn, path, json.dumps(body).encode(), key, self.voters.mono_s)
         return await self.voters.take(steps, self.token)
 
-    async def _heard(self, target: str, question: _Question) -> Heard:
+    async def _heard(self, target: str, question: _Question) -> Fetched:
         asked_s = self.voters.mono_s()
         try:
-            question.heard = await self._answered(target, question.heard, answer_s=ANSWER_S)
+            question.heard = await self._answered(target, question.heard, answer_s=VOTER_TIMEOUT_S)
         finally:
             question.asked_s, question.under_way = asked_s, None
         return question.heard
 
-    async def _answered(self, target: str, before: Heard, body: bytes = b"", answer_s: float | None = None) -> Heard:
+    async def _answered(
+        self, target: str, before: Fetched, body: bytes = b"", answer_s: float | None = None
+    ) -> Fetched:
         """Ask; if there is no answer, return the one from before, and why there is no newer one."""
         asked_ms = self.wall_ms()
         try:
             answer = await self.voters.take(
-                asking(self.voters.in_turn, "POST" if body else "GET", target, body), self.token, answer_s
+                read_steps(self.voters.in_turn, "POST" if body else "GET", target, body), self.token, answer_s
             )
         except Unrecognised:
             raise
         except Forbidden as fault:
-            return Heard(trouble=str(fault), forbidden=True)
+            return Fetched(trouble=str(fault), forbidden=True)
         except Failure as fault:
             return replace(before, trouble=str(fault))
         self._is_late = False
-        return Heard(answer.content, asked_ms, next_page=answer.next_page, stale=answer.stale_index is not None)
+        return Fetched(answer.content, asked_ms, next_page=answer.next_page, stale=answer.stale_index is not None)
 
     def _forget(self, now_s: float) -> None:
         for target in [each for each, found in self._questions.items() if now_s - found.wanted_s > KEPT_S]:

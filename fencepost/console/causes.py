@@ -8,7 +8,7 @@ from typing import Any, Final
 
 Row = Mapping[str, Any]
 
-QUIET: Final = frozenset({"excluded", "dst_gap", "shadow"})
+INTENTIONAL: Final = frozenset({"excluded", "dst_gap", "shadow"})
 """Reasons of skips that somebody meant: they are counted, and no row tells of them."""
 _WHY: Final = MappingProxyType(
     {
@@ -50,24 +50,24 @@ class Cause:
     timezone: str | None
 
 
-def causes(rows: Iterable[Row]) -> list[Cause]:
+def group_by_cause(rows: Iterable[Row]) -> list[Cause]:
     """Return the causes of runs and skipped ranges as `/v1/runs` lists them; none for what was meant.
 
     What failed comes first, then the newest: a job that is skipped every 5 s hides no backup that failed.
     """
     found: dict[tuple[object, ...], list[Row]] = {}
     for row in sorted(rows, key=_newest, reverse=True):
-        if row["reason"] not in QUIET:
+        if row["reason"] not in INTENTIONAL:
             found.setdefault(_kind(row), []).append(row)
     return sorted(map(_cause, found.values()), key=lambda cause: cause.state != "Failed")
 
 
-def meant(rows: Iterable[Row]) -> int:
+def count_intentional(rows: Iterable[Row]) -> int:
     """Return how many instants were skipped because somebody meant it."""
-    return sum(row.get("count", 1) for row in rows if row["reason"] in QUIET)
+    return sum(row.get("count", 1) for row in rows if row["reason"] in INTENTIONAL)
 
 
-def instant_of(run_id: str) -> str:
+def run_time(run_id: str) -> str:
     """Return the instant of a run, with which its id begins."""
     at_ms = int(run_id[:8] + run_id[9:13], 16)
     return datetime.fromtimestamp(at_ms / 1_000, UTC).isoformat().replace("+00:00", "Z")

@@ -70,11 +70,11 @@ def changes(rows: Iterable[Row]) -> list[Change]:
 
     Whoever may not read the evidence is told of the same changes.
     """
-    found = groupby(rows, key=lambda row: (row["revision"], who(row), row["op"]))
+    found = groupby(rows, key=lambda row: (row["revision"], actor_name(row), row["op"]))
     return [_change(list(group)) for _, group in found]
 
 
-def who(event: Row) -> str:
+def actor_name(event: Row) -> str:
     """Return who did something: of an attest the person whose word it is, with the credential that it came by."""
     name = (event["why"] or "").partition(_WORD_OF)[2].partition(_OF_ALL)[0] if event["op"] == "attest" else ""
     return f"{name} ({event['actor']})" if name else str(event["actor"])
@@ -93,7 +93,7 @@ def _change(group: Sequence[Row]) -> Change:
     return Change(
         revision=first["revision"],
         at=first["at"],
-        who=who(first),
+        who=actor_name(first),
         verb=_VERBS.get(op, op.replace("_", " ")),
         what=what,
         names=tuple(dict.fromkeys(name for name in named if name)) if count > 1 else (),

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final
 
-from fencepost.console.causes import instant_of
+from fencepost.console.causes import run_time
 from fencepost.console.changes import changes
-from fencepost.console.times import length
+from fencepost.console.times import duration
 
 Row = Mapping[str, Any]
 
@@ -47,12 +47,12 @@ def edits(events: Sequence[Row], of_runs: Sequence[Row] = ()) -> list[Edit]:
     """Return who changed what, newest first: the definition, and by `of_runs` what became of its runs."""
     found = [Edit(each["at"], each["actor"], _edit(each), each["evidence"]) for each in events]
     for each in changes(of_runs):
-        what = f"its run of {instant_of(each.run_id)}" if each.run_id else each.what
+        what = f"its run of {run_time(each.run_id)}" if each.run_id else each.what
         found.append(Edit(each.at, each.who, f"{each.verb} {what}", each.because))
     return sorted(found, key=lambda edit: edit.at, reverse=True)
 
 
-def pairs(row: Row, work: Row | None) -> Iterator[tuple[str, str, bool]]:
+def settings(row: Row, work: Row | None) -> Iterator[tuple[str, str, bool]]:
     """Yield names and values of a definition, and whether a value is something that one could type.
 
     Args:
@@ -67,20 +67,20 @@ def pairs(row: Row, work: Row | None) -> Iterator[tuple[str, str, bool]]:
     if row.get("task"):
         yield "Calls", row["task"], True
     if command and command.get("timeout_ms"):
-        yield "Timeout", length(command["timeout_ms"] / 1_000), False
+        yield "Timeout", duration(command["timeout_ms"] / 1_000), False
     if row.get("overlap"):
         yield "If one is still open", _OVERLAP.get(row["overlap"], row["overlap"]), False
     if late := row.get("catch_up"):
         yield (
             "If late",
-            _LATE[late["policy"]] + (f", up to {length(late['window_s'])}" if late["policy"] != "none" else ""),
+            _LATE[late["policy"]] + (f", up to {duration(late['window_s'])}" if late["policy"] != "none" else ""),
             False,
         )
     yield "Attempts", str(row["attempts"] or "until its deadline"), False
     if row.get("exclude"):
         yield "Left out", ", ".join(row["exclude"]), False
     yield "Pool", row["pool"], False
-    yield "Kept for", length(row["retention_s"]), False
+    yield "Kept for", duration(row["retention_s"]), False
 
 
 def timeout_s(work: Row | None) -> float | None:

@@ -7,12 +7,12 @@ from math import sqrt
 from typing import Any, Final, Literal
 
 Kind = Literal["well", "failed", "unknown", "skipped", "stopped", "going"]
-WIDE: Final = 10
+POST_PITCH: Final = 10
 HIGH: Final = 44
 _GROUND: Final = 38
 _LOW: Final = 8
 _HIGHER: Final = 16
-_OF: Final[Mapping[str, Kind]] = {
+_KINDS: Final[Mapping[str, Kind]] = {
     "Failed": "failed",
     "Unknown": "unknown",
     "Cancelling": "unknown",
@@ -20,9 +20,9 @@ _OF: Final[Mapping[str, Kind]] = {
     "Quiesced": "stopped",
 }
 
-_SMALL: Final[Mapping[str, Kind]] = {**_OF, "Active": "going", "Pending": "going", "Skipped": "skipped"}
-SMALL_WIDE: Final = 5
-SMALL_MOST: Final = 24
+_SMALL_KINDS: Final[Mapping[str, Kind]] = {**_KINDS, "Active": "going", "Pending": "going", "Skipped": "skipped"}
+SMALL_PITCH: Final = 5
+RECENT_COUNT: Final = 24
 """So many posts have room; fewer stand on the right."""
 
 
@@ -36,28 +36,32 @@ class Post:
     height: int
 
 
-def night(spans: Sequence[Mapping[str, Any]]) -> list[Post]:
+def history_posts(spans: Sequence[Mapping[str, Any]]) -> list[Post]:
     """Return a post for each span of `/v1/history`: low where all ended well, and full height where something did not.
 
     Where some are Unknown and others failed, each has a half.
     """
-    most = max((_well(span) for span in spans), default=0) or 1
-    return [post for n, span in enumerate(spans) for post in _posts(span["states"], n * WIDE + 2, _well(span) / most)]
+    most = max((_healthy_count(span) for span in spans), default=0) or 1
+    return [
+        post
+        for n, span in enumerate(spans)
+        for post in _posts(span["states"], n * POST_PITCH + 2, _healthy_count(span) / most)
+    ]
 
 
 @lru_cache(maxsize=4_096)  # most schedules run well, and have the same
 def paths(states: tuple[str, ...]) -> list[tuple[Kind, str]]:
     """Return the posts of one schedule as a path for each kind: low if it ran well, none if it was skipped."""
     drawn: dict[Kind, str] = {}
-    for n, state in enumerate(states, SMALL_MOST - len(states)):
-        for post in _small(_SMALL.get(state, "well"), n * SMALL_WIDE):
+    for n, state in enumerate(states, RECENT_COUNT - len(states)):
+        for post in _small(_SMALL_KINDS.get(state, "well"), n * SMALL_PITCH):
             drawn[post.kind] = f"{drawn.get(post.kind, '')}M{post.x} {post.y}h3v{post.height}h-3z"
     return list(drawn.items())
 
 
-def told_states(states: Sequence[str]) -> str:
+def describe_recent(states: Sequence[str]) -> str:
     """Return the same in words."""
-    return f"The last {len(states)} instants: {told([{'states': {each: 1}} for each in states])}"
+    return f"The last {len(states)} instants: {describe_counts([{'states': {each: 1}} for each in states])}"
 
 
 def _small(kind: Kind, x: int) -> Iterator[Post]:
@@ -76,7 +80,7 @@ def _small(kind: Kind, x: int) -> Iterator[Post]:
 
 
 def _posts(states: Mapping[str, int], x: int, share: float) -> Iterator[Post]:
-    kinds = {_OF.get(state) for state in states}
+    kinds = {_KINDS.get(state) for state in states}
     if "unknown" in kinds:
         yield Post("unknown", x, 0, 17)
         yield Post("failed" if "failed" in kinds else "unknown", x, 21, 17)
@@ -91,11 +95,11 @@ def _posts(states: Mapping[str, int], x: int, share: float) -> Iterator[Post]:
         yield Post("skipped", x, 40, 4)
 
 
-def _well(span: Mapping[str, Any]) -> int:
+def _healthy_count(span: Mapping[str, Any]) -> int:
     return sum(count for state, count in span["states"].items() if state in {"Succeeded", "Active", "Pending"})
 
 
-def told(spans: Sequence[Mapping[str, Any]]) -> str:
+def describe_counts(spans: Sequence[Mapping[str, Any]]) -> str:
     """Return the same in words, for who does not see it."""
     sums: dict[str, int] = {}
     for span in spans:

@@ -5,13 +5,13 @@ from contextlib import suppress
 from datetime import datetime, timedelta
 from typing import Final
 
-from fencepost.console.asked import SEVERAL_S, Asked
+from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.runner.calendar import BadExpression, moment_ms
 from fencepost.runner.ids import instant_text
 
-OPEN: Final = ("Pending", "Active")
+CANCELLABLE: Final = ("Pending", "Active")
 """States of runs that a person may cancel."""
-AGAIN: Final = ("Failed", "Cancelled", "Quiesced")
+RERUNNABLE: Final = ("Failed", "Cancelled", "Quiesced")
 """States of runs that a person may have run or sent again."""
 SINCE_H: Final = (1, 6, 24, 72)
 """From how many hours back on somebody may ask with one click."""
@@ -19,21 +19,21 @@ OFFERED: Final = "20"
 """So many schedules are named to who typed a part of their names."""
 
 
-def runs_of(params: Mapping[str, str]) -> dict[str, str]:
+def run_filter(params: Mapping[str, str]) -> dict[str, str]:
     """Return the query for `/v1/runs`. A time without an offset is of the zone that the address names (`in`)."""
     query = {name: params[name].strip() for name in ("schedule", "worker", "state") if params.get(name, "").strip()}
     for name in ("since", "until"):
         if text := params.get(name, "").strip():
-            query[name] = instant_of_text(text, params.get("in"))
+            query[name] = to_utc(text, params.get("in"))
     return query
 
 
-def instants(now: datetime) -> dict[int, str]:
+def since_presets(now: datetime) -> dict[int, str]:
     """Return the instants that lie `SINCE_H` back, whole minutes, by their hours."""
     return {hours: f"{now - timedelta(hours=hours):%Y-%m-%dT%H:%M:00Z}" for hours in SINCE_H}
 
 
-async def meant(asked: Asked) -> tuple[Mapping[str, str], Sequence[str] | None]:
+async def resolve_schedule(asked: PageContext) -> tuple[Mapping[str, str], Sequence[str] | None]:
     """Return what an address says, with the whole name of its schedule if it has a part of one, and what else that part may mean.
 
     The latter is None if nothing is left to choose: the name is whole, or there is none, or nobody could be asked.
@@ -41,14 +41,14 @@ async def meant(asked: Asked) -> tuple[Mapping[str, str], Sequence[str] | None]:
     params, text = asked.params, asked.params.get("schedule", "").strip()
     if not text or all(text.partition("/")):
         return params, None
-    heard = await asked.read("/v1/schedules", {"match": text, "limit": OFFERED}, fresh_s=SEVERAL_S)
+    heard = await asked.read("/v1/schedules", {"match": text, "limit": OFFERED}, fresh_s=SLOW_REFRESH_S)
     names = [f"{row['namespace']}/{row['name']}" for row in heard.rows]
     if len(names) == 1:
         return {**params, "schedule": names[0]}, None
     return params, None if heard.content is None else names
 
 
-def instant_of_text(text: str, zone: str | None) -> str:
+def to_utc(text: str, zone: str | None) -> str:
     """Return an instant that somebody typed in a zone as the voters read it; as it is, if they have to say what is wrong."""
     with suppress(BadExpression):
         return instant_text(moment_ms(text, zone or "UTC"))

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Final, Literal
 
-from fencepost.console.account import Heard
+from fencepost.console.account import Fetched
 from fencepost.runner.ids import instant_text
 
 LIVE_S: Final = 3.0
@@ -22,7 +22,7 @@ class Post:
 
 
 @dataclass(frozen=True, slots=True)
-class Band:
+class Banner:
     """A line above the page, since all of it is concerned.
 
     Attributes:
@@ -53,7 +53,7 @@ class Frame:
     node: str | None
     old_s: float
     posts: Sequence[Post]
-    bands: Sequence[Band]
+    bands: Sequence[Banner]
     unresolved: int | None
     owner: str | None = None
     starts: str = "not known"
@@ -73,10 +73,10 @@ class Frame:
         return f"{here}, {owner or 'nobody'} decides" + (f", away: {', '.join(away)}" if away else "")
 
 
-def frame_of(status: Heard, now: datetime) -> Frame:
+def build_frame(status: Fetched, now: datetime) -> Frame:
     """Return the frame as the newest answer to `/v1/status` has it."""
     if status.content is None or status.at_ms is None:
-        band = Band("unknown", "No voter answers.", f"Nothing on this page is known. {status.trouble or ''}".strip())
+        band = Banner("unknown", "No voter answers.", f"Nothing on this page is known. {status.trouble or ''}".strip())
         return Frame(None, 0.0, (), (band,), None)
     told: Mapping[str, Any] = status.content
     posts = [Post(each["name"], each["connected"], each["name"] == told["owner"]) for each in told["voters"]]
@@ -88,14 +88,14 @@ def frame_of(status: Heard, now: datetime) -> Frame:
     return Frame(told["node"], old_s, posts, bands, told["unresolved"], told["owner"], starts, heard_at)
 
 
-def _bands(told: Mapping[str, Any], status: Heard, posts: Sequence[Post], old_s: float) -> Iterator[Band]:
+def _bands(told: Mapping[str, Any], status: Fetched, posts: Sequence[Post], old_s: float) -> Iterator[Banner]:
     if old_s >= LIVE_S:
-        yield Band("pending", "Not live.", f"This is what {told['node']} said. {status.trouble or 'Trying again.'}")
+        yield Banner("pending", "Not live.", f"This is what {told['node']} said. {status.trouble or 'Trying again.'}")
     elif told["owner"] is None:
         here = sum(each.connected for each in posts)
         says = f"{here} of {len(posts)} voters are linked. Nothing new starts; what runs goes on."
-        yield Band("unknown", "The cluster cannot decide.", says)
+        yield Banner("unknown", "The cluster cannot decide.", says)
     if (frozen := told["frozen"]) is not None:
-        yield Band(
+        yield Banner(
             "cancelled", "Frozen.", f"Nothing is started until somebody unfreezes. By {frozen['by']},", frozen["since"]
         )

@@ -12,7 +12,7 @@ SAFE: Final = frozenset({"GET", "HEAD"})
 """Methods that change nothing."""
 
 
-def refused(method: str, headers: Mapping[str, str], public: str | None) -> str | None:
+def rejection_reason(method: str, headers: Mapping[str, str], public: str | None) -> str | None:
     """Return why a request is not answered, in words; None if it is.
 
     Under a name of its own, which it makes point at this machine (DNS rebinding), a foreign page would read the answers. No

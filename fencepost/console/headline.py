@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final, Literal
 
-from fencepost.console.members import WorkerLine
+from fencepost.console.members import WorkerRow
 from fencepost.runner.management.api.status import MOST_TROUBLED
 
 Row = Mapping[str, Any]
@@ -32,7 +32,7 @@ class Finding:
     link: str = ""
 
 
-def findings(status: Row, workers: Sequence[WorkerLine] | None, held: int, needs: Sequence[str]) -> Iterator[Finding]:
+def findings(status: Row, workers: Sequence[WorkerRow] | None, held: int, needs: Sequence[str]) -> Iterator[Finding]:
     """Yield what is not well, the worst first; nothing if all is.
 
     Args:
@@ -58,7 +58,7 @@ def findings(status: Row, workers: Sequence[WorkerLine] | None, held: int, needs
         yield _not_well(troubled)
 
 
-def _idle(workers: Sequence[WorkerLine], waiting: int) -> str:
+def _idle(workers: Sequence[WorkerRow], waiting: int) -> str:
     named = ", ".join(f"{each.name}: {each.word.lower()}" for each in workers[:NAMED]) or "None has a credential yet"
     more = f" and {len(workers) - NAMED} more" if len(workers) > NAMED else ""
     waits = f" {waiting} {'run waits' if waiting == 1 else 'runs wait'}." if waiting else ""

@@ -4,12 +4,12 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Final
 
-LASTS_S: Final = 600.0
-MOST: Final = 100
+LIFETIME_S: Final = 600.0
+MAX_LINKS: Final = 100
 
 
 @dataclass(slots=True, eq=False)
-class Links:
+class SignInLinks:
     """Those that nobody has opened yet."""
 
     mono_s: Callable[[], float]
@@ -20,11 +20,11 @@ class Links:
         """Return a code that stands for a credential, once."""
         code = self.token_hex(16)
         self._open[code] = token, self.mono_s()
-        while len(self._open) > MOST:
+        while len(self._open) > MAX_LINKS:
             del self._open[next(iter(self._open))]
         return code
 
     def take(self, code: str) -> str | None:
         """Return the credential that a code stands for, and forget both; None if it was used, or is too old."""
         token, made_s = self._open.pop(code, (None, 0.0))
-        return token if self.mono_s() - made_s <= LASTS_S else None
+        return token if self.mono_s() - made_s <= LIFETIME_S else None

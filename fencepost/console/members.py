@@ -6,7 +6,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from fencepost.cli.status_text import serving_pool
-from fencepost.console.times import length
+from fencepost.console.times import duration
 
 Row = Mapping[str, Any]
 
@@ -26,7 +26,7 @@ _SUFFRAGE: Final = MappingProxyType(
 
 
 @dataclass(frozen=True, slots=True)
-class VoterLine:
+class VoterRow:
     """One voter.
 
     Attributes:
@@ -44,7 +44,7 @@ class VoterLine:
 
 
 @dataclass(frozen=True, slots=True)
-class WorkerLine:
+class WorkerRow:
     """One worker.
 
     Attributes:
@@ -72,16 +72,16 @@ def bears(status: Row) -> int:
     return len(counting) - len(voters) // 2 - 1
 
 
-def voter_lines(status: Row) -> list[VoterLine]:
+def voter_rows(status: Row) -> list[VoterRow]:
     """Return the voters as the asked one sees them."""
     newest = max(each["applied_index"] for each in status["voters"])
     return [_voter(each, status, newest) for each in status["voters"]]
 
 
-def worker_lines(workers: Row, poll_s: float) -> list[WorkerLine]:
+def worker_rows(workers: Row, poll_s: float) -> list[WorkerRow]:
     """Return who takes work, and who should: first those that do not, then by name."""
     heard = [_worker(each, poll_s * SILENT_POLLS) for each in workers["workers"]]
-    unheard = [WorkerLine(name, "Not heard", None, None, "", "", well=False) for name in workers["unheard"]]
+    unheard = [WorkerRow(name, "Not heard", None, None, "", "", well=False) for name in workers["unheard"]]
     return sorted([*heard, *unheard], key=lambda each: (each.well, each.name))
 
 
@@ -98,17 +98,17 @@ def untaken(pool: str, told: Row | None) -> str | None:
     return f"no worker of pool {pool} takes work" if serving else f"no worker serves pool {pool}"
 
 
-def _voter(row: Row, status: Row, newest: int) -> VoterLine:
+def _voter(row: Row, status: Row, newest: int) -> VoterRow:
     if not row["connected"]:
-        return VoterLine(row["name"], "Away", "not known", "not known", ())
+        return VoterRow(row["name"], "Away", "not known", "not known", ())
     behind, ahead_s = newest - row["applied_index"], row["clock_ahead_s"]
     clock = "" if row["name"] == status["node"] else "not known"
     if ahead_s is not None:
-        off = f"{length(abs(ahead_s))} {'ahead' if ahead_s > 0 else 'behind'}"
+        off = f"{duration(abs(ahead_s))} {'ahead' if ahead_s > 0 else 'behind'}"
         clock = "agrees" if abs(ahead_s) < CLOCK_OFF_S else off
     word = "Decides" if row["name"] == status["owner"] else "Follows"
     log = "up to date" if behind < BEHIND else f"{behind:,} entries behind"
-    return VoterLine(row["name"], word, log, clock, tuple(_remarks(row)))
+    return VoterRow(row["name"], word, log, clock, tuple(_remarks(row)))
 
 
 def _remarks(row: Row) -> Iterator[str]:
@@ -118,7 +118,7 @@ def _remarks(row: Row) -> Iterator[str]:
         yield "its disk is nearly full"
 
 
-def _worker(row: Row, silent_s: float) -> WorkerLine:
+def _worker(row: Row, silent_s: float) -> WorkerRow:
     silent = row["last_contact_s"] if row["last_contact_s"] > silent_s else None
     word = "Takes work"
     if row["drained"]:
@@ -127,7 +127,7 @@ def _worker(row: Row, silent_s: float) -> WorkerLine:
         word = "Silent"
     elif row["takes_nothing"]:
         word = "Takes nothing"
-    return WorkerLine(
+    return WorkerRow(
         name=row["name"],
         word=word,
         silent_s=silent,

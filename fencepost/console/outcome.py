@@ -9,12 +9,12 @@ from typing import Any, Final, Literal
 
 from fencepost.cli.change_text import replay_command
 from fencepost.console.account import Account
-from fencepost.console.acts import Act
+from fencepost.console.actions import Action
 from fencepost.console.words import without_commands
 from fencepost.errors import Failure, Uncertain, Unrecognised
 
-AT_ONCE: Final = 20
-MOST_REASONS: Final = 3
+CONCURRENCY: Final = 20
+MAX_REASONS: Final = 3
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,7 +33,7 @@ class Outcome:
     skipped: tuple[Mapping[str, Any], ...] = ()
 
 
-async def outcome_of(act: Act, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+async def perform(act: Action, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
     """Ask for what a form says, under a key; of several, for each under a key of its own that follows from that one.
 
     Idempotent: a repeat with the same key and fields does each once at most.
@@ -42,26 +42,26 @@ async def outcome_of(act: Act, fields: Mapping[str, str], key: str, account: Acc
         Unrecognised: the credential is not valid any more.
     """
     if act.several is None:
-        return await _one(act, fields, key, account)
-    turns, several = asyncio.Semaphore(AT_ONCE), act.several
+        return await _perform_one(act, fields, key, account)
+    turns, several = asyncio.Semaphore(CONCURRENCY), act.several
 
     async def each(value: str) -> Outcome:
         async with turns:
-            return await _one(act, {**fields, several: value}, key_of(key, value), account)
+            return await _perform_one(act, {**fields, several: value}, derive_key(key, value), account)
 
-    return together(await asyncio.gather(*map(each, fields.get(several, "").split(","))))
+    return combine(await asyncio.gather(*map(each, fields.get(several, "").split(","))))
 
 
-def key_of(key: str, value: str) -> str:
+def derive_key(key: str, value: str) -> str:
     """Return the key of one of many changes: of the same moment, and the same for the same question."""
     drawn = hashlib.sha256(f"{key} {value}".encode()).hexdigest()
     return f"{key[:15]}{drawn[:3]}{key[18:20]}{drawn[3:6]}-{drawn[6:18]}"  # what a UUID draws, and no more
 
 
-def together(found: Sequence[Outcome]) -> Outcome:
+def combine(found: Sequence[Outcome]) -> Outcome:
     """Return how many changes ended as a whole; one that nobody knows of makes the whole unknown."""
     kinds = Counter(each.kind for each in found)
-    why = Counter(each.says for each in found if each.kind == "not_done").most_common(MOST_REASONS)
+    why = Counter(each.says for each in found if each.kind == "not_done").most_common(MAX_REASONS)
     says = " ".join(f"{count} not done: {reason}" for reason, count in why)
     if len(found) == 1:
         return found[0]
@@ -75,7 +75,7 @@ def together(found: Sequence[Outcome]) -> Outcome:
     return Outcome("not_done", "None done.", says)
 
 
-async def _one(act: Act, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+async def _perform_one(act: Action, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
     try:
         answer = await account.change(act.path, act.body(fields), key, fields.get("because", "").strip())
     except KeyError as missing:

@@ -9,14 +9,14 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from fencepost.cli.output import printable
-from fencepost.console.asked import Asked
+from fencepost.console.context import PageContext
 from fencepost.errors import Failure
 
 END: Final = 10**15 - 1
 """Beyond the end of any output."""
-MOST_ENDS: Final = 10
+MAX_FAILURE_LINES: Final = 10
 """Of so many runs in a list it is asked with which words they ended: each is a question of its own."""
-ENDED_S: Final = 600.0
+FINISHED_REFRESH_S: Final = 600.0
 """What is on record of a run that has ended does not change."""
 LONGEST: Final = 16_384
 """A line that goes on for longer is shown as it is."""
@@ -27,7 +27,7 @@ Piece = Mapping[str, Any]
 
 
 @dataclass(frozen=True, slots=True)
-class Shown:
+class Excerpt:
     """Some lines.
 
     Attributes:
@@ -47,13 +47,13 @@ class Shown:
     may_grow: bool = False
 
 
-def back(piece: Piece, before: int, most: int) -> Shown:
+def read_backward(piece: Piece, before: int, most: int) -> Excerpt:
     """Return the last lines of a piece that was read `before` a byte, so many at most."""
     offset, data = piece["offset"], b64decode(piece["data"])
     lines, rest = _split(data, may_go_on=before == END and piece["may_grow"])
     cut = 1 if offset and len(lines) > 1 else 0  # the beginning of that one is not here
     first = max(cut, len(lines) - most)
-    return Shown(
+    return Excerpt(
         begins=offset + sum(map(len, lines[:first])),
         next=offset + len(data) - len(rest),
         lines=[_text(each) for each in lines[first:]],
@@ -63,11 +63,11 @@ def back(piece: Piece, before: int, most: int) -> Shown:
     )
 
 
-def onward(piece: Piece, offset: int) -> Shown:
+def read_forward(piece: Piece, offset: int) -> Excerpt:
     """Return the lines of a piece that was read from a byte on."""
     data = b64decode(piece["data"])
     lines, rest = _split(data, may_go_on=piece["may_grow"])
-    return Shown(
+    return Excerpt(
         begins=piece["offset"],
         next=piece["offset"] + len(data) - len(rest),
         lines=[_text(each) for each in lines],
@@ -77,7 +77,7 @@ def onward(piece: Piece, offset: int) -> Shown:
     )
 
 
-async def pieces(asked: Asked) -> AsyncIterator[bytes]:
+async def download(asked: PageContext) -> AsyncIterator[bytes]:
     """Yield all that is kept of an output, as it was written.
 
     Raises:
@@ -98,20 +98,20 @@ async def pieces(asked: Asked) -> AsyncIterator[bytes]:
         offset = piece["next"]
 
 
-async def ends(asked: Asked, rows: Sequence[Piece]) -> dict[str, str]:
+async def failure_lines(asked: PageContext, rows: Sequence[Piece]) -> dict[str, str]:
     """Return the last line that was written by the newest runs that failed, of those that `/v1/runs` lists, by their ids."""
-    failed = [row["run_id"] for row in rows if row["state"] == "Failed" and row["run_id"]][:MOST_ENDS]
-    heard = await asyncio.gather(*(asked.read(f"/v1/runs/{run_id}", fresh_s=ENDED_S) for run_id in failed))
+    failed = [row["run_id"] for row in rows if row["state"] == "Failed" and row["run_id"]][:MAX_FAILURE_LINES]
+    heard = await asyncio.gather(*(asked.read(f"/v1/runs/{run_id}", fresh_s=FINISHED_REFRESH_S) for run_id in failed))
     tails = [[each["tail"] for each in (run.content or {}).get("attempts", ())] for run in heard]
-    return {run_id: last_words(tail[-1]) for run_id, tail in zip(failed, tails, strict=True) if tail}
+    return {run_id: last_line(tail[-1]) for run_id, tail in zip(failed, tails, strict=True) if tail}
 
 
-def path(asked: Asked) -> str:
+def path(asked: PageContext) -> str:
     """Return where the voters answer with the output of the run in the page's address."""
     return f"/v1/runs/{quote(asked.params['id'], safe='')}/output"
 
 
-def stream(asked: Asked) -> dict[str, str]:
+def stream(asked: PageContext) -> dict[str, str]:
     """Return which attempt's output is meant, and which of the two."""
     return {name: asked.params[name] for name in ("attempt", "stream") if name in asked.params}
 
@@ -121,7 +121,7 @@ def plain(line: str) -> str:
     return printable(_COLOURS.sub("", line).rstrip("\r\n").rpartition("\r")[2].expandtabs(8))
 
 
-def last_words(tail: str) -> str:
+def last_line(tail: str) -> str:
     """Return the last line of what work printed at its end."""
     return plain(tail.strip().rpartition("\n")[2])
 

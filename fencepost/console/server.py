@@ -8,19 +8,19 @@ from typing import Final
 import structlog
 from aiohttp import web
 
+from fencepost.client.aio import async_client
 from fencepost.cluster.http.listener import bound
 from fencepost.config.console_file import ConsoleConfig
-from fencepost.console.door import Door
-from fencepost.console.drawing import Drawing
-from fencepost.console.links import Links
+from fencepost.console.links import SignInLinks
+from fencepost.console.rendering import Renderer
 from fencepost.console.sessions import Sessions
+from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
-from fencepost.console.voters import reached
 from fencepost.process.shutdown import on_signal
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.runner.ids import uuid7
 
-ENDS_S: Final = 1.0
+SHUTDOWN_S: Final = 1.0
 """Live pages would go on for ever: they are cut off after this, and come back."""
 
 _log = structlog.get_logger("fencepost.console")
@@ -42,17 +42,17 @@ async def _serve(config: ConsoleConfig) -> None:
     clock, randomness, told = SystemClock(), SystemRandom(), asyncio.Event()
     with bound("console", config.listen.host, config.listen.port) as socket:
         port = socket.getsockname()[1]
-        async with reached(config.management_urls, clock.mono_s) as voters:
+        async with async_client(config.management_urls, clock.mono_s) as voters:
             encrypted = config.encrypted or config.tls is not None
-            known = Sessions(clock.mono_s, secrets.token_hex), Links(clock.mono_s, secrets.token_hex)
+            known = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
             site = Site(
                 config=config,
-                door=Door(voters, *known, clock.wall_ms, f"fencepost-{port}", encrypted),
-                drawing=Drawing({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
+                door=Authenticator(voters, *known, clock.wall_ms, f"fencepost-{port}", encrypted),
+                drawing=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
                 wall_ms=clock.wall_ms,
                 fresh_key=lambda: uuid7(clock.wall_ms(), randomness),
             )
-            runner = web.AppRunner(site.app(), access_log=None, shutdown_timeout=ENDS_S)
+            runner = web.AppRunner(site.app(), access_log=None, shutdown_timeout=SHUTDOWN_S)
             await runner.setup()
             try:
                 await web.SockSite(runner, socket, ssl_context=config.tls).start()

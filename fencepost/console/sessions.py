@@ -10,7 +10,7 @@ from fencepost.console.account import Account
 from fencepost.runner.calendar.zones import names
 
 IDLE_S: Final = 12 * 3_600.0
-MOST: Final = 1_000
+MAX_SESSIONS: Final = 1_000
 ZONES: Final = ("utc", "mine", "own")
 
 
@@ -53,13 +53,13 @@ class Sessions:
     _found: "OrderedDict[bytes, Session]" = field(default_factory=OrderedDict)
 
     def begin(self, session: Session) -> str:
-        """Take a session in and return its cookie; beyond `MOST`, the one that was unused for longest ends."""
+        """Take a session in and return its cookie; beyond `MAX_SESSIONS`, the one that was unused for longest ends."""
         cookie = self.token_hex(32)
         session.seen_s = self.mono_s()
         same = (each.account for each in self._found.values() if each.account.token == session.account.token)
         session.account = next(same, session.account)
         self._found[_digest(cookie)] = session
-        while len(self._found) > MOST:
+        while len(self._found) > MAX_SESSIONS:
             self._found.popitem(last=False)
         return cookie
 

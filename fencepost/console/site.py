@@ -14,21 +14,21 @@ import structlog
 from aiohttp import web
 
 from fencepost.config.console_file import ConsoleConfig
-from fencepost.console.acts import ACTS, Act
-from fencepost.console.asked import Asked
-from fencepost.console.door import ENDED, NO_CREDENTIAL, Door
-from fencepost.console.drawing import STATIC, Drawing, changed, message
-from fencepost.console.frame import frame_of
-from fencepost.console.guard import refused
-from fencepost.console.outcome import Outcome, outcome_of
+from fencepost.console.actions import ACTIONS, Action
+from fencepost.console.context import PageContext
+from fencepost.console.frame import build_frame
+from fencepost.console.guard import rejection_reason
+from fencepost.console.outcome import Outcome, perform
 from fencepost.console.pages import FILES, PAGES
 from fencepost.console.pages.page import File, Page
+from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_message
 from fencepost.console.sessions import Session
+from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator
 from fencepost.errors import Failure, Unrecognised
 
-PULSE_S: Final = 1.0
+UPDATE_INTERVAL_S: Final = 1.0
 """Pause between two messages of a live page."""
-WHERE: Final = 6
+LOGGED_FRAMES: Final = 6
 """Lines of code that the log names of a fault; what they worked on may be secret."""
 LIVE: Final = "live"
 """The parameter with which an open page asks for its messages."""
@@ -40,16 +40,16 @@ HEADERS: Final = {
     "Cross-Origin-Opener-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
-_KEPT: Final = "public, max-age=31536000, immutable"  # a file that changes gets another address
-_KEEPS: Final = "/?&=%:+,~"
+_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # a file that changes gets another address
+_URL_SAFE: Final = "/?&=%:+,~"
 """What stays as it is in an address that a page goes back to."""
 _ROOT: Final = re.compile(r"\./|(?:\.\./)+")
 _NOT_IN_NAMES: Final = re.compile(r"[^A-Za-z0-9-]")
 _TYPES: Final = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
 
 _log = structlog.get_logger("fencepost.console")
-_Answer = Callable[[web.Request], Awaitable[web.StreamResponse]]
-_AsPerson = Callable[[web.Request, Session], Awaitable[web.StreamResponse]]
+_Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
+_SessionHandler = Callable[[web.Request, Session], Awaitable[web.StreamResponse]]
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -63,15 +63,15 @@ class Site:
     """
 
     config: ConsoleConfig
-    door: Door
-    drawing: Drawing
+    door: Authenticator
+    drawing: Renderer
     wall_ms: Callable[[], int]
     fresh_key: Callable[[], str]
 
     def app(self) -> web.Application:
         """Return the whole site."""
         app = web.Application()
-        app.on_response_prepare.append(_guarded)
+        app.on_response_prepare.append(_add_security_headers)
         add = app.router.add_route
         add("GET", "/static/{name}", self._answered(_static))
         add("POST", "/sign-in", self._answered(self._sign_in))
@@ -83,17 +83,17 @@ class Site:
             add("GET", f"/{page.path}", self._for_person(partial(self._page, page)))
         for file in FILES:
             add("GET", f"/{file.path}", self._for_person(partial(self._file, file)))
-        for act in ACTS:
+        for act in ACTIONS:
             add("GET", f"/act/{act.name}", self._for_person(partial(self._question, act)))
             add("POST", f"/act/{act.name}", self._for_person(partial(self._act, act)))
         add("*", "/{nothing:.*}", self._answered(self._nothing))
         return app
 
-    def _answered(self, answer: _Answer) -> _Answer:
+    def _answered(self, answer: _Handler) -> _Handler:
         """Return a handler that answers only what the console's own pages ask, and never fails without a word."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
-            why = refused(request.method, request.headers, self.config.public)
+            why = rejection_reason(request.method, request.headers, self.config.public)
             if why is not None:
                 return web.Response(status=403, text=why)
             try:
@@ -102,25 +102,26 @@ class Site:
                 raise  # nobody is there any more
             except Exception as error:  # noqa: BLE001 - the one middleware: a fault in a page must not end the console
                 where = [
-                    f"{each.filename}:{each.lineno}" for each in traceback.extract_tb(error.__traceback__)[-WHERE:]
+                    f"{each.filename}:{each.lineno}"
+                    for each in traceback.extract_tb(error.__traceback__)[-LOGGED_FRAMES:]
                 ]
                 _log.error("a page failed", path=request.path, error=type(error).__name__, where=where)
                 return self._fault(request, 500, "This page failed inside; the console’s log says where.")
 
         return handle
 
-    def _for_person(self, answer: _AsPerson) -> _Answer:
+    def _for_person(self, answer: _SessionHandler) -> _Handler:
         """Return a handler for who has signed in; anybody else is asked to."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
             session = self.door.who(request)
             if session is None:
-                return self._sign_in_page(request, _address(request), self.door.gone(request))
+                return self._sign_in_page(request, _relative_url(request), self.door.gone(request))
             try:
                 return await answer(request, session)
             except Unrecognised as fault:
                 self.door.forget(request)
-                return self._sign_in_page(request, _address(request), str(fault))
+                return self._sign_in_page(request, _relative_url(request), str(fault))
 
         return self._answered(handle)
 
@@ -132,17 +133,17 @@ class Site:
         return _html(self.drawing.page(page.template, await self._facts(page, request, session)))
 
     async def _live(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
-        """Tell an open page what has changed, every `PULSE_S`, until it goes away."""
+        """Tell an open page what has changed, every `UPDATE_INTERVAL_S`, until it goes away."""
         before = self.drawing.parts(page.template, await self._facts(page, request, session))
         stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await stream.prepare(request)
         new: Mapping[str, str] = before
         try:
             while True:
-                await stream.write(message(new))
-                await asyncio.sleep(PULSE_S)
+                await stream.write(sse_message(new))
+                await asyncio.sleep(UPDATE_INTERVAL_S)
                 parts = self.drawing.parts(page.template, await self._facts(page, request, session))
-                new, before = changed(before, parts, always=("fresh",)), parts
+                new, before = changed_regions(before, parts, always=("fresh",)), parts
         except (ConnectionError, Unrecognised):
             return stream  # the page comes back, and is told then
 
@@ -173,29 +174,29 @@ class Site:
         asked = self._asked(request, session)
         facts, status = await asyncio.gather(page.facts(asked), asked.read("/v1/status"))
         now = self._now()
-        around = {"asked": asked, "frame": frame_of(status, now), "here": page.path, "query": request.query}
+        around = {"asked": asked, "frame": build_frame(status, now), "here": page.path, "query": request.query}
         return {**self._everywhere(request), **around, **facts, "times": asked.times}
 
-    def _asked(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> Asked:
+    def _asked(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
         params = {**request.query, **request.match_info, **(form or {})}
-        return Asked(session, params, self._now())
+        return PageContext(session, params, self._now())
 
     def _everywhere(self, request: web.Request) -> dict[str, object]:
         """Return what every template is given, whoever looks."""
-        return {"root": _root(request), "pages": PAGES, "back": _address(request)}
+        return {"root": _root(request), "pages": PAGES, "back": _relative_url(request)}
 
     def _now(self) -> datetime:
         return datetime.fromtimestamp(self.wall_ms() / 1_000, UTC)
 
     # ---- changes
 
-    async def _question(self, act: Act, request: web.Request, session: Session) -> web.StreamResponse:
+    async def _question(self, act: Action, request: web.Request, session: Session) -> web.StreamResponse:
         """Ask whether something is meant, and give that a key."""
         asked = self._asked(request, session)
         facts = {"act": act, "asked": asked, "times": asked.times, "key": self.fresh_key(), "fields": asked.params}
         return _html(self.drawing.page(act.template, {**self._everywhere(request), **facts, **await act.facts(asked)}))
 
-    async def _act(self, act: Act, request: web.Request, session: Session) -> web.StreamResponse:
+    async def _act(self, act: Action, request: web.Request, session: Session) -> web.StreamResponse:
         """Ask for a change, and say how that ended: done, not done, or not known."""
         form = await _form(request)
         key, credential = form.pop("key", ""), form.pop("credential", None)
@@ -207,18 +208,18 @@ class Site:
         return _html(self.drawing.page("outcome.html", {**self._everywhere(request), **facts}))
 
     async def _outcome(
-        self, act: Act, form: Mapping[str, str], key: str, session: Session, credential: str | None
+        self, act: Action, form: Mapping[str, str], key: str, session: Session, credential: str | None
     ) -> Outcome:
         """Ask for a change as the person who has signed in, or by a credential that is for this one change and not kept."""
         if credential is None:
-            return await outcome_of(act, form, key, session.account)
+            return await perform(act, form, key, session.account)
         account = self.door.account(credential)
         if account is None:
-            return Outcome("not_done", "Not done.", NO_CREDENTIAL)
+            return Outcome("not_done", "Not done.", MALFORMED)
         try:
-            return await outcome_of(act, form, key, account)
+            return await perform(act, form, key, account)
         except Unrecognised:
-            return Outcome("not_done", "Not done.", ENDED)
+            return Outcome("not_done", "Not done.", UNRECOGNIZED)
 
     # ---- the person
 
@@ -232,7 +233,7 @@ class Site:
         No page can have a browser send that header to another site without asking first, and nothing here allows it.
         """
         scheme, _, token = request.headers.get("Authorization", "").partition(" ")
-        if scheme != "Bearer" or refused("GET", request.headers, self.config.public) is not None:
+        if scheme != "Bearer" or rejection_reason("GET", request.headers, self.config.public) is not None:
             return web.Response(status=403)
         return web.Response(text=f"enter?code={self.door.links.make(token)}")
 
@@ -246,7 +247,9 @@ class Site:
         let = await self.door.let_in(token, zone)
         if let.trouble is not None:
             return self._sign_in_page(request, back, let.trouble, let.invited)
-        return web.Response(status=303, headers={"Location": f"./{quote(back, safe=_KEEPS)}", "Set-Cookie": let.header})
+        return web.Response(
+            status=303, headers={"Location": f"./{quote(back, safe=_URL_SAFE)}", "Set-Cookie": let.header}
+        )
 
     async def _sign_out(self, request: web.Request) -> web.StreamResponse:
         return web.Response(status=303, headers={"Location": "./", "Set-Cookie": self.door.forget(request)})
@@ -254,7 +257,7 @@ class Site:
     async def _zone(self, request: web.Request, session: Session) -> web.StreamResponse:
         form = await _form(request)
         session.choose_zone(form.get("zone", ""))
-        return web.Response(status=303, headers={"Location": f"./{quote(form.get('back', ''), safe=_KEEPS)}"})
+        return web.Response(status=303, headers={"Location": f"./{quote(form.get('back', ''), safe=_URL_SAFE)}"})
 
     def _sign_in_page(self, request: web.Request, back: str, says: str, invited: str | None = None) -> web.Response:
         facts = {**self._everywhere(request), "back": back, "says": says, "invited": invited}
@@ -265,7 +268,7 @@ class Site:
         return self._fault(request, 404, "There is no such page.")
 
     def _fault(self, request: web.Request, status: int, says: str) -> web.Response:
-        return _html(self.drawing.page("fault.html", {**self._everywhere(request), "says": says}), status=status)
+        return _html(self.drawing.page("error.html", {**self._everywhere(request), "says": says}), status=status)
 
 
 async def _static(request: web.Request) -> web.StreamResponse:
@@ -273,10 +276,12 @@ async def _static(request: web.Request) -> web.StreamResponse:
     if name not in {each.name for each in STATIC.iterdir()}:
         return web.Response(status=404)
     kind = _TYPES[name.rpartition(".")[2]]
-    return web.Response(body=(STATIC / name).read_bytes(), headers={"Content-Type": kind, "Cache-Control": _KEPT})
+    return web.Response(
+        body=(STATIC / name).read_bytes(), headers={"Content-Type": kind, "Cache-Control": _CACHE_FOREVER}
+    )
 
 
-async def _guarded(_: web.Request, response: web.StreamResponse) -> None:
+async def _add_security_headers(_: web.Request, response: web.StreamResponse) -> None:
     for name, value in HEADERS.items():
         response.headers[name] = value
     response.headers.setdefault("Cache-Control", "no-store")
@@ -291,7 +296,7 @@ def _root(request: web.Request) -> str:
     return said if _ROOT.fullmatch(said) else "../" * (request.path.count("/") - 1) or "./"
 
 
-def _address(request: web.Request) -> str:
+def _relative_url(request: web.Request) -> str:
     """Return what a person has in front of them, relative to the console's own address."""
     return str(request.rel_url.without_query_params(LIVE)).removeprefix("/")
 

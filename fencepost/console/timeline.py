@@ -7,10 +7,10 @@ from datetime import datetime
 from types import MappingProxyType
 from typing import Any, Final
 
-from fencepost.console.changes import who
+from fencepost.console.changes import actor_name
 from fencepost.console.evidence import CODE
-from fencepost.console.output import last_words
-from fencepost.console.times import length
+from fencepost.console.output import last_line
+from fencepost.console.times import duration
 from fencepost.console.words import without_commands
 from fencepost.runner.management.forms.explain import WHY
 
@@ -84,7 +84,7 @@ def timeline(run: Row, stalled: str | None = None) -> list[Step]:
     return [*steps, *_open(run, stalled)]
 
 
-def usual(rows: Sequence[Row]) -> str | None:
+def typical_duration(rows: Sequence[Row]) -> str | None:
     """Return how long the middle half of some runs took, as `14 to 17 min`; None if they are too few to say."""
     took = sorted(
         (datetime.fromisoformat(last["ended_at"]) - datetime.fromisoformat(last["started_at"])).total_seconds()
@@ -94,7 +94,7 @@ def usual(rows: Sequence[Row]) -> str | None:
     if len(took) < ENOUGH:
         return None
     quarter = len(took) // 4
-    (least, unit), (most, other) = (length(round(took[n])).split()[:2] for n in (quarter, -1 - quarter))
+    (least, unit), (most, other) = (duration(round(took[n])).split()[:2] for n in (quarter, -1 - quarter))
     return (
         f"{most} {other}"
         if (least, unit) == (most, other)
@@ -114,8 +114,8 @@ def _step(run: Row, event: Row, attempt: Row) -> Step:
         said = said.removeprefix(CODE)
         return Step(event["at"], _WORDS.get(to, to), WHY.get(event["why"], event["why"] or ""), said, _mark(to))
     if to in _ENDS and op not in _MOVED:
-        return Step(event["at"], _WORDS.get(to, to), _ending(attempt), last_words(attempt.get("tail", "")), _mark(to))
-    by = f"by {who(event)}" if op in {"attest", "cancel", "redeliver", "rerun"} else ""
+        return Step(event["at"], _WORDS.get(to, to), _ending(attempt), last_line(attempt.get("tail", "")), _mark(to))
+    by = f"by {actor_name(event)}" if op in {"attest", "cancel", "redeliver", "rerun"} else ""
     lead = "Told to stop" if to == "Cancelling" else _MOVED.get(op, op.replace("_", " ").capitalize())
     return Step(
         event["at"], lead, _joined(by, "" if op == "attest" else event["why"]), said, _mark(to) if to in _ENDS else ""
@@ -127,7 +127,7 @@ def _born(run: Row, event: Row) -> Step:
     if lead != "Due":
         return Step(event["at"], lead, f"by {event['actor']}", event["evidence"] or "")
     late_s = run["late_s"] or 0.0
-    late = f"on record {length(late_s)} later" if late_s >= 1 else ""
+    late = f"on record {duration(late_s)} later" if late_s >= 1 else ""
     return Step(run["scheduled_for"], lead, _joined(late, "caught up" if run["caught_up"] else ""))
 
 
@@ -160,7 +160,7 @@ def _pause(attempts: Mapping[int, Row], event: Row) -> str:
     if ended is None:
         return ""
     pause_s = (datetime.fromisoformat(event["at"]) - datetime.fromisoformat(ended)).total_seconds()
-    return f"after a pause of {length(pause_s)}" if pause_s >= 1 else ""
+    return f"after a pause of {duration(pause_s)}" if pause_s >= 1 else ""
 
 
 def _ending(attempt: Row) -> str:

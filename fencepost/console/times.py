@@ -23,7 +23,7 @@ _INSTANT: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
 _PIECES: Final = re.compile(rf"(`[^`]*`|{_INSTANT.pattern})")
 
 
-def length(length_s: float) -> str:
+def duration(length_s: float) -> str:
     """Return a length of time, in two units at most: `0.4 s`, `42 s`, `11 min 42 s`, `5 h 12 min`, `3 d 4 h`."""
     whole_s = round(length_s)
     for size_s, unit, part_s, part in _UNITS:
@@ -33,7 +33,7 @@ def length(length_s: float) -> str:
     return f"{length_s:.1f} s" if length_s < _TENTHS_BELOW_S and length_s % 1 else f"{whole_s} s"
 
 
-def moment(text: str) -> datetime:
+def parse_time(text: str) -> datetime:
     """Return an instant that a voter wrote."""
     return datetime.fromisoformat(text)
 
@@ -85,8 +85,8 @@ class Times:
         """
         if not instant:
             return "–"
-        near = self.now if beside is None else moment(beside)
-        at, now = (each.astimezone(self._zone(of_schedule)) for each in (moment(instant), near))
+        near = self.now if beside is None else parse_time(beside)
+        at, now = (each.astimezone(self._zone(of_schedule)) for each in (parse_time(instant), near))
         clock = f"{at:%H:%M:%S}" if at.second or beside else f"{at:%H:%M}"
         days = abs((at.date() - now.date()).days)
         text = clock if days == 0 else f"{at:%a} {clock}" if days < 7 else f"{at.day} {at:%b} {clock}"  # noqa: PLR2004 -- a week
@@ -99,14 +99,14 @@ class Times:
 
     def hour(self, instant: str) -> str:
         """Return where an hour begins, for the foot of a picture."""
-        at = moment(instant).astimezone(self._zone(None))
+        at = parse_time(instant).astimezone(self._zone(None))
         return f"{at:%H:%M}" if at.minute else f"{at:%H}"
 
     def age(self, instant: str | None, kind: Age) -> Markup | str:
         """Return how far away an instant is: `for 11 min 42 s`, `4 s ago`, `in 17 min`."""
         if not instant:
             return "–"
-        text = aged((self.now - moment(instant)).total_seconds(), kind)
+        text = format_age((self.now - parse_time(instant)).total_seconds(), kind)
         return Markup('<time datetime="{}" data-age="{}">{}</time>').format(instant, kind, text)
 
     def prose(self, text: str) -> Markup:
@@ -115,7 +115,7 @@ class Times:
 
     def took(self, began: str | None, ended: str | None) -> str | None:
         """Return how long something took; None if that is not known."""
-        return length(max(0.0, (moment(ended) - moment(began)).total_seconds())) if began and ended else None
+        return duration(max(0.0, (parse_time(ended) - parse_time(began)).total_seconds())) if began and ended else None
 
     def _told(self, piece: str) -> Markup | str:
         if piece.startswith("`") and piece.endswith("`"):
@@ -130,10 +130,10 @@ class Times:
             return UTC
 
 
-def aged(past_s: float, kind: Age) -> str:
+def format_age(past_s: float, kind: Age) -> str:
     """Return the words for an age."""
     away_s = max(0.0, -past_s if kind == "in" else past_s)
     if kind == "in" and away_s > _MINUTE_S:
         away_s -= away_s % _MINUTE_S  # nobody waits for the seconds of what is minutes away
-    text = length(away_s)
+    text = duration(away_s)
     return {"for": f"for {text}", "ago": f"{text} ago", "in": f"in {text}", "old": f"{text} old"}[kind]

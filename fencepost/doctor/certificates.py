@@ -11,11 +11,11 @@ from fencepost.process.certificates import tls_of
 
 DAY_MS = 86_400_000
 
-Certified = tuple[ssl.SSLContext | None, Mapping[str, int]]
+TlsFacts = tuple[ssl.SSLContext | None, Mapping[str, int]]
 """The context for https, None for plain HTTP; and how many days each certificate lasts, by whom it names."""
 
 
-def of_node(config: NodeConfig, now_ms: Callable[[], int]) -> Certified:
+def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
     """Return what a voter has; raises Unfit if its files cannot be used."""
     tls = asyncio.run(tls_of(config, now_ms))
     if tls is None:
@@ -23,7 +23,7 @@ def of_node(config: NodeConfig, now_ms: Callable[[], int]) -> Certified:
     return tls.contexts.calling, {"the authority": (tls.ends_ms()["authority"] - now_ms()) // DAY_MS}
 
 
-def of_worker(config: WorkerConfig, now_ms: Callable[[], int]) -> Certified:
+def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
     """Return what a worker has; raises Unfit if its files cannot be used."""
     if config.tls is None:
         return None, {}

@@ -13,7 +13,7 @@ Port = Literal["free", "taken", "elsewhere"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Answer:
+class Probe:
     """What became of one request to a listener.
 
     Attributes:
@@ -65,7 +65,7 @@ class NodeFacts:
     file: Path
     config: NodeConfig
     ports: Mapping[Address, Port]
-    voters: Mapping[str, Answer] = field(default_factory=dict)
+    voters: Mapping[str, Probe] = field(default_factory=dict)
     disk: Disk | None = None
     identity: str | None = None
     stopped: bool = False
@@ -88,7 +88,7 @@ class WorkerFacts:
 
     file: Path
     config: WorkerConfig
-    voters: Mapping[str, Answer]
+    voters: Mapping[str, Probe]
     disk: Disk
     limits: str | None
     open_secrets: tuple[Path, ...]
@@ -102,7 +102,7 @@ class ClientFacts:
 
     file: Path
     config: ClientConfig
-    voters: Mapping[str, Answer]
+    voters: Mapping[str, Probe]
 
 
 @dataclass(frozen=True, slots=True)

@@ -26,7 +26,7 @@ _LOCKS: Final = Path("/proc/locks")
 _ANY: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 -- compared, never bound
 
 
-def port_at(address: Address) -> Port:
+def port_state(address: Address) -> Port:
     """Return what is so of an address to listen on. It is dialled, never bound, so that no start fails because of us."""
     family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     with socket.socket(family) as own:
@@ -56,7 +56,7 @@ def has_stopped(folder: Path, made: str) -> bool:
         return False
 
 
-def disk_of(folder: Path, mono_s: Callable[[], float]) -> Disk:
+def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
     """Return how much room the file system of a folder has, and how fast it makes writes durable.
 
     What is written has no name, and is gone when this returns, or when this process dies.
@@ -79,7 +79,7 @@ def _sync(descriptor: int, mono_s: Callable[[], float]) -> float:
     return mono_s() - began_s
 
 
-def limits_of(config: WorkerConfig) -> str | None:
+def check_limits(config: WorkerConfig) -> str | None:
     """Return why this host cannot bear a worker's slots or users; None if it can, as far as this process shows."""
     try:
         host_limits.make_room(config.places, KINDS if config.serves is None else config.serves)
@@ -89,7 +89,7 @@ def limits_of(config: WorkerConfig) -> str | None:
     return None
 
 
-def open_secrets(folder: Path) -> tuple[Path, ...]:
+def exposed_secrets(folder: Path) -> tuple[Path, ...]:
     """Return the secrets in a worker's folder that other users of this host may read."""
     return tuple(sorted(islice(_open_files(folder), MAX_SECRETS)))
 

@@ -3,10 +3,10 @@
 from collections.abc import Sequence
 from typing import Final
 
-from fencepost.cli.output import Bad, Good, Part, Waits
-from fencepost.doctor.judgement import Finding
+from fencepost.cli.output import Bad, Good, Part, Warn
+from fencepost.doctor.checks import Finding
 
-_KINDS: Final[dict[str, type[str]]] = {"good": Good, "note": Waits, "wrong": Bad}
+_KINDS: Final[dict[str, type[str]]] = {"good": Good, "note": Warn, "wrong": Bad}
 
 
 def as_page(findings: Sequence[Finding]) -> list[Part]:

@@ -33,16 +33,16 @@ from mcp_types import (
 )
 from pydantic import ValidationError
 
-from fencepost.cli.client import Client, Patience, over_http
 from fencepost.cli.commands import parser
+from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.files import load_client, recovery_beside
-from fencepost.mcp.desk import Desk
-from fencepost.mcp.strangers import MARK
-from fencepost.mcp.tools import offered
+from fencepost.mcp.dispatcher import Dispatcher
+from fencepost.mcp.tools import available_tools
+from fencepost.mcp.untrusted import MARK
 from fencepost.process.line_commands import LineCommands
 
 RECOVERY: Final = "fencepost://docs/recovery.md"
-AT_ONCE: Final = 8
+MAX_CONCURRENT_CALLS: Final = 8
 """Calls; more of them wait, so that threads are left for the two streams."""
 INSTRUCTIONS: Final = f"""\
 Fencepost is a job scheduler that never launches an attempt twice. A run whose outcome cannot be confirmed is Unknown: \
@@ -72,20 +72,20 @@ def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # a thread waits for input, and Python would wait for that thread
 
     def client(named: Path | None) -> Client:
-        return over_http(load_client(named or config), Patience(mono_s=time.monotonic, pause=time.sleep))
+        return http_client(load_client(named or config), RetryPolicy(mono_s=time.monotonic, pause=time.sleep))
 
-    tools = offered(allow_changes=allow_changes, attests=recovery is not None)
+    tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
     lines = LineCommands(client, lambda: time.time_ns() // 1_000_000)
-    desk = Desk(lines, parser(), tools, recovery, recovery_beside(recovery or config))
+    desk = Dispatcher(lines, parser(), tools, recovery, recovery_beside(recovery or config))
     try:
-        anyio.run(_serve, served(desk))
+        anyio.run(_serve, create_server(desk))
     except* BrokenPipeError:
         sys.unraisablehook = lambda _: None  # the library's buffer fails once more as it goes, which Python 3.15 tells
 
 
-def served(desk: Desk) -> Server[Any]:
+def create_server(desk: Dispatcher) -> Server[Any]:
     """Return the server whose calls a desk carries out."""
-    at_once = anyio.CapacityLimiter(AT_ONCE)
+    at_once = anyio.CapacityLimiter(MAX_CONCURRENT_CALLS)
 
     async def list_tools(_: ServerRequestContext[Any], __: PaginatedRequestParams | None) -> ListToolsResult:
         return ListToolsResult(tools=desk.definitions)
@@ -130,7 +130,7 @@ async def _serve(server: Server[Any]) -> None:
             """Answer lines that are no JSON: the library passes over them in silence."""
             async with passed_on:
                 async for item in heard:
-                    if isinstance(item, ValidationError) and _is_no_json(item):
+                    if isinstance(item, ValidationError) and _is_invalid_json(item):
                         refusal = JSONRPCError(
                             jsonrpc="2.0", id=None, error=ErrorData(code=PARSE_ERROR, message="Parse error")
                         )
@@ -143,7 +143,7 @@ async def _serve(server: Server[Any]) -> None:
         group.cancel_scope.cancel()
 
 
-def _is_no_json(fault: ValidationError) -> bool:
+def _is_invalid_json(fault: ValidationError) -> bool:
     """Return whether a line is no JSON to Python either; what is a request to it, the library answers."""
     found = fault.errors(include_url=False)[0]
     if found["type"] != "json_invalid":

@@ -8,12 +8,12 @@ from mcp_types import Tool as Definition
 from mcp_types import ToolAnnotations
 
 from fencepost.cli.parser import Parser
-from fencepost.mcp.long_answers import REST
+from fencepost.mcp.paging import REST
 
 PROPOSE: Final = "propose_attestation"
 RUN: Final = "run ID"
 
-_FOR_PEOPLE: Final = frozenset({"help", "config", "json", "local", "follow", "wait"})
+_CLI_ONLY: Final = frozenset({"help", "config", "json", "local", "follow", "wait"})
 """Arguments that choose a credential, or say how a shell shows something."""
 OUTCOME: Final = {
     "type": "object",
@@ -55,7 +55,7 @@ class Tool:
         command = top.command(self.command)
         assert command is not None  # the tools below name commands that there are
         schema = command.schema()
-        known: dict[str, Any] = {k: v for k, v in schema["properties"].items() if k not in _FOR_PEOPLE | self.without}
+        known: dict[str, Any] = {k: v for k, v in schema["properties"].items() if k not in _CLI_ONLY | self.without}
         demanded = schema["required"]
         if self.takes is not None:
             demanded = list(self.takes)
@@ -164,7 +164,7 @@ ATTESTING: Final = Tool(
 )
 
 
-def offered(*, allow_changes: bool, attests: bool) -> tuple[Tool, ...]:
+def available_tools(*, allow_changes: bool, attests: bool) -> tuple[Tool, ...]:
     """Return the tools of a server.
 
     Args:

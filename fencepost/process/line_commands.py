@@ -14,10 +14,11 @@ import msgspec
 
 from fencepost import deprecated
 from fencepost.cli import output
-from fencepost.cli.client import NEXT, STALE, Client, Connect, Exchange, Response
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import Help, Parser
 from fencepost.cli.shell import Shell
+from fencepost.client.failover import NEXT, STALE, Response
+from fencepost.client.sync import Client, Connect, Exchange
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.auth import load_token
 from fencepost.cluster.http.problem import Certainty
@@ -114,14 +115,14 @@ class LineCommands:
         if is_json(line.raw):
             arguments.json = True  # a program takes an answer in whatever form the owner gives it
 
-        def say(text: str, content: object) -> None:
+        def write(text: str, content: object) -> None:
             said.append(text)
             answer.answer = content
 
         shell = Shell(
             connect=cache(partial(self._noted, arguments.config, answer, aliases or StdinAliases())),
-            say=say,
-            say_error=said.append,
+            write=write,
+            write_error=said.append,
             warn=lambda warning: said.append(output.cell(warning)),
             now_ms=self._now_ms,
             body=body,
@@ -179,7 +180,7 @@ def understood(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> 
     except ValueError:
         raise Mistake("a quote is not closed, or a backslash ends the line") from None
     words = words[1:] if words[:1] == ["fencepost"] else words
-    return top.understood(words if aliases is None else aliases.translate_words(words)), None
+    return top.parse_words(words if aliases is None else aliases.translate_words(words)), None
 
 
 def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
@@ -198,12 +199,12 @@ def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[N
     for word in words:
         below = found.command(word)
         if below is None:
-            top.understood(words)  # raises the error that a shell would show
+            top.parse_words(words)  # raises the error that a shell would show
             raise Mistake('"command" names the command alone; every argument is a member of its own')
         found = below
     if body:
         named["file"] = "-"
-    return top.understood([*words, *found.words(named)]), encoded if body else None
+    return top.parse_words([*words, *found.words(named)]), encoded if body else None
 
 
 def _noting(connect: Connect, answer: Answer, bearer: Mapping[str, str]) -> Exchange | None:

@@ -19,7 +19,7 @@ from threading import Event
 from typing import Final
 from urllib.parse import urlsplit
 
-from fencepost.cli.client import Patience, over_http
+from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.cluster.storage.disk_identity import require_disk
 from fencepost.config import init
 from fencepost.config.console_file import load_console
@@ -86,7 +86,7 @@ def run(file: Path, data: Path | None, say: Callable[[str], None], *, live: bool
                     return answer.result()
             return None
 
-        client = over_http(load_client(folder / "operator.toml"), Patience(mono_s=time.monotonic, pause=pause))
+        client = http_client(load_client(folder / "operator.toml"), RetryPolicy(mono_s=time.monotonic, pause=pause))
         follower = ScheduleFollower(file, folder / FOLLOWED, client, say, now_ms=lambda: time.time_ns() // 1_000_000)
         say(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         deadline_s = time.monotonic() + READY_S

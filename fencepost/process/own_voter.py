@@ -9,11 +9,12 @@ from typing import Any, Final
 
 import structlog
 
-from fencepost.cli.client import Client, Exchange, Lost, Patience, Response
+from fencepost.client.failover import Response, ResponseLost
+from fencepost.client.sync import Client, Exchange, RetryPolicy
 from fencepost.config.files import load_client
 from fencepost.runner.management.api.routes import LocalEnd
 
-AT_ONCE: Final = Patience(mono_s=lambda: 0.0, pause=lambda _: None, total_s=0.0)
+AT_ONCE: Final = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None, total_s=0.0)
 
 _log = structlog.get_logger("fencepost.stdin")
 
@@ -55,8 +56,8 @@ class OwnVoter:
         try:
             reply = self._asked.result()
         except concurrent.futures.CancelledError:
-            raise Lost("this voter stopped before it answered") from None
+            raise ResponseLost("this voter stopped before it answered") from None
         except Exception as error:  # noqa: BLE001 - as in a listener: a fault in one command must not end the voter
             _log.error("a command on standard input failed", target=target, error=type(error).__name__)
-            raise Lost("the command failed inside; see this voter's log") from None
+            raise ResponseLost("the command failed inside; see this voter's log") from None
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)

@@ -10,9 +10,9 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.cli.client import Client
-from fencepost.cli.output import cell, length_text
+from fencepost.cli.output import cell, format_duration
 from fencepost.cli.shell import schedule_name
+from fencepost.client.sync import Client
 from fencepost.errors import Failure, Mistake, Uncertain, Unfitting
 from fencepost.models.requests import ApplyBody
 from fencepost.runner.ids import instant_text, uuid7
@@ -232,7 +232,7 @@ def line_of(row: Row) -> str:
     what = [f"{row['namespace']}/{row['schedule']}", row["state"]]
     if last.get("started_at") and last.get("ended_at"):
         began, ended = (datetime.fromisoformat(last[key]) for key in ("started_at", "ended_at"))
-        what.append(f"in {length_text(max(0.0, (ended - began).total_seconds()))}")
+        what.append(f"in {format_duration(max(0.0, (ended - began).total_seconds()))}")
     # A timeout's exit code is that of a signal, which reads as if the kernel had sent it.
     if last.get("exit_code") and row["reason"] != "timeout":
         what.append(f"exit code {last['exit_code']}")

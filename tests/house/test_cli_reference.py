@@ -40,7 +40,7 @@ def test_every_exit_code_is_documented():
 
 @pytest.mark.parametrize("example", EXAMPLES)
 def test_example_parses_and_appears_in_the_help_of_its_command(example):
-    parsed = ROOT.understood(shlex.split(example.partition(" > ")[0]))
+    parsed = ROOT.parse_words(shlex.split(example.partition(" > ")[0]))
     command = ROOT.command(parsed.command)
     if action := getattr(parsed, "action", None):
         command = command.command(action)

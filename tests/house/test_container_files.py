@@ -15,13 +15,13 @@ PARTS = {name: service for name, service in SERVICES.items() if name != "init"}
 
 @pytest.mark.parametrize("name", PARTS)
 def test_its_command_is_one_that_fencepost_knows_and_its_file_in_a_volume_of_its_own(name: str) -> None:
-    arguments = parser().understood(PARTS[name]["command"])
+    arguments = parser().parse_words(PARTS[name]["command"])
     assert arguments.command == ("worker" if name.startswith("worker") else "runner")
     assert PARTS[name]["volumes"] == [f"{name}:{Path(arguments.config).parent}"]
 
 
 def test_a_worker_in_a_container_hands_nothing_over() -> None:
-    assert not parser().understood(PARTS["worker1"]["command"]).hand_over, "its commands end with the container"
+    assert not parser().parse_words(PARTS["worker1"]["command"]).hand_over, "its commands end with the container"
 
 
 def test_each_part_has_the_time_to_end_that_the_units_give_it() -> None:
@@ -37,5 +37,5 @@ def test_fencepost_knows_each_command_that_the_page_and_the_script_have() -> Non
     )
     lines = [*script.splitlines(), *typed]
     found = [words for line in lines for words in re.findall(r"(?:^| )fencepost ([a-z][^|<>]*)", line)]
-    commands = [parser().understood(shlex.split(words)).command for words in found]
+    commands = [parser().parse_words(shlex.split(words)).command for words in found]
     assert {"init", "status", "apply"} <= set(commands)

@@ -28,7 +28,7 @@ def test_example_commands_parse():
     examples, cli = commands(GUIDES.replace("$CLUSTER_ID", "7a6e2f3c-0000-4000-8000-000000000001")), parser()
     assert examples
     for arguments in examples:
-        assert cli.understood(arguments).command.split()[0] == arguments[0]
+        assert cli.parse_words(arguments).command.split()[0] == arguments[0]
 
 
 def test_install_commands_use_the_current_version():

@@ -52,7 +52,7 @@ def test_an_alert_says_what_happened_and_what_to_do(rule: dict[str, Any]) -> Non
     assert len(re.sub(r"\{\{.*?\}\}", "", says["summary"])) < 100
     commands = re.findall(r"`fencepost ([^`]*)`", says["description"])
     for command in commands:
-        parser().understood(re.sub(r"\{\{[^}]*\}\}(/\{\{[^}]*\}\})?", "a/b", command).split())
+        parser().parse_words(re.sub(r"\{\{[^}]*\}\}(/\{\{[^}]*\}\})?", "a/b", command).split())
     assert (
         commands
         or "systemctl" in says["description"]

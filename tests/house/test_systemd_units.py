@@ -33,7 +33,7 @@ def test_systemd_takes_it_without_a_word(unit: Path, tmp_path: Path) -> None:
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.stem)
 def test_its_command_is_one_that_fencepost_knows(unit: Path) -> None:
     _, *words = service(unit)["ExecStart"].split()
-    arguments = parser().understood(words)
+    arguments = parser().parse_words(words)
     assert arguments.command in unit.stem
 
 

@@ -18,7 +18,7 @@ import pytest
 from mcp import Client
 from mcp.client.stdio import StdioServerParameters
 
-from fencepost.mcp.strangers import MARK
+from fencepost.mcp.untrusted import MARK
 from fencepost.worker.engine import host
 from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, ROOT, running_cluster, wait_for
 from tests.rigs.scripted_voter import closed_url, operator

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from bench.postgres import Postgres
-from fencepost.cli.client import Patience, over_http
+from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.files import load_client
 from tests.rigs.processes import ENVIRON, HANG_S, ROOT, fresh_key, running_cluster, wait_for
 
@@ -139,7 +139,7 @@ def project(cluster, database, *argv):
 
 
 def run_tasks(cluster, names):
-    client = over_http(load_client(cluster.dir / "operator.toml"), Patience(time.monotonic, time.sleep))
+    client = http_client(load_client(cluster.dir / "operator.toml"), RetryPolicy(time.monotonic, time.sleep))
     for name in names:
         body = json.dumps({"namespace": "shop", "name": name, "overlap": "allow"})
         client.change("/v1/trigger", body.encode(), fresh_key())

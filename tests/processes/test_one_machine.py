@@ -10,7 +10,7 @@ from urllib.request import HTTPCookieProcessor, build_opener
 
 import pytest
 
-from fencepost.cli import client
+from fencepost.client import sync
 from fencepost.main import main
 from fencepost.process import one_machine
 from tests.rigs.one_machine import HOLDS, SCHEDULE, dev, parts
@@ -104,7 +104,7 @@ def test_a_dead_worker_is_started_again_while_the_voter_says_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PYTHONPATH", ENVIRON["PYTHONPATH"])
-    monkeypatch.setattr(client, "ANSWER_S", 3_600.0)
+    monkeypatch.setattr(sync, "READ_TIMEOUT_S", 3_600.0)
     (tmp_path / "schedules.toml").write_text(SCHEDULE.format(name="hello", code=0))
     began, said = dict[str, int](), list[str]()
 

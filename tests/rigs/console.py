@@ -11,16 +11,16 @@ from typing import Any
 import aiohttp
 from aiohttp import web
 
-from fencepost.cli.calls import Lost, Offer, Response
+from fencepost.client.aio import AsyncClient
+from fencepost.client.failover import Request, Response, ResponseLost
 from fencepost.cluster.http.auth import Principal
 from fencepost.config.address import Address
 from fencepost.config.console_file import ConsoleConfig
-from fencepost.console.door import Door
-from fencepost.console.drawing import Drawing
-from fencepost.console.links import Links
+from fencepost.console.links import SignInLinks
+from fencepost.console.rendering import Renderer
 from fencepost.console.sessions import Sessions
+from fencepost.console.sign_in import Authenticator
 from fencepost.console.site import Site
-from fencepost.console.voters import Voters
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.routes import LocalEnd
 from tests.rigs import night
@@ -39,7 +39,7 @@ CONFIG = ConsoleConfig(
 
 
 @dataclass(frozen=True, slots=True)
-class MemoryVoters(Voters):
+class MemoryVoters(AsyncClient):
     """Voters without a network.
 
     Attributes:
@@ -53,9 +53,9 @@ class MemoryVoters(Voters):
     away: set[str] = field(default_factory=set)
     losing: set[str] = field(default_factory=set)
     hanging: set[str] = field(default_factory=set)
-    heard: list[Offer] = field(default_factory=list)
+    heard: list[Request] = field(default_factory=list)
 
-    async def _exchanged(self, offer: Offer, token: bytes) -> Response | None:
+    async def _exchanged(self, offer: Request, token: bytes) -> Response | None:
         if offer.voter in self.away:
             return None
         self.heard.append(offer)
@@ -65,7 +65,7 @@ class MemoryVoters(Voters):
         headers["authorization"] = f"Bearer {token.decode()}"
         reply = await self.ends[offer.voter].answer(offer.method, offer.target, offer.body, headers)
         if offer.voter in self.losing:
-            raise Lost("no whole answer")
+            raise ResponseLost("no whole answer")
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
 
@@ -107,10 +107,10 @@ async def console(
     ends = {each.node.name: LocalEnd(each.management, BEARERS) for each in (owner, follower)}
     async with aiohttp.ClientSession(cookie_jar=aiohttp.CookieJar(unsafe=True)) as http:
         asked = MemoryVoters(config.management_urls, http, _counting(), ends)
-        known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, Links)]
+        known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, SignInLinks)]
         site = Site(
             config=config,
-            door=Door(asked, *known, wall_ms, "fencepost-test", config.encrypted),
+            door=Authenticator(asked, *known, wall_ms, "fencepost-test", config.encrypted),
             drawing=_drawing(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
             fresh_key=lambda: uuid7(wall_ms(), randomness),
@@ -128,7 +128,7 @@ async def console(
 @cache
 def _drawing(cluster, stage, colour):
     """Share compiled templates between tests: compiling them takes longer than a typical test."""
-    return Drawing({"cluster": cluster, "stage": stage, "colour": colour})
+    return Renderer({"cluster": cluster, "stage": stage, "colour": colour})
 
 
 def _counting() -> Callable[[], float]:

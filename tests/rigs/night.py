@@ -10,11 +10,12 @@ from typing import Any
 
 from rich.console import Console
 
-from fencepost.cli.client import Client, Patience, Response
 from fencepost.cli.commands import parser
 from fencepost.cli.output import Page, plain
 from fencepost.cli.shell import Shell
 from fencepost.cli.terminal import Terminal
+from fencepost.client.failover import Response
+from fencepost.client.sync import Client, RetryPolicy
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.tables import queries
@@ -169,7 +170,7 @@ def client(voter: Voter) -> Client:
         reply = asyncio.run(end.answer(method, target, body, sent))
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)
 
-    return Client({voter.node.name: lambda: exchange}, Patience(lambda: 0.0, lambda _: None, total_s=0))
+    return Client({voter.node.name: lambda: exchange}, RetryPolicy(lambda: 0.0, lambda _: None, total_s=0))
 
 
 def drawn(page: Page, width: int | None, *, local: bool = False, colours: bool = False) -> str:
@@ -177,7 +178,7 @@ def drawn(page: Page, width: int | None, *, local: bool = False, colours: bool =
     if width is None:
         return plain(page, local)
     console = Console(width=width, force_terminal=True, color_system="standard" if colours else None)
-    return Terminal(console, datetime.fromtimestamp(NOW_MS / 1_000, UTC), local).drawn(page)
+    return Terminal(console, datetime.fromtimestamp(NOW_MS / 1_000, UTC), local).render(page)
 
 
 def screen(voter: Voter, words: list[str], width: int | None = None, *, colours: bool = False) -> str:
@@ -185,13 +186,13 @@ def screen(voter: Voter, words: list[str], width: int | None = None, *, colours:
     said: list[str] = []
     shell = Shell(
         connect=lambda: client(voter),
-        say=lambda text, _: said.append(text),
-        say_error=said.append,
+        write=lambda text, _: said.append(text),
+        write_error=said.append,
         warn=lambda line: said.append(f"fencepost: {line}"),
         now_ms=lambda: NOW_MS,
-        draw=lambda page, local: drawn(page, width, local=local, colours=colours),
+        render=lambda page, local: drawn(page, width, local=local, colours=colours),
     )
-    arguments = parser().understood(words)
+    arguments = parser().parse_words(words)
     try:
         arguments.do(arguments, shell)
     except Failure as fault:

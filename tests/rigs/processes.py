@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 from unittest.mock import patch
 
-from fencepost.cli.client import Patience
+from fencepost.client.sync import RetryPolicy
 from fencepost.main import main
 from fencepost.tls.authority import Authority, new_request
 
@@ -117,7 +117,7 @@ class Cluster:
         """
         out, err = StringIO(), StringIO()
         with (
-            patch("fencepost.main.Patience", partial(Patience, total_s=patience_s)),
+            patch("fencepost.main.RetryPolicy", partial(RetryPolicy, total_s=patience_s)),
             patch.dict(os.environ, FENCEPOST_CONFIG=str(self.dir / config)),
             redirect_stdout(out),
             redirect_stderr(err),

@@ -2,13 +2,13 @@
 
 from typing import Final
 
-from fencepost.console.output import pieces
+from fencepost.console.output import download
 from fencepost.console.pages.changes import changes
 from fencepost.console.pages.cluster import cluster
 from fencepost.console.pages.deliveries import deliveries
 from fencepost.console.pages.now import now
 from fencepost.console.pages.page import File, Page
-from fencepost.console.pages.run import run, written
+from fencepost.console.pages.run import run, run_output
 from fencepost.console.pages.runs import runs
 from fencepost.console.pages.schedule import schedule
 from fencepost.console.pages.schedules import schedules
@@ -21,9 +21,9 @@ PAGES: Final = (
     Page("schedules/{namespace}/{name}", "schedule.html", schedule),
     Page("runs", "runs.html", runs, "Runs"),
     Page("runs/{id}", "run.html", run),
-    Page("runs/{id}/output", "written.html", written),
+    Page("runs/{id}/output", "output.html", run_output),
     Page("deliveries", "deliveries.html", deliveries, "Deliveries"),
     Page("cluster", "cluster.html", cluster, "Cluster"),
     Page("changes", "changes.html", changes, "Changes"),
 )
-FILES: Final = (File("runs/{id}/raw", pieces),)
+FILES: Final = (File("runs/{id}/raw", download),)

@@ -6,9 +6,9 @@ from datetime import timedelta
 from typing import Final
 
 from fencepost.cli.status_text import of_cluster
-from fencepost.console.asked import Asked
-from fencepost.console.members import bears, voter_lines, worker_lines
-from fencepost.console.times import moment
+from fencepost.console.context import PageContext
+from fencepost.console.members import bears, voter_rows, worker_rows
+from fencepost.console.times import parse_time
 
 ROWS: Final = 100
 """More workers are shown to who asks for them."""
@@ -17,20 +17,20 @@ BACKUP_OLD: Final = timedelta(days=2)
 FRESH_S: Final = 2.0
 
 
-async def cluster(asked: Asked) -> Mapping[str, object]:
+async def cluster(asked: PageContext) -> Mapping[str, object]:
     """Ask a voter for its view, and the owner for its workers."""
     status, workers = await asyncio.gather(asked.read("/v1/status"), asked.read("/v1/workers", fresh_s=FRESH_S))
     told = status.content
     if told is None:
         return {"status": status, "told": None}
-    lines = [] if workers.content is None else worker_lines(workers.content, told["timing"].get("poll_s", 5.0))
+    lines = [] if workers.content is None else worker_rows(workers.content, told["timing"].get("poll_s", 5.0))
     shown = lines if "all" in asked.params else lines[:ROWS]
     clock = None if workers.content is None else workers.content["clock"]
     return {
         "status": status,
         "told": told,
         "bears": bears(told),
-        "voters": voter_lines(told),
+        "voters": voter_rows(told),
         "workers": workers,
         "lines": shown,
         "more": len(lines) - len(shown),
@@ -39,6 +39,6 @@ async def cluster(asked: Asked) -> Mapping[str, object]:
             each.removeprefix("- ") for each in of_cluster({**told, **(workers.content or {}), "frozen": None})
         ],
         "clock": clock,
-        "backup_old": told["backup"] is None or asked.now - moment(told["backup"]) > BACKUP_OLD,
+        "backup_old": told["backup"] is None or asked.now - parse_time(told["backup"]) > BACKUP_OLD,
         "certificate_days": min(told["certificates"].values(), default=None),
     }

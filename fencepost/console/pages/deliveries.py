@@ -5,8 +5,8 @@ from collections.abc import Mapping
 from typing import Final
 from urllib.parse import urlencode
 
-from fencepost.console.asked import SEVERAL_S, Asked
-from fencepost.console.sent import AGAIN, UNUSED, answered, endpoint_lines, waits
+from fencepost.console.context import SLOW_REFRESH_S, PageContext
+from fencepost.console.endpoint_rows import REDELIVERABLE, UNUSED, endpoint_rows, future_retry, last_response
 
 ROWS: Final = "100"
 FRESH_S: Final = 2.0
@@ -17,16 +17,16 @@ STATES: Final = ("", "Pending", "Failed", "Skipped", "Succeeded")
 """Those that one may choose; without one, all that have not arrived."""
 
 
-async def deliveries(asked: Asked) -> Mapping[str, object]:
+async def deliveries(asked: PageContext) -> Mapping[str, object]:
     """Ask for the endpoints, and for one page of what was sent, or should have been."""
     params = asked.params
     chosen = {name: params[name].strip() for name in KEPT if params.get(name, "").strip()}
     before = {"before": params["before"]} if params.get("before") else {}
     endpoints, heard = await asyncio.gather(
-        asked.read("/v1/endpoints", fresh_s=SEVERAL_S),
+        asked.read("/v1/endpoints", fresh_s=SLOW_REFRESH_S),
         asked.read("/v1/deliveries", {**chosen, **before, "limit": ROWS}, fresh_s=FRESH_S),
     )
-    lines = endpoint_lines(endpoints.rows, asked.now)
+    lines = endpoint_rows(endpoints.rows, asked.now)
     return {
         "endpoints": endpoints,
         "lines": lines[:MOST_ENDPOINTS],
@@ -38,7 +38,7 @@ async def deliveries(asked: Asked) -> Mapping[str, object]:
         "states": STATES,
         "chosen": chosen,
         "address": lambda **more: urlencode({name: value for name, value in (chosen | more).items() if value}),
-        "answered": answered,
-        "waits": waits,
-        "again": AGAIN,
+        "answered": last_response,
+        "waits": future_retry,
+        "again": REDELIVERABLE,
     }

@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
-from fencepost.console.asked import Asked
+from fencepost.console.context import PageContext
 
 Facts = Mapping[str, object]
 
@@ -21,7 +21,7 @@ class Page:
 
     path: str
     template: str
-    facts: Callable[[Asked], Awaitable[Facts]]
+    facts: Callable[[PageContext], Awaitable[Facts]]
     menu: str | None = None
 
 
@@ -35,4 +35,4 @@ class File:
     """
 
     path: str
-    pieces: Callable[[Asked], AsyncIterator[bytes]]
+    pieces: Callable[[PageContext], AsyncIterator[bytes]]

@@ -6,12 +6,12 @@ from typing import Any, Final
 from urllib.parse import quote
 
 from fencepost.console import output
-from fencepost.console.account import Heard
-from fencepost.console.asked import SEVERAL_S, Asked
-from fencepost.console.causes import instant_of
-from fencepost.console.filters import AGAIN
+from fencepost.console.account import Fetched
+from fencepost.console.causes import run_time
+from fencepost.console.context import SLOW_REFRESH_S, PageContext
+from fencepost.console.filters import RERUNNABLE
 from fencepost.console.members import untaken
-from fencepost.console.timeline import timeline, usual
+from fencepost.console.timeline import timeline, typical_duration
 from fencepost.runner.ids import instant_text
 
 USUAL: Final = {"state": "Succeeded", "limit": "20"}
@@ -26,7 +26,7 @@ OPEN: Final = frozenset({"Pending", "Active", "Cancelling"})
 Row = Mapping[str, Any]
 
 
-async def run(asked: Asked) -> Mapping[str, object]:
+async def run(asked: PageContext) -> Mapping[str, object]:
     """Ask for a run, for who has heard of its worker, and how long such runs take.
 
     An open page stays with the attempt that it was opened with, since that is whose output stands there.
@@ -46,32 +46,33 @@ async def run(asked: Asked) -> Mapping[str, object]:
         "run": told,
         "steps": timeline(told, stalled),
         "stalled": stalled,
-        "may_run_again": told["state"] in AGAIN,
+        "may_run_again": told["state"] in RERUNNABLE,
         "workers": workers,
         "heard_at": _heard_at(workers, told),
-        "usual": usual(others.rows),
+        "usual": typical_duration(others.rows),
         "launched": launched,
         "attempt": attempt,
         "later": next((n for n in reversed(launched) if n > attempt), None),
         "top": str(attempt),
-        "instant_of": instant_of,
+        "instant_of": run_time,
     }
 
 
-async def written(asked: Asked) -> Mapping[str, object]:
+async def run_output(asked: PageContext) -> Mapping[str, object]:
     """Ask for some lines of what a run wrote: the last ones, those `before` a byte, or those from `offset` on."""
     params = asked.params
     before, offset = (_number(params.get(name)) for name in ("before", "offset"))
     where = {"offset": str(offset)} if offset is not None else {"before": str(output.END if before is None else before)}
     heard, told = await asyncio.gather(
-        asked.ask(output.path(asked), {**output.stream(asked), **where}), asked.read(_path(asked), fresh_s=SEVERAL_S)
+        asked.ask(output.path(asked), {**output.stream(asked), **where}),
+        asked.read(_path(asked), fresh_s=SLOW_REFRESH_S),
     )
     shown = None
     if heard.content is not None:
         shown = (
-            output.onward(heard.content, offset)
+            output.read_forward(heard.content, offset)
             if offset is not None
-            else output.back(
+            else output.read_backward(
                 heard.content, output.END if before is None else before, LAST if before is None else EARLIER
             )
         )
@@ -90,7 +91,7 @@ async def written(asked: Asked) -> Mapping[str, object]:
     }
 
 
-def _path(asked: Asked) -> str:
+def _path(asked: PageContext) -> str:
     return f"/v1/runs/{quote(asked.params['id'], safe='')}"
 
 
@@ -102,7 +103,7 @@ def _number(text: str | None) -> int | None:
     )
 
 
-def _heard_at(workers: Heard, run: Row) -> str | None:
+def _heard_at(workers: Fetched, run: Row) -> str | None:
     """Return when the owner last heard of the worker that has a run; None if it is not in contact, or nobody can say."""
     worker = run["attempts"][-1]["worker"] if run["attempts"] else None
     told = (workers.content or {}).get("workers", ())

@@ -6,39 +6,39 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from fencepost.console import fence
-from fencepost.console.account import Heard
-from fencepost.console.asked import SEVERAL_S, Asked
-from fencepost.console.causes import instant_of
-from fencepost.console.ledger import lines
-from fencepost.console.rules import rule
+from fencepost.console.account import Fetched
+from fencepost.console.causes import run_time
+from fencepost.console.context import SLOW_REFRESH_S, PageContext
+from fencepost.console.run_rows import run_rows
+from fencepost.console.triggers import describe_trigger
 
 ROWS: Final = "100"
 TROUBLED: Final = "20"
-RECENT: Final = {"recent": str(fence.SMALL_MOST)}
+RECENT: Final = {"recent": str(fence.RECENT_COUNT)}
 ACTIVE: Final = {"state": "Active", "limit": "200"}
 KINDS: Final = {"": "All", "troubled": "Not well", "disabled": "Disabled"}
 
 Row = Mapping[str, Any]
 
 
-async def schedules(asked: Asked) -> Mapping[str, object]:
+async def schedules(asked: PageContext) -> Mapping[str, object]:
     """Ask for one page, for how many there are, and on the first one for those in trouble."""
     match, only, after = (asked.params.get(name, "").strip() for name in ("match", "only", "after"))
     only = only if only in KINDS else ""
     named = {"match": match} if match else {}
     wanted = {**named, **({"only": only} if only else {}), **({"after": after} if after else {}), **RECENT}
     heard, counts, troubled, active = await asyncio.gather(
-        asked.read("/v1/schedules", {**wanted, "limit": ROWS}, fresh_s=SEVERAL_S),
-        asked.read("/v1/schedules/count", named, fresh_s=SEVERAL_S),
+        asked.read("/v1/schedules", {**wanted, "limit": ROWS}, fresh_s=SLOW_REFRESH_S),
+        asked.read("/v1/schedules/count", named, fresh_s=SLOW_REFRESH_S),
         _troubled(asked, named, first=not (only or after or match)),
-        asked.read("/v1/runs", ACTIVE, fresh_s=SEVERAL_S),
+        asked.read("/v1/runs", ACTIVE, fresh_s=SLOW_REFRESH_S),
     )
     counted = counts.content or {}
     return {
         "heard": heard,
         "rows": heard.rows,
         "troubled": troubled.rows,
-        "running": {line.name: line for line in lines(active.rows)},
+        "running": {line.name: line for line in run_rows(active.rows)},
         "match": match,
         "only": only,
         "kinds": KINDS,
@@ -50,15 +50,15 @@ async def schedules(asked: Asked) -> Mapping[str, object]:
         "address": lambda **more: urlencode(
             {name: each for name, each in ({**named, "only": only} | more).items() if each}
         ),
-        "rule": rule,
+        "rule": describe_trigger,
         "fence_paths": lambda states: fence.paths(tuple(states)),
-        "fence_text": fence.told_states,
-        "instant_of": instant_of,
+        "fence_text": fence.describe_recent,
+        "instant_of": run_time,
     }
 
 
-async def _troubled(asked: Asked, named: Mapping[str, str], *, first: bool) -> Heard:
+async def _troubled(asked: PageContext, named: Mapping[str, str], *, first: bool) -> Fetched:
     if not first:
-        return Heard()
+        return Fetched()
     query = {**named, "only": "troubled", "limit": TROUBLED, **RECENT}
-    return await asked.read("/v1/schedules", query, fresh_s=SEVERAL_S)
+    return await asked.read("/v1/schedules", query, fresh_s=SLOW_REFRESH_S)

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 from urllib.parse import quote
 
-from fencepost.console.asked import SEVERAL_S, Asked
+from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.evidence import reports
 from fencepost.console.timeline import timeline
 
@@ -13,19 +13,19 @@ MOST: Final = {"limit": "500"}
 Row = Mapping[str, Any]
 
 
-async def unknown(asked: Asked) -> Mapping[str, object]:
+async def unknown(asked: PageContext) -> Mapping[str, object]:
     """Ask for all that waits, oldest first, and for the chosen one with its trail; without a choice that is the oldest.
 
     An open page stays with the one that it was opened with, and says so once that is settled.
     """
     status = await asked.read("/v1/status")
     unresolved = (status.content or {}).get("unresolved")
-    heard = await asked.read("/v1/unknown", MOST, fresh_s=SEVERAL_S, since=unresolved)
+    heard = await asked.read("/v1/unknown", MOST, fresh_s=SLOW_REFRESH_S, since=unresolved)
     held, released = waiting(heard.rows)
     run_id, attempt = _wanted(asked.params)
     chosen = _chosen(run_id, attempt, [*held, *released])
     told: Row | None = None
-    workers = await asked.read("/v1/workers", fresh_s=SEVERAL_S)
+    workers = await asked.read("/v1/workers", fresh_s=SLOW_REFRESH_S)
     if chosen is not None:
         told = (await asked.read(f"/v1/runs/{quote(chosen['run_id'], safe='')}")).content
     is_gone = run_id is not None and chosen is None and heard.content is not None
@@ -64,7 +64,7 @@ def _chosen(run_id: str | None, attempt: str | None, rows: list[Row]) -> Row | N
     return next((row for row in rows if row["run_id"] == run_id and attempt in {None, str(row["attempt"])}), None)
 
 
-async def _gone(asked: Asked, run_id: str) -> Row:
+async def _gone(asked: PageContext, run_id: str) -> Row:
     """Return a run that waits for no human, or not yet, and its schedule, as far as the voters tell."""
     run: Row | None = (await asked.read(f"/v1/runs/{quote(run_id, safe='')}")).content
     name = "" if run is None else f"{run['namespace']}/{run['schedule']}"

@@ -5,7 +5,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencepost.cli.shell import given_key
+from fencepost.cli.shell import parse_key
 from fencepost.errors import Mistake
 from fencepost.runner.ids import uuid7, uuid7_ms
 
@@ -16,7 +16,7 @@ def test_a_fresh_key_is_a_uuid_of_version_7_that_begins_with_its_time(now_ms: in
     key = uuid.UUID(text)
     assert (key.version, key.variant, key.int >> 80) == (7, uuid.RFC_4122, now_ms)
     assert uuid7_ms(text) == now_ms
-    assert given_key(text) == text
+    assert parse_key(text) == text
 
 
 def test_every_random_bit_counts() -> None:
@@ -34,7 +34,7 @@ def test_every_random_bit_counts() -> None:
 
 
 def test_a_key_is_repeated_in_one_form() -> None:
-    assert given_key("01890A5D-AC96-774B-BCCE-B302099A8057") == "01890a5d-ac96-774b-bcce-b302099a8057"
+    assert parse_key("01890A5D-AC96-774B-BCCE-B302099A8057") == "01890a5d-ac96-774b-bcce-b302099a8057"
 
 
 @pytest.mark.parametrize(
@@ -42,5 +42,5 @@ def test_a_key_is_repeated_in_one_form() -> None:
 )
 def test_another_text_is_no_key(text: str) -> None:
     with pytest.raises(Mistake, match="is not a key") as caught:
-        given_key(text)
+        parse_key(text)
     assert str(caught.value).isprintable()

@@ -3,8 +3,8 @@
 from pathlib import Path
 from secrets import token_hex
 
-from fencepost.cli.client import Patience
-from fencepost.cli.join import joined
+from fencepost.cli.join import redeem_invitation
+from fencepost.client.sync import RetryPolicy
 from fencepost.config.invitation import Invitation
 from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, hangs_up
 
@@ -15,6 +15,8 @@ def test_a_host_joins_although_the_first_voter_takes_requests_and_does_not_answe
         invitation = Invitation(
             name="vera", role="viewer", secret="s" * 64, admission_urls=urls, management_urls=urls, pools=None, ca=None
         )
-        patience = Patience(mono_s=lambda: 0.0, pause=lambda _: None)
-        assert joined(tmp_path / "hers", invitation, patience, lambda: KEY, token_hex).startswith("joined as vera")
+        patience = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None)
+        assert redeem_invitation(tmp_path / "hers", invitation, patience, lambda: KEY, token_hex).startswith(
+            "joined as vera"
+        )
     assert [len(voter.heard) for voter in (hangs, well)] == [1, 1]

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencepost.cli import change_text, run_text, schedule_text, status_text
-from fencepost.cli.output import Bad, Page, Table, length_text, plain
+from fencepost.cli.output import Bad, Page, Table, format_duration, plain
 from tests.rigs.night import drawn
 
 ATTEMPT = {
@@ -75,7 +75,7 @@ def test_a_failed_run_shows_its_exit_code_and_how_long_it_took() -> None:
     [(0, "0.0 s"), (9.44, "9.4 s"), (42.4, "42 s"), (59.6, "1 m 0 s"), (18_720, "5 h 12 m"), (273_600, "3 d 4 h")],
 )
 def test_a_length_of_time_as_people_say_it(length_s: float, told: str) -> None:
-    assert length_text(length_s) == told
+    assert format_duration(length_s) == told
 
 
 def test_nothing_in_an_answer_is_obeyed_by_a_terminal() -> None:

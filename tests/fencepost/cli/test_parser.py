@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.cli.commands import parser
-from fencepost.cli.parser import OTHERS_SAY, Help
+from fencepost.cli.parser import SYNONYMS, Help
 from fencepost.errors import Mistake
 from fencepost.process.line_commands import MAX_PLAIN_BYTES, understood
 
@@ -172,7 +172,7 @@ def test_the_version_is_an_answer() -> None:
         meant("--version")
 
 
-@pytest.mark.parametrize(("word", "meant"), OTHERS_SAY.items())
+@pytest.mark.parametrize(("word", "meant"), SYNONYMS.items())
 def test_a_word_that_other_programs_have_leads_to_ours(word: str, meant: str) -> None:
     with pytest.raises(Mistake, match=f'"{word}" is no command; did you mean "{meant}"'):
-        parser().understood([word])
+        parser().parse_words([word])

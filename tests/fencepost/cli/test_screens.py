@@ -143,7 +143,7 @@ def test_whichever_voter_is_asked_a_command_shows_the_same() -> None:
 
 def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
     owner, _ = voters(a_bad_night().db)
-    picture = top.taken(client(owner), NOW_MS, None)
+    picture = top.fetch_snapshot(client(owner), NOW_MS, None)
     trouble = "no voter can be connected to at http://127.0.0.1:7301; is one running, and is this its machine?"
     pages = {
         "at first": top.screen(None, None, NOW_MS, 3),
@@ -158,7 +158,7 @@ def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
 
 def test_the_picture_in_the_readme() -> None:
     owner, _ = voters(a_bad_night().db)
-    page = drawn(top.screen(top.taken(client(owner), NOW_MS, None), None, NOW_MS, 4), 90, colours=True)
+    page = drawn(top.screen(top.fetch_snapshot(client(owner), NOW_MS, None), None, NOW_MS, 4), 90, colours=True)
     console = Console(record=True, width=90, file=io.StringIO())
     console.print(Text.from_ansi(page))
     picture = console.export_svg(title="fencepost top", code_format=PICTURE, unique_id="top")

@@ -4,7 +4,7 @@ from typing import get_args
 
 import pytest
 
-from fencepost.console.times import Age, aged
+from fencepost.console.times import Age, format_age
 from tests.rigs.browser import browser, grave, page
 from tests.rigs.console import console
 from tests.rigs.management import OPERATOR, TOKENS
@@ -42,4 +42,4 @@ async def test_ages_go_on_in_the_words_of_the_server() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:
         await window.goto(site.url)
         said = await window.evaluate("(cases) => cases.map(([past, kind]) => fencepost.aged(past, kind))", cases)
-    assert said == [aged(past_s, kind) for past_s, kind in cases]
+    assert said == [format_age(past_s, kind) for past_s, kind in cases]

@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from fencepost.cluster.ports import PeerClock
-from fencepost.console.members import bears, voter_lines, worker_lines
+from fencepost.console.members import bears, voter_rows, worker_rows
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs import payouts
@@ -52,7 +52,7 @@ def test_of_a_voter_only_what_is_special_is_told() -> None:
         voter("node4", connected=False, suffrage=None),
         voter("node5", applied_index=8_700, clock_ahead_s=None),
     )
-    first, asked, late, away, unheard = voter_lines(of)
+    first, asked, late, away, unheard = voter_rows(of)
     assert (first.word, first.log, first.clock, first.remarks) == ("Decides", "up to date", "agrees", ())
     assert (asked.word, asked.clock) == ("Follows", "")
     assert (late.log, late.clock) == ("7,000 entries behind", "1 min 12 s behind")
@@ -64,7 +64,7 @@ def test_of_a_voter_only_what_is_special_is_told() -> None:
 def test_workers_that_take_nothing_come_first() -> None:
     places = [{"kind": None, "pool": None, "taken": 3, "most": 8}]
     like = {"last_contact_s": 4.0, "drained": None, "takes_nothing": False, "pools": None, "places": places}
-    found = worker_lines(
+    found = worker_rows(
         {
             "workers": [
                 {"name": "a", **like},

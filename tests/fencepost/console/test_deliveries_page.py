@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.console.sent import OFF, UNUSED, answered, endpoint_lines
+from fencepost.console.endpoint_rows import OFF, UNUSED, endpoint_rows, last_response
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.schedule_spec import Every, Retry
 from tests.rigs import night, payouts
@@ -48,7 +48,7 @@ def rows(text: str, part: str) -> list[str]:
 
 
 def test_endpoints_that_take_nothing_come_first() -> None:
-    found = endpoint_lines(
+    found = endpoint_rows(
         [
             endpoint("a"),
             endpoint("b", failures=1, http_status=503),
@@ -72,10 +72,12 @@ def test_endpoints_that_take_nothing_come_first() -> None:
 
 
 def test_how_a_delivery_was_answered_is_told_in_words() -> None:
-    assert answered({"last_answer": "HTTP 503", "reason": None}) == "HTTP 503"
-    assert answered({"last_answer": None, "reason": "missed_window"}) == "its deadline had passed before it was sent"
-    assert answered({"last_answer": "no_answer", "reason": "x"}) == "no answer"
-    assert answered({"last_answer": None, "reason": None}) == ""
+    assert last_response({"last_answer": "HTTP 503", "reason": None}) == "HTTP 503"
+    assert (
+        last_response({"last_answer": None, "reason": "missed_window"}) == "its deadline had passed before it was sent"
+    )
+    assert last_response({"last_answer": "no_answer", "reason": "x"}) == "no answer"
+    assert last_response({"last_answer": None, "reason": None}) == ""
 
 
 async def test_the_page_says_what_has_not_arrived_and_why(told: night.Night) -> None:

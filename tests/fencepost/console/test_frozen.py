@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from fencepost.console.causes import causes
-from fencepost.console.ledger import lines
+from fencepost.console.causes import group_by_cause
+from fencepost.console.run_rows import run_rows
 from fencepost.console.words import without_commands
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.freeze import Freeze
@@ -91,5 +91,5 @@ async def test_a_trigger_whose_run_is_skipped_at_once_is_not_done() -> None:
 def test_what_the_end_of_a_freeze_leaves_out_is_not_said_to_be_too_late() -> None:
     row = {"namespace": "ops", "schedule": "ping", "schedule_id": "s", "timezone": "UTC", "run_id": None, "count": 1}
     row |= {"scheduled_for": "2026-12-17T02:59:00Z", "reason": "missed_window", "attempts": [], "state": "Skipped"}
-    (line,), (cause,) = lines([row]), causes([row])
+    (line,), (cause,) = run_rows([row]), group_by_cause([row])
     assert line.why == cause.why == "could not start in time, and was not caught up"

@@ -130,10 +130,10 @@ async def test_voters_and_workers_have_no_tick_of_long_ago() -> None:
 
 def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     """From now on, let nobody wait long for voters that hang."""
-    monkeypatch.setattr("fencepost.console.account.PATIENCE_S", 0.5)
-    monkeypatch.setattr("fencepost.console.account.ANSWER_S", 1.0)
-    monkeypatch.setattr("fencepost.console.door.ANSWER_S", 1.0)
-    monkeypatch.setattr(sys.modules["fencepost.console.pages.runs"], "PATIENCE_S", 1.0)
+    monkeypatch.setattr("fencepost.console.account.PAGE_WAIT_S", 0.5)
+    monkeypatch.setattr("fencepost.console.account.VOTER_TIMEOUT_S", 1.0)
+    monkeypatch.setattr("fencepost.console.sign_in.VOTER_TIMEOUT_S", 1.0)
+    monkeypatch.setattr(sys.modules["fencepost.console.pages.runs"], "PAGE_WAIT_S", 1.0)
 
 
 async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,8 +2,8 @@
 
 import re
 
-from fencepost.console.causes import causes
-from fencepost.console.fence import night as drawn
+from fencepost.console.causes import group_by_cause
+from fencepost.console.fence import history_posts as drawn
 from tests.rigs import night, payouts
 from tests.rigs.console import console
 
@@ -25,7 +25,7 @@ def test_a_job_that_is_skipped_every_few_seconds_hides_no_backup_that_failed() -
     exits = [row("backup", f"0{n}:30:00", "Failed", run_id=f"b{n}", reason="exit") for n in (1, 2)]
     for each, code in zip(exits, (7, 1), strict=True):
         each["attempts"] = [{"exit_code": code}]
-    failed, skipped = causes([*skips, *exits])
+    failed, skipped = group_by_cause([*skips, *exits])
     assert (failed.schedules, failed.count, failed.why, failed.run_id) == (("ops/backup",), 2, "exit 1", "b2")
     assert (skipped.schedules, skipped.count, skipped.blocked_by) == (("ops/ping",), 40, None)
 

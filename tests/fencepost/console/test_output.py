@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from fencepost.console.output import END, LONGEST, Shown, back, last_words, onward, plain
+from fencepost.console.output import END, LONGEST, Excerpt, last_line, plain, read_backward, read_forward
 
 TEXT = b"".join(b"line %d%s\n" % (n, b"." * (n * 7 % 90)) for n in range(400))
 LINES = TEXT.decode().splitlines()
@@ -20,7 +20,9 @@ def test_the_last_lines_and_the_earlier_ones_are_all_of_them_once() -> None:
     sizes, before, found = Random(7), END, list[str]()
     while before:
         ends = min(before, len(TEXT))
-        shown = back(piece(TEXT, max(0, ends - sizes.randrange(200, 3_000)), ends), before, sizes.randrange(1, 60))
+        shown = read_backward(
+            piece(TEXT, max(0, ends - sizes.randrange(200, 3_000)), ends), before, sizes.randrange(1, 60)
+        )
         found, before = [*shown.lines, *found], shown.begins
     assert found == LINES
 
@@ -29,7 +31,7 @@ def test_what_is_followed_comes_in_whole_lines_and_the_rest_stands_apart_until_i
     sizes, offset, written, found = Random(7), 0, 0, list[str]()
     while written < len(TEXT) or offset < len(TEXT):
         written = min(len(TEXT), written + sizes.randrange(0, 400))
-        shown = onward(piece(TEXT, offset, written, may_grow=True), offset)
+        shown = read_forward(piece(TEXT, offset, written, may_grow=True), offset)
         found += shown.lines
         assert TEXT[shown.next : written].decode() == shown.unfinished
         offset = shown.next
@@ -37,19 +39,19 @@ def test_what_is_followed_comes_in_whole_lines_and_the_rest_stands_apart_until_i
 
 
 def test_a_last_line_without_an_end_is_shown_once_nothing_can_follow() -> None:
-    assert back(piece(b"a\nb", 0, 3), END, 9).lines == ["a", "b"]
-    assert back(piece(b"a\nb", 0, 3, may_grow=True), END, 9) == Shown(0, 2, ["a"], "b", 0, may_grow=True)
-    assert onward(piece(b"a\nb", 2, 3), 2).lines == ["b"]
+    assert read_backward(piece(b"a\nb", 0, 3), END, 9).lines == ["a", "b"]
+    assert read_backward(piece(b"a\nb", 0, 3, may_grow=True), END, 9) == Excerpt(0, 2, ["a"], "b", 0, may_grow=True)
+    assert read_forward(piece(b"a\nb", 2, 3), 2).lines == ["b"]
 
 
 def test_a_line_without_an_end_does_not_hold_the_page_back_for_ever() -> None:
     dots = b"." * (LONGEST + 1)
-    assert onward(piece(dots, 0, len(dots), may_grow=True), 0).next == len(dots)
+    assert read_forward(piece(dots, 0, len(dots), may_grow=True), 0).next == len(dots)
 
 
 def test_what_was_not_kept_is_counted() -> None:
-    assert onward(piece(b"x\n" * 50, 40, 60), 10).lost == 30
-    assert back(piece(b"x\n" * 50, 40, 60), 80, 99).lost == 20
+    assert read_forward(piece(b"x\n" * 50, 40, 60), 10).lost == 30
+    assert read_backward(piece(b"x\n" * 50, 40, 60), 80, 99).lost == 20
 
 
 @pytest.mark.parametrize(
@@ -67,5 +69,5 @@ def test_a_line_reads_as_on_a_terminal_and_commands_nothing(line: str, shown: st
 
 
 def test_the_last_words_are_the_last_line() -> None:
-    assert last_words("no route\n\x1b[31mgave up\n\n") == "gave up"
-    assert last_words("") == ""
+    assert last_line("no route\n\x1b[31mgave up\n\n") == "gave up"
+    assert last_line("") == ""

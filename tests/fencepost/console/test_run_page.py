@@ -6,8 +6,8 @@ from html import unescape
 
 import pytest
 
-from fencepost.console.acts import ACTS
-from fencepost.console.timeline import timeline, usual
+from fencepost.console.actions import ACTIONS
+from fencepost.console.timeline import timeline, typical_duration
 from fencepost.console.words import without_commands
 from fencepost.runner.checkpoint import ops
 from tests.rigs import night
@@ -74,10 +74,10 @@ def test_why_a_worker_cannot_tell_is_quoted_without_its_code() -> None:
 
 
 def test_how_long_it_usually_takes_needs_some_runs_and_leaves_out_the_odd_one() -> None:
-    assert usual(runs(60, 61, 62, 63)) is None
-    assert usual(runs(840, 850, 900, 1_020, 1_030, 3, 9_000)) == "14 to 17 min"
-    assert usual(runs(*[5] * 8)) == "5 s"
-    assert usual(runs(50, 50, 70, 130, 130)) == "50 s to 2 min"
+    assert typical_duration(runs(60, 61, 62, 63)) is None
+    assert typical_duration(runs(840, 850, 900, 1_020, 1_030, 3, 9_000)) == "14 to 17 min"
+    assert typical_duration(runs(*[5] * 8)) == "5 s"
+    assert typical_duration(runs(50, 50, 70, 130, 130)) == "50 s to 2 min"
 
 
 def runs(*took_s: int) -> Iterable[dict[str, object]]:
@@ -103,7 +103,7 @@ async def test_the_page_of_a_run_that_failed_says_how_in_its_first_lines(story: 
 
 
 def test_what_a_cancel_was_answered_stays_true_while_it_stays_on_the_screen() -> None:
-    (cancel,) = [each for each in ACTS if each.name == "cancel"]
+    (cancel,) = [each for each in ACTIONS if each.name == "cancel"]
     said = cancel.told({"state": "Cancelling"})
     assert "on record" in said
     assert "yet" not in said, "the page behind it may say by then that it has stopped"

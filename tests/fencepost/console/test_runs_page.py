@@ -6,8 +6,8 @@ from html import unescape
 
 import pytest
 
-from fencepost.console.filters import runs_of
-from fencepost.console.outcome import Outcome, key_of, together
+from fencepost.console.filters import run_filter
+from fencepost.console.outcome import Outcome, combine, derive_key
 from fencepost.runner.ids import uuid7_ms
 from tests.rigs import night
 from tests.rigs.console import Console, console
@@ -78,8 +78,8 @@ async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: 
 
 def test_a_time_is_read_in_the_zone_in_which_it_was_typed() -> None:
     asked = {"since": "2026-12-17T03:30", "in": "Europe/Berlin", "worker": " w1 ", "state": ""}
-    assert runs_of(asked) == {"since": "2026-12-17T02:30:00Z", "worker": "w1"}
-    assert runs_of({"since": "yesterday"}) == {"since": "yesterday"}, "the voters say what is wrong with it"
+    assert run_filter(asked) == {"since": "2026-12-17T02:30:00Z", "worker": "w1"}
+    assert run_filter({"since": "yesterday"}) == {"since": "yesterday"}, "the voters say what is wrong with it"
 
 
 async def test_a_page_goes_on_where_the_one_before_ended(story: night.Night, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -159,16 +159,16 @@ async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story:
 
 
 def test_many_changes_end_as_the_least_certain_of_them() -> None:
-    assert together([DONE, DONE]) == Outcome("done", "All 2 done.")
-    assert together([DONE, LATE, LATE]) == Outcome("done", "1 of 3 done.", "2 not done: The run has ended.")
-    assert together([LATE, LATE]) == Outcome("not_done", "None done.", "2 not done: The run has ended.")
-    assert together([DONE, LOST, LATE]) == Outcome(
+    assert combine([DONE, DONE]) == Outcome("done", "All 2 done.")
+    assert combine([DONE, LATE, LATE]) == Outcome("done", "1 of 3 done.", "2 not done: The run has ended.")
+    assert combine([LATE, LATE]) == Outcome("not_done", "None done.", "2 not done: The run has ended.")
+    assert combine([DONE, LOST, LATE]) == Outcome(
         "unknown", "1 of 3 not known.", "1 done. 1 not done: The run has ended."
     )
 
 
 def test_each_of_many_changes_has_a_key_of_its_own_of_the_same_moment() -> None:
-    keys = [key_of(KEY, f"r{n}") for n in range(50)]
+    keys = [derive_key(KEY, f"r{n}") for n in range(50)]
     assert len({*keys, KEY}) == 51
     assert {uuid7_ms(key) for key in keys} == {NOW_MS}
 

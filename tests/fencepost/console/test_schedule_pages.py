@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from fencepost.console.ledger import ahead, gathered, lines
-from fencepost.console.rules import cron, rule
+from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
+from fencepost.console.triggers import describe_cron, describe_trigger
 from tests.rigs import night
 from tests.rigs.console import Console, console
 from tests.rigs.management import TENANT, VIEWER, cluster, put_schedule, spec
@@ -48,13 +48,13 @@ def text(page: str, part: str) -> str:
     ],
 )
 def test_a_rule_has_words_or_stands_as_it_is_written(expression: str, words: str) -> None:
-    assert cron(expression) == words
+    assert describe_cron(expression) == words
 
 
 def test_a_rule_names_its_time_zone_where_that_matters() -> None:
-    assert rule(RULE | {"cron": "0 7 * * 1-5"}) == "Mon to Fri at 07:00, Berlin"
-    assert rule(RULE | {"every_s": 5_400}) == "Every 1 h 30 min"
-    assert rule(RULE | {"after": "close"}) == "After close"
+    assert describe_trigger(RULE | {"cron": "0 7 * * 1-5"}) == "Mon to Fri at 07:00, Berlin"
+    assert describe_trigger(RULE | {"every_s": 5_400}) == "Every 1 h 30 min"
+    assert describe_trigger(RULE | {"after": "close"}) == "After close"
 
 
 async def test_schedules_in_trouble_come_first(story: night.Night) -> None:
@@ -174,8 +174,8 @@ def test_neighbours_of_one_reason_are_one_row() -> None:
         }
         return {**named, "scheduled_for": at, "scheduled_until": at, "count": 1, "reason": reason, "blocked_by": None}
 
-    found = gathered(
-        lines([skipped("3", "frozen"), skipped("2", "frozen"), skipped("1", "overlap"), skipped("0", "frozen")])
+    found = merge_skips(
+        run_rows([skipped("3", "frozen"), skipped("2", "frozen"), skipped("1", "overlap"), skipped("0", "frozen")])
     )
     assert [(each.at, each.since, each.count) for each in found] == [("3", "2", 2), ("1", None, 1), ("0", None, 1)]
 
@@ -185,15 +185,15 @@ def test_the_next_instants_are_told_one_by_one_as_long_as_that_says_something() 
         return {"at": at, "skipped": skipped, "because": because}
 
     runs = [planned(str(n)) for n in range(10)]
-    assert [(each.at, each.count, each.until) for each in ahead(runs, 3)] == [
+    assert [(each.at, each.count, each.until) for each in upcoming_rows(runs, 3)] == [
         ("3", 7, "9"),
         ("2", 1, None),
         ("1", 1, None),
         ("0", 1, None),
     ]
-    assert len(ahead(runs, None)) == 10
+    assert len(upcoming_rows(runs, None)) == 10
     held = [planned(str(n), "blocked", "a run is in the way; `fencepost show r` says more") for n in range(10)]
-    (only,) = ahead(held, 3)
+    (only,) = upcoming_rows(held, 3)
     assert (only.at, only.until, only.count, only.because) == ("0", "9", 10, "a run is in the way")
 
 

@@ -14,7 +14,7 @@ from yarl import URL
 
 from fencepost.cluster.http.auth import Bearers
 from fencepost.config.invitation import Invitation
-from fencepost.console.asked import Asked
+from fencepost.console.context import PageContext
 from fencepost.console.sessions import Session
 from fencepost.runner.management.api.routes import LocalEnd
 from tests.rigs import night
@@ -192,9 +192,9 @@ async def test_an_open_page_is_told_what_changes() -> None:
 
 
 def test_nobody_is_shown_what_the_voters_would_refuse() -> None:
-    seen = {role: Asked(Session(None, "x", role, False), {}, NOW).may("POST", "/v1/cancel") for role in ROLES}
+    seen = {role: PageContext(Session(None, "x", role, False), {}, NOW).may("POST", "/v1/cancel") for role in ROLES}
     assert seen == {"operator": True, "recovery": False, "viewer": False}
-    tenant = Asked(Session(None, "x", "operator", True), {}, NOW)
+    tenant = PageContext(Session(None, "x", "operator", True), {}, NOW)
     assert (tenant.may("POST", "/v1/cancel"), tenant.may("POST", "/v1/freeze")) == (True, False)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.console.acts import STATEMENT
+from fencepost.console.actions import STATEMENT
 from fencepost.console.evidence import reports
 from fencepost.runner.checkpoint.tables import queries
 from tests.rigs import night

@@ -4,7 +4,7 @@ import hashlib
 
 import pytest
 
-from fencepost.console.drawing import STATIC
+from fencepost.console.rendering import STATIC
 
 PUBLISHED = {  # of the npm package htmx.org 4.0.1
     "htmx.min.js": "a0abb04f2f45a1f89d1d4844023245537e5e6014c87b144553e0607b4cc32130",

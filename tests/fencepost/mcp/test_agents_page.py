@@ -4,9 +4,9 @@ import json
 import re
 
 from fencepost.cli.commands import parser
-from fencepost.mcp.long_answers import MOST_CHARS
-from fencepost.mcp.strangers import MARK
-from fencepost.mcp.tools import offered
+from fencepost.mcp.paging import MAX_CHARS
+from fencepost.mcp.tools import available_tools
+from fencepost.mcp.untrusted import MARK
 from tests.rigs.processes import ROOT
 
 PAGE = (ROOT / "docs" / "how-to" / "mcp.md").read_text()
@@ -15,22 +15,22 @@ PAGE = (ROOT / "docs" / "how-to" / "mcp.md").read_text()
 def test_the_configuration_starts_a_server_that_only_reads() -> None:
     (block,) = re.findall(r"```json\n(.*?)```", PAGE, re.DOTALL)
     (server,) = json.loads(block)["mcpServers"].values()
-    arguments = parser().understood(server["args"])
+    arguments = parser().parse_words(server["args"])
     assert (arguments.command, arguments.allow_changes, arguments.recovery) == ("mcp", False, None)
 
 
 def test_the_table_names_each_tool_with_what_brings_it() -> None:
     rows = re.findall(r"^\| (`.*) \| (always|with .*?)(?:[;,].*)? \|$", PAGE, re.MULTILINE)
     told = {name: when for names, when in rows for name in re.findall(r"`(\w+)`", names)}
-    reading = {tool.name for tool in offered(allow_changes=False, attests=False)}
-    changing = {tool.name for tool in offered(allow_changes=True, attests=False)} - reading
+    reading = {tool.name for tool in available_tools(allow_changes=False, attests=False)}
+    changing = {tool.name for tool in available_tools(allow_changes=True, attests=False)} - reading
     assert {name for name, when in told.items() if when == "always"} == reading
     assert {name for name, when in told.items() if when == "with `--allow-changes`"} == changing
-    assert told.keys() - reading - changing == {tool.name for tool in offered(allow_changes=True, attests=True)} - (
-        reading | changing
-    )
+    assert told.keys() - reading - changing == {
+        tool.name for tool in available_tools(allow_changes=True, attests=True)
+    } - (reading | changing)
 
 
 def test_the_page_names_the_mark_and_the_size_of_a_part() -> None:
     assert f"`{MARK}`" in PAGE
-    assert f"{MOST_CHARS:,} characters" in PAGE
+    assert f"{MAX_CHARS:,} characters" in PAGE

@@ -15,11 +15,11 @@ from mcp_types import TextResourceContents
 
 from fencepost.cli.commands import parser
 from fencepost.cluster.errors import OutcomeUnknown
-from fencepost.mcp.desk import Desk
-from fencepost.mcp.long_answers import MOST_CHARS
-from fencepost.mcp.server import RECOVERY, served
-from fencepost.mcp.strangers import MARK
-from fencepost.mcp.tools import offered
+from fencepost.mcp.dispatcher import Dispatcher
+from fencepost.mcp.paging import MAX_CHARS
+from fencepost.mcp.server import RECOVERY, create_server
+from fencepost.mcp.tools import available_tools
+from fencepost.mcp.untrusted import MARK
 from fencepost.process.line_commands import LineCommands
 from fencepost.process.own_voter import OwnVoter
 from fencepost.runner.checkpoint.ops import AttestOp, CancelOp
@@ -55,9 +55,9 @@ async def agent(voter: Voter, *, allow_changes: bool = False, recovery: str | No
     """Connect a client to what `fencepost mcp --config olga.toml` serves."""
     way = OwnVoter(voter.node.name, LocalEnd(voter.management, BEARERS))
     lines = LineCommands(lambda named: way.client(named or Path("olga.toml")), voter.clock.wall_ms)
-    tools = offered(allow_changes=allow_changes, attests=recovery is not None)
-    desk = Desk(lines, parser(), tools, None if recovery is None else Path(recovery))
-    async with Client(served(desk)) as client:
+    tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
+    desk = Dispatcher(lines, parser(), tools, None if recovery is None else Path(recovery))
+    async with Client(create_server(desk)) as client:
         yield client
 
 
@@ -180,7 +180,7 @@ async def test_a_proposal_has_the_evidence_and_the_command_for_a_person_and_chan
         assert proposal["attempt"]["evidence"] == {MARK: "the keeper was killed"}
         words = proposal["command"].split()
         assert words[:2] == ["fencepost", "attest"]
-        understood = parser().understood(words[1:])
+        understood = parser().parse_words(words[1:])
         assert (understood.run, understood.attempt, understood.row_revision) == ("r1", 1, 12)
         assert (understood.attester, understood.statement, understood.evidence) == ("NAME", "TEXT", "TEXT")
         assert (await said(client, "propose_attestation", run="r1", attempt=2))["certainty"] == "not_done"
@@ -241,7 +241,7 @@ async def test_a_long_answer_comes_in_parts_that_tell_of_one_instant() -> None:
         voter.db.execute("DELETE FROM runs WHERE run_id > 'r050'")
         while "rest" in more:
             page = await said(client, "runs", limit=100, **more)
-            assert len(json.dumps(page)) < MOST_CHARS + 500
+            assert len(json.dumps(page)) < MAX_CHARS + 500
             found, more = found + page["answer"], page["more"]
         assert [run["run_id"] for run in found] == [f"r{n:03}" for n in range(119, 19, -1)]
         last = await said(client, "runs", limit=100, **more)

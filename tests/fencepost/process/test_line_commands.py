@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from fencepost.cli.client import Client, Exchange, Lost, Response
+from fencepost.client.failover import Response, ResponseLost
+from fencepost.client.sync import Client, Exchange
 from fencepost.cluster.api.relay import ReplyLost
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.process.line_commands import Answer, LineCommands
@@ -437,7 +438,7 @@ def test_the_refusal_of_one_voter_is_no_part_of_what_another_one_answers() -> No
     busy = Response(503, {}, b'{"detail": "no owner", "certainty": "not_done"}')
 
     def lost(*_: object) -> Response:
-        raise Lost("cut off")
+        raise ResponseLost("cut off")
 
     def asked(last: Exchange) -> Answer:
         voters = {"node1": lambda: lambda *_: busy, "node2": lambda: last}

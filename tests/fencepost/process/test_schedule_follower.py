@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cli.client import Client, Patience, Response, over_http
+from fencepost.client.failover import Response
+from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.files import load_client
 from fencepost.process.schedule_follower import ScheduleFollower, line_of, moves
 from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem
@@ -29,7 +30,7 @@ class Voter:
 
     def follower(self, folder: Path) -> ScheduleFollower:
         """Return a new process's follower."""
-        client = Client({"voter": lambda: self.answer}, Patience(lambda: 0.0, lambda _: None, -1.0))
+        client = Client({"voter": lambda: self.answer}, RetryPolicy(lambda: 0.0, lambda _: None, -1.0))
         return ScheduleFollower(folder / "schedules.toml", folder / "followed", client, lambda _: None, lambda: 0)
 
     def answer(self, _: str, target: str, body: bytes, __: Mapping[str, str]) -> Response:
@@ -85,7 +86,7 @@ def test_what_no_program_can_be_called_for_is_told_once_and_again_after_it_was_w
     missing = [{"name": "a/one", "says": "no worker has the task close"}]
     script = [answers(200, {"uncalled": each}) for each in (None, missing, missing, [], missing)]
     with ScriptedVoter(*script) as voter:
-        client = over_http(load_client(Path(operator(tmp_path, voter.url))), Patience(lambda: 0.0, lambda _: None))
+        client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
         for _ in script:
             follower.tell_calls()
@@ -108,7 +109,7 @@ def test_a_run_of_an_earlier_instant_is_told_of_once_it_has_ended(tmp_path: Path
     none, events = answers(200, []), answers(200, [event])
     script = [none, events, problem(503, "not_done"), none, events, answers(200, run), none, events, answers(200, run)]
     with ScriptedVoter(*script) as voter:
-        client = over_http(load_client(Path(operator(tmp_path, voter.url))), Patience(lambda: 0.0, lambda _: None))
+        client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
         for _ in range(3):
             follower.tell_runs()
@@ -156,7 +157,9 @@ def test_a_file_that_the_voter_could_not_take_is_offered_again(tmp_path: Path) -
     created = answers(200, {"schedules": [{"namespace": "a", "name": "one", "outcome": "created"}]})
     no_owner = problem(503, "not_done", "no owner")
     with ScriptedVoter(no_owner, no_owner, hangs_up, created, answers(200, []), answers(200, [])) as voter:
-        client = over_http(load_client(Path(operator(tmp_path, voter.url))), Patience(lambda: 0.0, said.append, -1.0))
+        client = http_client(
+            load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, said.append, -1.0)
+        )
         follower = ScheduleFollower(file, tmp_path / "followed", client, said.append, lambda: 0)
         for _ in range(5):
             follower.take_file()

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.cli.output import moment
+from fencepost.cli.output import parse_time
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import BadMark, EventMark, RunMark
@@ -225,7 +225,7 @@ async def test_what_monitors_ask_all_the_time_costs_the_same_however_many_schedu
 
 
 def at(row: dict[str, Any], end: str = "scheduled_for") -> datetime:
-    return moment(row.get(end) or row["scheduled_for"])
+    return parse_time(row.get(end) or row["scheduled_for"])
 
 
 async def test_runs_of_a_span_of_time_are_those_due_within_it() -> None:
@@ -234,7 +234,9 @@ async def test_runs_of_a_span_of_time_are_those_due_within_it() -> None:
     (whole,) = await pages(voter, "/v1/runs", limit="1000")
     first, last = (instant_text(NOW_MS + ms) for ms in (2_000, 5_700))
     (found,) = await pages(voter, "/v1/runs", limit="1000", since=first, until=last)
-    assert found == [row for row in whole if at(row) <= moment(last) and at(row, "scheduled_until") >= moment(first)]
+    assert found == [
+        row for row in whole if at(row) <= parse_time(last) and at(row, "scheduled_until") >= parse_time(first)
+    ]
     assert {row["state"] for row in found} == {"Succeeded", "Unknown", "Skipped"}, "a range that began in it is there"
 
 

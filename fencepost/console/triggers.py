@@ -1,0 +1,85 @@
+"""When a schedule runs, in words; a rule that has no short ones stands as it is written. Pure."""
+
+import re
+from collections.abc import Mapping
+from itertools import pairwise
+from typing import Any, Final
+
+from fencepost.console.times import duration
+
+_DAYS: Final = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
+_EVERY: Final = {60: "Every minute", 3_600: "Every hour", 86_400: "Every day"}
+_NUMBER: Final = re.compile(r"\d{1,2}")
+_STEP: Final = re.compile(r"\*/(\d{1,2})")
+
+
+def describe_trigger(row: Mapping[str, Any]) -> str:
+    """Return when a schedule runs, as `/v1/schedules` lists it, with its time zone if that matters."""
+    words = _describe(row)
+    zone = row["timezone"].rpartition("/")[2].replace("_", " ")
+    has_clock = zone != "UTC" and any(letter.isdigit() for letter in words) and not row["every_s"]
+    return f"{words}, {zone}" if has_clock else words
+
+
+def _describe(row: Mapping[str, Any]) -> str:
+    if row.get("triggers"):
+        return ", or ".join(_describe(each) for each in row["triggers"])
+    if row.get("after"):
+        return f"After {row['after']}"
+    if row.get("every_s"):
+        return _EVERY.get(row["every_s"]) or f"Every {duration(row['every_s'])}"
+    if row.get("at"):
+        return "Once" if isinstance(row["at"], str) or len(row["at"]) == 1 else f"{len(row['at'])} times"
+    return describe_cron(row["cron"])
+
+
+def describe_cron(expression: str) -> str:
+    """Return five fields of cron in words: `Mon to Fri at 07:00`; as they are, if they say more than that."""
+    fields = expression.split()
+    if len(fields) != 5:  # noqa: PLR2004 -- with seconds there are six
+        return expression
+    minute, hour, day, month, weekday = fields
+    days = _days(weekday) if (day, month) == ("*", "*") else _date(day) if (month, weekday) == ("*", "*") else None
+    often = _times_of_day(minute, hour)
+    if days is None or often is None:
+        return expression
+    if often.startswith("Every") and days:
+        return f"{often}, {days}"
+    return f"{days} {often.lower()}" if days else often
+
+
+def _times_of_day(minute: str, hour: str) -> str | None:
+    """Return the times of a day, or None if they have no short words."""
+    step = _STEP.fullmatch(minute)
+    if hour == "*" and (minute == "*" or step):
+        return "Every minute" if step is None or step[1] == "1" else f"Every {step[1]} min"
+    minutes, hours = minute.split(","), hour.split(",")
+    if not all(map(_NUMBER.fullmatch, minutes)) or len(minutes) * len(hours) > 3:  # noqa: PLR2004 -- a longer list is not short
+        return None
+    past = "" if [*map(int, minutes)] == [0] else f" at {' and '.join(f':{int(each):02}' for each in minutes)}"
+    if hour == "*":
+        return f"Every hour{past}"
+    if step := _STEP.fullmatch(hour):
+        return f"Every {step[1]} h{past}"
+    if not all(map(_NUMBER.fullmatch, hours)):
+        return None
+    return f"At {' and '.join(f'{int(at):02}:{int(past):02}' for at in hours for past in minutes)}"
+
+
+def _days(weekday: str) -> str | None:
+    """Return days of the week, "" for all; None if they are not written as numbers or names."""
+    if weekday == "*":
+        return ""
+    names = {name.lower(): n for n, name in enumerate(_DAYS[:7])}
+    found: list[int] = []
+    for part in weekday.lower().split(","):
+        ends = [names.get(each, int(each) if re.fullmatch("[0-7]", each) else -1) for each in part.split("-")]
+        if -1 in ends or len(ends) > 2 or ends != sorted(ends):  # noqa: PLR2004 -- a range has two ends
+            return None
+        found += range(ends[0], ends[-1] + 1)
+    together = len(found) > 2 and all(after - before == 1 for before, after in pairwise(found))  # noqa: PLR2004
+    return f"{_DAYS[found[0]]} to {_DAYS[found[-1]]}" if together else ", ".join(_DAYS[each] for each in found)
+
+
+def _date(day: str) -> str | None:
+    return f"On day {int(day)} of the month" if _NUMBER.fullmatch(day) else None

@@ -1,0 +1,152 @@
+"""Which files of a cluster this host has, and what can be found out about each."""
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from importlib.metadata import version
+from pathlib import Path
+from typing import Final
+
+from fencepost.cluster.errors import Unfit
+from fencepost.cluster.storage import checkpoint_db_schema
+from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
+from fencepost.config.console_file import load_console
+from fencepost.config.files import NodeConfig, load_client, load_node, load_worker
+from fencepost.config.toml_file import TomlFile
+from fencepost.doctor import host
+from fencepost.doctor.certificates import voter_tls, worker_tls
+from fencepost.doctor.facts import ClientFacts, Facts, NodeFacts, Unreadable, WorkerFacts
+from fencepost.doctor.probes import probe_all
+from fencepost.errors import Mistake
+from fencepost.process.host_limits import listener_connections
+
+_KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
+"""A key that only one kind of file has, or those after it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Clocks:
+    """This host's: seconds since the epoch, and seconds that only grow."""
+
+    wall_s: Callable[[], float]
+    mono_s: Callable[[], float]
+
+    def wall_ms(self) -> int:
+        """Return milliseconds since the epoch."""
+        return int(self.wall_s() * 1_000)
+
+
+def collect_facts(named: Sequence[Path], clocks: Clocks) -> list[Facts]:
+    """Return the facts of each file, and of each file of a cluster in a folder.
+
+    Blocks: for some seconds, if voters do not answer.
+
+    Raises:
+        Mistake: there is no such file, or none of them is of a cluster.
+    """
+    for path in named:
+        if not path.exists():
+            raise Mistake(f"{path}: there is none; --config names a configuration, or the folder that it is in")
+    files = [file for path in named for file in _files(path)]
+    facts = [found for file in files if (found := _facts(file, clocks, alone=file in named)) is not None]
+    if not facts:
+        raise Mistake(f"{', '.join(map(str, named))}: no file of a voter, a worker or an operator; --config names one")
+    return facts
+
+
+def peer_generation(config: NodeConfig, clocks: Clocks) -> int | None:
+    """Return the generation that the other voters are of, which refuse a disk of an earlier one; None if nobody tells.
+
+    Blocks: for some seconds, if voters do not answer.
+
+    Raises:
+        Unfit: this voter's files for TLS cannot be used.
+    """
+    others = {name: url for name, url in config.voters.items() if name != config.name}
+    if not others:
+        return None
+    tls, _ = voter_tls(config, clocks.wall_ms)
+    heads = probe_all(others, "/cluster/data/head", config.cluster_tokens[0], clocks.wall_s, tls).values()
+    told = [dict(zip(each.body["columns"], row, strict=True)) for each in heads for row in each.body.get("rows", ())]
+    return max((head["generation"] for head in told), default=None)
+
+
+def _files(path: Path) -> Iterable[Path]:
+    return sorted(path.glob("*.toml")) if path.is_dir() else [path]
+
+
+def _facts(file: Path, clocks: Clocks, *, alone: bool) -> Facts | None:
+    """Return the facts of one file; None for one of a folder that is none of ours, or has nothing to find out about."""
+    try:
+        kind = next((kind for key, kind in _KINDS.items() if key in TomlFile.read(file).table), None)
+        match kind:
+            case "node":
+                return _node(file, clocks)
+            case "worker":
+                return _worker(file, clocks)
+            case "console":
+                load_console(file)  # it calls whom the operator's file calls
+            case "client":
+                config = load_client(file)
+                urls = {url: url for url in config.management_urls}
+                answers = probe_all(urls, "/v1/status", config.token, clocks.wall_s)
+                return ClientFacts(file=file, config=config, voters=answers)
+            case _:
+                pass
+    except (Mistake, Unfit) as fault:
+        return Unreadable(file, str(fault))
+    return Unreadable(file, f"{file}: neither a voter's file, nor a worker's, nor an operator's") if alone else None
+
+
+def _node(file: Path, clocks: Clocks) -> NodeFacts:
+    config = load_node(file)
+    ports = {address: host.port_state(address) for address in config.listen.addresses.values()}
+    if "elsewhere" in ports.values():
+        return NodeFacts(file=file, config=config, ports=ports)
+    tls, certificates = voter_tls(config, clocks.wall_ms)
+    voters = probe_all(config.voters, "/cluster/status", config.cluster_tokens[0], clocks.wall_s, tls)
+    runs = voters[config.name].body.get("name") == config.name
+    return NodeFacts(
+        file=file,
+        config=config,
+        ports=ports,
+        voters=voters,
+        disk=host.measure_disk(config.data_dir, clocks.mono_s),
+        identity=None if runs else _identity_error(config),
+        stopped=not runs and host.has_stopped(config.data_dir, checkpoint_db_schema.FILE_NAME),
+        program=version("fencepost"),
+        connections=listener_connections(),
+        certificates=certificates,
+    )
+
+
+def _identity_error(config: NodeConfig) -> str | None:
+    """Return why a data folder is not the one that a file means. After a crash only the voter itself may open it."""
+    try:
+        require_disk(config.data_dir)
+        if any(wal.stat().st_size for wal in _logs(config.data_dir)):
+            return None
+        identity = read_identity(config.data_dir)
+        members = config.voters.keys()
+        check_identity(identity, config.data_dir, name=config.name, cluster_id=config.cluster_id, members=members)
+    except Unfit as fault:
+        return str(fault)
+    return None
+
+
+def _logs(folder: Path) -> Iterator[Path]:
+    return folder.glob("*-wal")
+
+
+def _worker(file: Path, clocks: Clocks) -> WorkerFacts:
+    config = load_worker(file)
+    tls, certificates = worker_tls(config, clocks.wall_ms)
+    return WorkerFacts(
+        file=file,
+        config=config,
+        voters=probe_all({url: url for url in config.admission_urls}, "/", config.token, clocks.wall_s, tls),
+        disk=host.measure_disk(config.data_dir, clocks.mono_s),
+        limits=host.check_limits(config),
+        open_secrets=host.exposed_secrets(config.secrets),
+        stopped=host.has_stopped(config.data_dir, "ledger.db"),
+        certificates=certificates,
+    )

@@ -1,0 +1,265 @@
+"""What `doctor` says of facts, whole: a first start, a good day, bad nights. No line holds a secret."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from fencepost.cli.output import plain
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.ports import Timing as RaftTiming
+from fencepost.config.address import Address
+from fencepost.config.files import ClientConfig, Listen, NodeConfig, WorkerConfig
+from fencepost.doctor.checks import evaluate
+from fencepost.doctor.facts import ClientFacts, Disk, Facts, NodeFacts, Probe, Unreadable, WorkerFacts
+from fencepost.doctor.report import as_page
+from fencepost.runner.settings import Timing
+from fencepost.worker.protocol.slots import Places
+from fencepost.worker.timing import Timing as WorkerTiming
+
+LISTEN = Listen(Address("10.0.0.1", 7101), Address("10.0.0.1", 7201), Address("127.0.0.1", 7301))
+NODE = NodeConfig(
+    name="node1",
+    cluster_id="0198c0de-0000-7000-8000-000000000000",
+    data_dir=Path("/srv/node1"),
+    listen=LISTEN,
+    voters={f"node{n}": f"http://10.0.0.{n}:7101" for n in (1, 2, 3)},
+    admission_urls=(),
+    cluster_tokens=(b"s3cret-of-cluster",),
+    principals=((Principal("olga", "operator"), b"s3cret-of-olga-1"), (Principal("w1", "worker"), b"s3cret-of-w1-123")),
+    raft=RaftTiming(),
+    timing=Timing(),
+)
+WORKER = WorkerConfig(
+    name="w1",
+    pools=frozenset({"default"}),
+    places=Places(8),
+    data_dir=Path("/srv/w1"),
+    admission_urls=("http://10.0.0.1:7201", "http://10.0.0.2:7201"),
+    token=b"s3cret-of-w1-123",
+    timing=WorkerTiming(),
+    secrets=Path("/etc/fencepost/secrets"),
+    credential=Path("/etc/fencepost/credentials/w1.token"),
+)
+DISK = Disk(folder=Path("/srv/node1"), free_bytes=50 << 30, syncs_s=(0.001, 0.002, 0.0125))
+REFUSED, SILENT = Probe(how="refused"), Probe(how="silent")
+
+
+def runs(name: str, *, ahead_s: tuple[float, float] = (-0.4, 0.6), program: str = "1.2", **said: Any) -> Probe:
+    body = {"name": name, "role": "leader" if name == "node2" else "follower", "program": program, "trouble": None}
+    return Probe(how="answered", status=200, ahead_s=ahead_s, body=body | said)
+
+
+def node(voters: Mapping[str, Probe], **more: Any) -> NodeFacts:
+    own = "taken" if "name" in voters["node1"].body else "free"
+    ports = dict.fromkeys((LISTEN.cluster, LISTEN.admission, LISTEN.management), own)
+    usual = {"disk": DISK, "program": "1.2", "connections": 4096, "ports": ports}
+    return NodeFacts(file=Path("/etc/fencepost/node1.toml"), config=NODE, voters=voters, **{**usual, **more})
+
+
+def worker(*answers: Probe, **more: Any) -> WorkerFacts:
+    usual = {"config": WORKER, "disk": replace(DISK, folder=WORKER.data_dir), "limits": None, "open_secrets": ()}
+    voters = dict(zip(WORKER.admission_urls, answers, strict=True))
+    return WorkerFacts(file=Path("/etc/fencepost/worker.toml"), voters=voters, **{**usual, **more})
+
+
+def client(answer: Probe, token: bytes = b"s3cret-of-olga-1") -> ClientFacts:
+    url = "http://127.0.0.1:7301"
+    return ClientFacts(
+        file=Path("/etc/fencepost/operator.toml"),
+        config=ClientConfig(management_urls=(url,), token=token),
+        voters={url: answer},
+    )
+
+
+def told(*facts: Facts) -> str:
+    text = plain(as_page(evaluate(facts)))
+    assert "s3cret" not in text
+    return text + "\n"
+
+
+ALL = {f"node{n}": runs(f"node{n}") for n in (1, 2, 3)}
+NOT_FOUND = Probe(how="answered", status=404, ahead_s=(-0.4, 0.6))
+
+
+def test_before_the_first_start() -> None:
+    facts = node(dict.fromkeys(ALL, REFUSED)), client(REFUSED), worker(REFUSED, REFUSED)
+    said = """\
+good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
+good   node1.toml: ports 7101, 7201 and 7301 are free; node1 does not run.
+good   node1.toml: 51,200 MiB are free in /srv/node1.
+good   node1.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
+good   node1.toml: open files for 4,096 connections at each listener.
+note   node1.toml: node2 does not run: its host is there, and nothing listens at http://10.0.0.2:7101.
+note   node1.toml: node3 does not run: its host is there, and nothing listens at http://10.0.0.3:7101.
+note   node1.toml: no voter runs; the first election of a new cluster needs all of them, later ones a majority.
+note   operator.toml: no voter runs on this host: nothing listens at http://127.0.0.1:7301.
+good   worker.toml: w1, 8 at once, pools default.
+note   worker.toml: no voter runs: nothing listens at http://10.0.0.1:7201 and http://10.0.0.2:7201.
+good   worker.toml: 51,200 MiB are free in /srv/w1.
+good   worker.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
+good   worker.toml: open files and processes for 8 at once.
+
+Nothing is wrong here.
+"""
+    assert told(*facts) == said
+
+
+def test_what_has_run_before_and_does_not_now_is_a_fault() -> None:
+    service = replace(worker(REFUSED, REFUSED), file=Path("/etc/fencepost-worker/worker.toml"), stopped=True)
+    facts = node(dict.fromkeys(ALL, REFUSED), stopped=True), client(REFUSED), service
+    said = """\
+wrong  node1.toml: node1 does not run: start it with `systemctl start fencepost-runner@node1`, or `fencepost runner --config /etc/fencepost/node1.toml` if you have no services.
+wrong  node1.toml: node2 does not run: its host is there, and nothing listens at http://10.0.0.2:7101.
+wrong  node1.toml: node3 does not run: its host is there, and nothing listens at http://10.0.0.3:7101.
+wrong  node1.toml: no voter runs: nothing is started. It takes 2.
+note   operator.toml: no voter runs on this host: nothing listens at http://127.0.0.1:7301.
+wrong  worker.toml: w1 does not run: start it with `systemctl start fencepost-worker`, or `fencepost worker --config /etc/fencepost-worker/worker.toml` if you have no services.
+note   worker.toml: no voter runs: nothing listens at http://10.0.0.1:7201 and http://10.0.0.2:7201.
+
+5 things are wrong.
+"""
+    assert "".join(line for line in told(*facts).splitlines(keepends=True) if not line.startswith("good")) == said
+    elsewhere = replace(service, file=Path("/srv/jobs/worker2.toml"))
+    assert "start it with `fencepost worker --config /srv/jobs/worker2.toml`.\n" in told(elsewhere)
+    developed = replace(service, file=Path("/home/anna/.fencepost/worker.toml"))
+    assert "start it with `fencepost dev FILE`, as before, in /home/anna.\n" in told(developed)
+    grown = node(ALL | {"node1": REFUSED}, stopped=True, identity="/srv/node1: this voter has grown")
+    assert "start it" not in told(grown)
+
+
+def test_a_good_day() -> None:
+    facts = node(ALL), client(Probe(how="answered", status=200)), worker(NOT_FOUND, NOT_FOUND)
+    said = """\
+good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
+good   node1.toml: node1 runs, and has its ports.
+good   node1.toml: 51,200 MiB are free in /srv/node1.
+good   node1.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
+good   node1.toml: open files for 4,096 connections at each listener.
+good   node1.toml: node2 and node3 answer.
+good   node1.toml: the clock agrees with node2 and node3, as far as whole seconds tell.
+good   node1.toml: all voters run fencepost 1.2.
+good   node1.toml: 3 of 3 voters run, and node2 leads.
+good   operator.toml: http://127.0.0.1:7301 takes its credential.
+good   worker.toml: w1, 8 at once, pools default.
+good   worker.toml: http://10.0.0.1:7201 and http://10.0.0.2:7201 take its credential.
+good   worker.toml: the clock agrees with http://10.0.0.1:7201 and http://10.0.0.2:7201, as far as whole seconds tell.
+good   worker.toml: 51,200 MiB are free in /srv/w1.
+good   worker.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
+good   worker.toml: open files and processes for 8 at once.
+
+Nothing is wrong here.
+"""
+    assert told(*facts) == said
+
+
+def test_a_bad_night() -> None:
+    voters = {
+        "node1": runs("node1", trouble="disk full: 3 MiB are free"),
+        "node2": runs("node2", ahead_s=(7.2, 8.3), program="1.1", role="follower"),
+        "node3": SILENT,
+    }
+    slow = replace(DISK, free_bytes=3 << 20, syncs_s=(0.3, 0.4))
+    bad = worker(
+        Probe(how="answered", status=401),
+        SILENT,
+        limits="slots = 8 needs 116 open files",
+        open_secrets=(Path("/s/a/b"),),
+    )
+    facts = node(voters, disk=slow, connections=16), client(REFUSED, b"s3cret-of-nobody"), bad
+    said = """\
+good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
+wrong  node1.toml: node1 runs, and is not ready: disk full: 3 MiB are free.
+wrong  node1.toml: 3 MiB are free in /srv/node1, and nothing new begins below 48: make room there.
+wrong  node1.toml: a write is durable after 350.0 ms, 400.0 ms at worst: each decision waits for it. Give data_dir a faster disk, or one of its own.
+note   node1.toml: open files for 16 connections at each listener, which is few: raise LimitNOFILE= of its unit, or ulimit -Hn.
+good   node1.toml: node2 answers.
+wrong  node1.toml: node3 does not answer at http://10.0.0.3:7101: its host is off, a firewall is between, or the address is wrong.
+wrong  node1.toml: the clock of node2 is 7 s ahead of this host's: compare `date -u` with a clock that you trust, and look at `chronyc tracking`.
+note   node1.toml: this host has fencepost 1.2, node2 runs 1.1: finish the upgrade, a voter at a time.
+wrong  node1.toml: 2 of 3 voters run, and none leads: a new cluster needs all of them, an older one needs them to reach each other: run this on each host.
+note   operator.toml: this credential is not in node1.toml: unless it came by an invitation, correct its [[principal]], or copy the right one here.
+wrong  operator.toml: no voter runs on this host: nothing listens at http://127.0.0.1:7301.
+good   worker.toml: w1, 8 at once, pools default.
+wrong  worker.toml: a voter refuses this credential at http://10.0.0.1:7201: its file must be the same there, and the runner started since.
+wrong  worker.toml: a voter does not answer at http://10.0.0.2:7201: its host is off, a firewall is between, or the address is wrong.
+wrong  worker.toml: /s/a/b: open to other users, so no work gets them: run chmod 600 on each.
+good   worker.toml: 51,200 MiB are free in /srv/w1.
+good   worker.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
+wrong  worker.toml: slots = 8 needs 116 open files.
+
+11 things are wrong.
+"""
+    assert told(*facts) == said
+
+
+def test_a_credential_that_came_by_an_invitation_is_in_no_file() -> None:
+    invited = replace(WORKER, token=b"s3cret-by-invitation")
+    assert "is not in node1.toml" not in told(node(ALL), worker(NOT_FOUND, NOT_FOUND, config=invited))
+    refused = Probe(how="answered", status=401)
+    assert "wrong  worker.toml: the credential of w1 is not in node1.toml" in told(
+        node(ALL), worker(refused, refused, config=invited)
+    )
+
+
+def test_what_keeps_a_voter_from_its_start() -> None:
+    other = {"node1": Probe(how="broken"), "node2": Probe(how="answered", status=401), "node3": runs("node2")}
+    taken = {LISTEN.cluster: "taken", LISTEN.admission: "free", LISTEN.management: "free"}
+    gone = Disk(folder=NODE.data_dir, fault="No such file or directory")
+    broken = Unreadable(Path("/etc/fencepost/node2.toml"), "credential file x is open to other users; run: chmod 600 x")
+    said = """\
+good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
+wrong  node1.toml: 10.0.0.1:7101 is taken, and node1 does not answer there: `ss -ltnp 'sport = :7101'` says what. End it, or change [listen].
+wrong  node1.toml: /srv/node1: no raft.db here.
+good   node1.toml: open files for 4,096 connections at each listener.
+wrong  node1.toml: node2 refuses this credential at http://10.0.0.2:7101: its file must be the same there, and the runner started since.
+wrong  node1.toml: node3: node2 answers at http://10.0.0.3:7101: correct the address.
+wrong  node1.toml: no voter could be asked whether the cluster decides.
+wrong  node2.toml: credential file x is open to other users; run: chmod 600 x.
+
+6 things are wrong.
+"""
+    assert told(node(other, ports=taken, disk=gone, identity="/srv/node1: no raft.db here"), broken) == said
+
+
+def test_a_file_of_another_host_is_left_alone() -> None:
+    said = """\
+note   node1.toml: 10.0.0.1 is no address of this host: run this on that of node1, or correct [listen].
+
+Nothing is wrong here.
+"""
+    assert told(node(ALL, ports={LISTEN.cluster: "elsewhere", LISTEN.management: "free"})) == said
+
+
+def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
+    def lines(days: int) -> list[str]:
+        said = told(node(ALL, certificates={"the authority": days})).split("\n")
+        return [line for line in said if "certificate" in line]
+
+    assert "the certificate of the authority lasts 7,299 days" in lines(7_299)[0]
+    assert "the certificate of the authority ends in 59 days: docs/how-to/tls.md" in lines(59)[0]
+    foreign = Probe(how="broken", why="its certificate is of another authority: take ca.pem")
+    assert "node2 at http://10.0.0.2:7101: its certificate is of another authority" in told(
+        node(ALL | {"node2": foreign})
+    )
+
+
+def test_a_worker_with_the_certificate_of_another_one() -> None:
+    turned_away = Probe(how="answered", status=403)
+    said = told(worker(turned_away, NOT_FOUND, certificates={"w2": 300}))
+    assert "wrong  worker.toml: its certificate is that of w2: give it the one of w1 (docs/how-to/tls.md).\n" in said
+    assert (
+        "wrong  worker.toml: a voter at http://10.0.0.1:7201 takes this credential only with the certificate of" in said
+    )
+    assert "good   worker.toml: the certificate of w1 lasts 300 days.\n" in told(
+        worker(NOT_FOUND, NOT_FOUND, certificates={"w1": 300})
+    )
+
+
+def test_mixed_tzdata_is_reported():
+    def report(*versions):
+        pairs = zip(ALL, versions, strict=True)
+        return told(node({name: runs(name, voters=[{"name": name, "tzdata": each}]) for name, each in pairs}))
+
+    assert "tzdata versions differ (node1 2025.2, node3 2026.6)" in report("2025.2", "", "2026.6")
+    assert "tzdata" not in report("2026.6", "", "2026.6")
