@@ -20,13 +20,13 @@ from pathlib import Path
 from typing import TextIO
 from urllib.parse import urlsplit
 
+from fencepost.admin import init, prepare
 from fencepost.cli.commands import parser
 from fencepost.cli.output import Page, as_json, plain
 from fencepost.cli.parser import Help
 from fencepost.cli.shell import Shell, schedule_name
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.cluster.errors import Unfit
-from fencepost.config import init, prepare
 from fencepost.config.console_file import load_console
 from fencepost.config.files import ClientConfig, load_client, load_node, load_worker, recovery_beside
 from fencepost.config.invitation import MAX_CHARS, Invitation
@@ -181,7 +181,7 @@ def _prepare(arguments: Namespace) -> Exit:
 
 
 def _restore(arguments: Namespace) -> Exit:
-    from fencepost.config import restore  # noqa: PLC0415 - no other command waits for it
+    from fencepost.admin import restore  # noqa: PLC0415 - no other command waits for it
     from fencepost.process.one_machine import answers  # noqa: PLC0415 - the same
 
     statement = f"{arguments.statement} ({arguments.evidence})"
@@ -195,7 +195,7 @@ def _restore(arguments: Namespace) -> Exit:
 
 
 def _grow(arguments: Namespace) -> Exit:
-    from fencepost.config import grow  # noqa: PLC0415 - no other command waits for it
+    from fencepost.admin import grow  # noqa: PLC0415 - no other command waits for it
     from fencepost.process.one_machine import is_free  # noqa: PLC0415 - the same
 
     here = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_free)

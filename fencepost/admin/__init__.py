@@ -1,1 +1,1 @@
-"""Offline administration: commands that work on the data folders of a stopped cluster."""
+"""Commands that create or convert the folders of a cluster: init, join, grow, restore, migrate and voter prepare."""

@@ -27,6 +27,7 @@ import msgspec
 from fencepost.admin.legacy_disks import REPAIR, LegacyDisk, is_legacy, read_disk, select_history
 from fencepost.admin.legacy_log import replay
 from fencepost.admin.legacy_tables import TargetDigests, convert_tables
+from fencepost.admin.voter_folders import create_disks, voters_in
 from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION
 from fencepost.cluster.storage.disk_identity import (
     RETIRED_RAFT,
@@ -41,7 +42,6 @@ from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.cluster.storage.sqlite import unchanged
 from fencepost.config.files import NodeConfig
-from fencepost.config.voter_folders import create_disks, voters_in
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 

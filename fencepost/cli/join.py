@@ -9,8 +9,8 @@ from typing import Final
 
 import msgspec
 
+from fencepost.admin import join
 from fencepost.client.sync import RetryPolicy, http_client
-from fencepost.config import join
 from fencepost.config.files import ClientConfig
 from fencepost.config.invitation import Invitation
 from fencepost.errors import Failure, Mistake, Uncertain, Unrecognised
@@ -51,7 +51,7 @@ def redeem_invitation(
     fresh_key: Callable[[], str],
     token_hex: Callable[[int], str],
 ) -> str:
-    """Join, and return what to do next, for a person; raises as `fencepost.config.join.join`."""
+    """Join, and return what to do next, for a person; raises as `fencepost.admin.join.join`."""
     config = ClientConfig(management_urls=tuple(invitation.admission_urls), token=invitation.secret.encode("ascii"))
     key, request, trusting = (b"", None, None) if invitation.ca is None else _prepare_tls(invitation.ca)
     if invitation.role != "worker":

@@ -1,1 +1,1 @@
-"""The files of a cluster: how they are made, read and checked."""
+"""Configuration files: their layout, parsing and validation."""

@@ -19,9 +19,9 @@ from threading import Event
 from typing import Final
 from urllib.parse import urlsplit
 
+from fencepost.admin import init
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.cluster.storage.disk_identity import require_disk
-from fencepost.config import init
 from fencepost.config.console_file import load_console
 from fencepost.config.files import load_client, load_node
 from fencepost.config.layout import (

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from bench import noop_worker, product
-from fencepost.config import init
+from fencepost.admin import init
 from fencepost.config.files import WorkerConfig
 from fencepost.config.layout import Layout
 from fencepost.process import worker_process

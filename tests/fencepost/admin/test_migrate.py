@@ -14,11 +14,11 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.admin import init
 from fencepost.admin.migrate import migrate
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
 from fencepost.cluster.storage.sqlite import unchanged
-from fencepost.config import init
 from fencepost.config.layout import Layout
 from fencepost.errors import Failure
 from fencepost.worker.ledger.file import legacy_lineage, open_file

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
-from fencepost.config import init
 from fencepost.config.files import load_node, load_worker
 from fencepost.errors import Mistake
 from tests.rigs.configuration import layout, numbers

@@ -13,10 +13,10 @@ import aiohttp
 import msgspec
 import pytest
 
+from fencepost.admin import init
 from fencepost.cluster.http.access import Access, Reach
 from fencepost.cluster.http.auth import Bearers
 from fencepost.cluster.http.refusals import Refusal
-from fencepost.config import init
 from fencepost.config.files import load_node
 from fencepost.config.layout import ADMISSION_OFFSET, MANAGEMENT_OFFSET, Layout
 from fencepost.process import runner_process

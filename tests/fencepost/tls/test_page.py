@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.config import init
+from fencepost.admin import init
 from fencepost.config.files import load_node, load_worker
 from fencepost.tls.authority import Authority, certificates_in, new_request
 from fencepost.tls.contexts import Contexts

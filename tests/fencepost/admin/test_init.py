@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk, read_identity
-from fencepost.config import init
 from fencepost.config.files import load_client, load_node, load_worker
 from fencepost.config.tls import read_pem
 from fencepost.errors import Failure

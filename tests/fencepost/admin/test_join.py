@@ -9,11 +9,11 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from fencepost.admin import join as joining
+from fencepost.admin.join import join
 from fencepost.cluster.http.auth import load_token
-from fencepost.config import join as joining
 from fencepost.config.files import load_client, load_worker
 from fencepost.config.invitation import Invitation
-from fencepost.config.join import join
 from fencepost.errors import Failure, Mistake, Uncertain
 
 WORKER = Invitation(

@@ -14,10 +14,10 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
+from fencepost.admin import grow
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot.lone_voter import whole_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity
-from fencepost.config import grow
 from fencepost.config.files import load_node, load_worker
 from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint

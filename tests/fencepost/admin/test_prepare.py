@@ -72,7 +72,7 @@ def test_a_folder_that_cannot_be_filled_is_not_there(
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr("fencepost.config.prepare.create_disk", full)
+    monkeypatch.setattr("fencepost.admin.prepare.create_disk", full)
     assert main(["voter", "prepare", "--config", str(cluster / "node3.toml")]) == 1
     assert "No space left" in capsys.readouterr().err
     assert not data.exists()

@@ -17,17 +17,17 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
+from fencepost.admin.atomic_files import check_free, put_in_place, replace_whole, write_new
+from fencepost.admin.grown_config import Growth, Seat
+from fencepost.admin.init import certify
+from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
 from fencepost.cluster.snapshot.lone_voter import whole_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity, require_disk
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.address import HIGHEST_PORT
 from fencepost.config.files import NodeConfig
-from fencepost.config.init import certify
 from fencepost.config.layout import CA, CA_KEY
-from fencepost.config.three_voters import Growth, Seat
 from fencepost.config.toml_file import TomlFile
-from fencepost.config.voter_folders import create_disks, move_aside, voters_in
-from fencepost.config.whole_folder import check_free, put_in_place, replace_whole, write_new
 from fencepost.errors import Failure, Mistake
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 

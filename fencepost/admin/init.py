@@ -5,11 +5,11 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
+from fencepost.admin.atomic_files import create_whole, write_new
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.layout import CA, CA_KEY, Layout, certificate_file
-from fencepost.config.whole_folder import create_whole, write_new
 
 TOKEN_BYTES: Final = 32
 

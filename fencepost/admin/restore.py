@@ -13,6 +13,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from fencepost.admin.atomic_files import put_in_place
+from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import Unsound
@@ -22,8 +24,6 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
 from fencepost.cluster.storage.sqlite import unchanged
 from fencepost.config.files import NodeConfig
-from fencepost.config.voter_folders import create_disks, move_aside, voters_in
-from fencepost.config.whole_folder import put_in_place
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION

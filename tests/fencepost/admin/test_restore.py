@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.admin import restore as restoring
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
-from fencepost.config import restore as restoring
 from fencepost.config.files import load_node
 from fencepost.errors import Failure
 from fencepost.main import main

@@ -13,11 +13,11 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from fencepost.admin.atomic_files import check_free, create_whole, put_in_place, replace_whole, write_new
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.invitation import Invitation
 from fencepost.config.layout import CA, SLOTS, certificate_file, tls_line
 from fencepost.config.toml_file import TomlFile
-from fencepost.config.whole_folder import check_free, create_whole, put_in_place, replace_whole, write_new
 from fencepost.errors import Failure
 
 SEED_BYTES: Final = 32

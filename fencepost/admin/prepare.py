@@ -4,10 +4,10 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
+from fencepost.admin.atomic_files import create_whole
 from fencepost.cluster.storage.disk_identity import create_disk, replacement_identity
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig
-from fencepost.config.whole_folder import create_whole
 from fencepost.errors import Failure
 
 UNTOLD: Final = (
