@@ -16,9 +16,9 @@ from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
 from fencepost.models.common import Fold, Gap
+from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.ids import NAME, instant_text
-from fencepost.schedules.duration import BadDuration, milliseconds
 from fencepost.schedules.file_text import file_text
 
 PAGE: Final = 1_000
@@ -177,7 +177,7 @@ def since(text: str, now_ms: int, option: str) -> str:
         Mistake: it is neither a length of time nor an instant.
     """
     try:
-        return instant_text(now_ms - milliseconds(text))
+        return instant_text(now_ms - parse_duration_ms(text))
     except BadDuration:
         return time_argument(text, option)
 

@@ -6,8 +6,8 @@ from typing import Any, Final
 
 from fencepost.cli.change_text import backfill_hints, named, outcome
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, cell, state
+from fencepost.runner.calendar.duration import format_duration
 from fencepost.runner.management.forms.blocked import WAITING
-from fencepost.schedules.duration import in_words
 
 Row = Mapping[str, Any]
 
@@ -192,7 +192,7 @@ def _trigger(row: Row) -> str:
     if row.get("after"):
         return f"after {row['after']}"
     if row.get("every_s") is not None:
-        return f"every {in_words(row['every_s'] * 1_000)}"
+        return f"every {format_duration(row['every_s'] * 1_000)}"
     at = row.get("at")
     if isinstance(at, list):
         return f"at {at[0]} and {len(at) - 1} more"

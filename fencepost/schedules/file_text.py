@@ -6,7 +6,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.models.requests import ApplyBody
-from fencepost.schedules.duration import MS_PER, in_words
+from fencepost.runner.calendar.duration import MS_PER, format_duration
 from fencepost.schedules.schedule_file import IN_A_FILE, LENGTHS
 
 LINE_CHARS: Final = 100
@@ -58,7 +58,7 @@ def _members(struct: object) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in msgspec.structs.asdict(struct).items():  # type: ignore[arg-type]  # only structs come here
         if value is not None and value != {}:
-            stated = in_words(value * MS_PER[name.rpartition("_")[2]]) if name in LENGTHS else value
+            stated = format_duration(value * MS_PER[name.rpartition("_")[2]]) if name in LENGTHS else value
             found[IN_A_FILE.get(name, name)] = stated
     return found
 

@@ -15,6 +15,7 @@ from fencepost.config.toml_lines import Keys
 from fencepost.errors import Mistake, Mistakes
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCHEDULES
 from fencepost.models.requests import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
+from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.notify import rule_of
@@ -22,7 +23,6 @@ from fencepost.runner.management.definitions.policies import MOST, BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.calendar_files import CalendarForm, load_calendars
-from fencepost.schedules.duration import MS_PER, BadDuration, milliseconds
 
 # A body's lengths of time are numbers and say their unit; a file's are texts and do not.
 LENGTHS: Final = {
@@ -267,7 +267,7 @@ class _Entry:
     def _length(self, keys: Keys, value: object, name: str) -> int:
         text = self._file.convert(str, self._name, at=(*self._at, *keys), value=value)
         try:
-            length_ms = milliseconds(text, least_ms=0 if name in _MAY_BE_NOTHING else 1)
+            length_ms = parse_duration_ms(text, min_ms=0 if name in _MAY_BE_NOTHING else 1)
         except BadDuration as fault:
             raise self._wrong(keys, f"{quoted(text)}: {fault}") from fault
         length, rest = divmod(length_ms, MS_PER[name.rpartition("_")[2]])

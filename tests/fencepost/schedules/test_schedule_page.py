@@ -17,6 +17,7 @@ from fencepost.models.requests import (
     ScheduleBody,
     TriggerBody,
 )
+from fencepost.runner.calendar.duration import parse_duration_ms
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES
 from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
 from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
@@ -29,7 +30,6 @@ from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT,
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import MAX_CARRIED, Calendars
 from fencepost.schedules.calendar_files import CalendarForm
-from fencepost.schedules.duration import milliseconds
 from fencepost.schedules.schedule_file import IN_A_FILE, load_schedules
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
@@ -168,4 +168,4 @@ def test_the_numbers_of_the_page_are_those_of_the_code() -> None:
     assert rows("## `[[schedule]]`")["max_concurrent"][0] == str(DEFAULT_CONCURRENT)
     assert rows("## `[[schedule]]`")["queue_limit"][0] == str(DEFAULT_QUEUED)
     assert (MAX_WAITING, MAX_WINDOW_S, MAX_JITTER_MS) == (1_000, 30 * 86_400, 24 * 3_600_000)
-    assert milliseconds("3650d")
+    assert parse_duration_ms("3650d")

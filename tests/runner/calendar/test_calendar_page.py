@@ -9,9 +9,9 @@ import pytest
 
 from fencepost.main import main
 from fencepost.runner.calendar import exclusions, jitter, plan, timing, wall
+from fencepost.runner.calendar.duration import parse_duration_ms
 from fencepost.runner.calendar.expression import ALIASES, MAX_CHARS, parse
 from fencepost.runner.schedule_spec import CatchUp, Cron
-from fencepost.schedules.duration import milliseconds
 from fencepost.schedules.schedule_file import load_schedules
 
 PAGE = Path(__file__).parents[3] / "docs" / "reference" / "cron-and-time-zones.md"
@@ -42,7 +42,7 @@ def test_the_catch_up_examples_match_the_planner() -> None:
     assert rows
     for setting, runs, skipped in rows:
         keys = tomllib.loads(f"catch_up = {setting}")["catch_up"]
-        policy = CatchUp(window_s=milliseconds(keys.pop("window")) // 1000, **keys)
+        policy = CatchUp(window_s=parse_duration_ms(keys.pop("window")) // 1000, **keys)
         result = plan(timing.Timing(Cron("@hourly"), "UTC"), policy, int(11.5 * hour), int(15.5 * hour))
         (missed,) = result.missed
         assert ", ".join(f"{ms // hour}:00" for ms in result.due) == runs.strip()

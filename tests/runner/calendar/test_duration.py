@@ -1,6 +1,6 @@
 import pytest
 
-from fencepost.schedules.duration import LONGEST_MS, BadDuration, milliseconds
+from fencepost.runner.calendar.duration import LONGEST_MS, BadDuration, parse_duration_ms
 
 
 @pytest.mark.parametrize(
@@ -8,7 +8,7 @@ from fencepost.schedules.duration import LONGEST_MS, BadDuration, milliseconds
     [("1ms", 1), ("30s", 30_000), ("5m", 300_000), ("2h", 7_200_000), ("3650d", LONGEST_MS), ("007s", 7_000)],
 )
 def test_a_number_and_a_unit(text: str, right: int) -> None:
-    assert milliseconds(text) == right
+    assert parse_duration_ms(text) == right
 
 
 @pytest.mark.parametrize(
@@ -33,14 +33,14 @@ def test_a_number_and_a_unit(text: str, right: int) -> None:
 )
 def test_any_other_form_is_refused_with_the_right_one(text: str) -> None:
     with pytest.raises(BadDuration, match="30s"):
-        milliseconds(text)
+        parse_duration_ms(text)
 
 
 @pytest.mark.parametrize("text", ["0s", "0ms", "3651d", "999999999999999d"])
 def test_nothing_and_more_than_ten_years_are_refused(text: str) -> None:
     with pytest.raises(BadDuration, match="at most 3650d"):
-        milliseconds(text)
+        parse_duration_ms(text)
 
 
 def test_nothing_is_a_length_where_it_may_be() -> None:
-    assert milliseconds("0s", least_ms=0) == 0
+    assert parse_duration_ms("0s", min_ms=0) == 0

@@ -13,7 +13,7 @@ class BadDuration(ValueError):
     """The text is not a valid length of time; the message names the right form."""
 
 
-def milliseconds(text: str, *, least_ms: int = 1) -> int:
+def parse_duration_ms(text: str, *, min_ms: int = 1) -> int:
     """Return a length of time in milliseconds, at most ten years.
 
     Raises:
@@ -23,13 +23,13 @@ def milliseconds(text: str, *, least_ms: int = 1) -> int:
     if match is None:
         raise BadDuration('a length of time is a whole number and one of ms, s, m, h, d, such as "30s"')
     length_ms = int(match[1]) * MS_PER[match[2]]
-    if not least_ms <= length_ms <= LONGEST_MS:
-        least = "more than nothing and " if least_ms else ""
+    if not min_ms <= length_ms <= LONGEST_MS:
+        least = "more than nothing and " if min_ms else ""
         raise BadDuration(f"a length of time is {least}at most 3650d")
     return length_ms
 
 
-def in_words(length_ms: int) -> str:
+def format_duration(length_ms: int) -> str:
     """Return a length of time as people write it, in the longest unit of which it is a whole number."""
     whole = [unit for unit, unit_ms in MS_PER.items() if length_ms and length_ms % unit_ms == 0]
     unit = whole[-1] if whole else "s"  # the longest one is the last
