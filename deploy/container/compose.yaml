@@ -3,8 +3,8 @@ name: fencepost
 
 x-part: &part
   image: fencepost
-  pull_policy: never  # it is built here; a stranger's image of that name is none of ours
-  # Process 1 has to bury orphans and to end when it is told while it still starts. Voters and workers do neither.
+  pull_policy: never  # built locally; never pull an unrelated image of the same name
+  # PID 1 must reap orphans and obey signals during startup. Voters and workers do neither.
   init: true
   restart: unless-stopped
   stop_grace_period: 40s  # 30 s for what runs, 5 s for its last reports
@@ -12,6 +12,7 @@ x-part: &part
 
 x-voter: &voter
   <<: *part
+  stdin_open: true  # for recovery commands (docs/recovery.md); attaching requires access to Docker
   # It needs its folder and the network, and nothing else.
   read_only: true
   tmpfs: [/tmp]
@@ -52,7 +53,7 @@ services:
     command: [runner, --config, /etc/fencepost/node3.toml]
     volumes: ["node3:/etc/fencepost"]
 
-  # Nothing more is closed here: whatever holds for the worker would hold for each command.
+  # No further sandboxing: every command would inherit it.
   worker1:
     <<: *part
     hostname: worker1

@@ -11,6 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from fencepost.config.files import load_worker
+from fencepost.worker.engine.secret_files import SecretFiles
 from tests.rigs.containers import FOLDER, build_steps, services
 from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, wait_for
 
@@ -101,6 +103,14 @@ def test_init_gives_each_volume_its_own_part_and_changes_none_that_is_in_use(vol
     assert again.returncode == 1
     assert "the volume node1 is not empty" in again.stderr
     assert contents(volumes) == before
+
+
+def test_the_secrets_recipe_writes_a_file_that_the_worker_accepts(volumes):
+    (recipe,) = re.findall(r"^.*docker compose exec.*$", (ROOT / "docs/how-to/secrets.md").read_text(), re.MULTILINE)
+    home = volumes / "worker1"
+    line = replaced(recipe, ("docker compose exec -T worker1 ", ""), ("/etc/fencepost-worker", str(home)))
+    subprocess.run(["sh", "-ec", line], env={**ENVIRON, "TOKEN": "50% o'clock"}, check=True)
+    assert SecretFiles(load_worker(home / "worker.toml").secrets).read("ops", "api") == "50% o'clock"
 
 
 @contextmanager

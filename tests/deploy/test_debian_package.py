@@ -1,5 +1,6 @@
 """`make deb`: lintian, and a host with systemd on which the package is installed, upgraded, removed and purged."""
 
+import json
 import re
 import subprocess
 from collections.abc import Iterator
@@ -56,6 +57,51 @@ def test_lintian_finds_no_error(package: Path) -> None:
 
 def test_its_commands_run_as_a_user_that_reads_nothing_of_the_voter(host: Host) -> None:
     assert host.run("fencepost trigger demo/who --wait").stdout.splitlines()[-2:] == ["fencepost-worker", "closed"]
+
+
+def test_only_root_can_attest_through_standard_input(host):
+    page = (ROOT / "docs" / "recovery.md").read_text()
+    send, read = re.search(r"```sh\n(.*)\n(.*)\n```", page).groups()
+
+    def ask(line):
+        seen = len(host.says(read).splitlines())
+        host.run(line)
+        return json.loads(wait_for("a response", lambda: host.says(read).splitlines()[seen:])[0])
+
+    host.run("fencepost trigger demo/long")
+    wait_for("the command", lambda: host.says("cat /var/tmp/long").isdigit())
+    host.run("systemctl kill --signal=KILL fencepost-worker; rm /var/tmp/long")
+    (row,) = wait_for("an Unknown run", lambda: ask(send)["answer"])
+    for line in (send, read):
+        assert "Permission denied" in host.run(f'sudo -u fencepost-worker sh -c "{line}"', check=False).stderr
+
+    def attest(template):
+        (current,) = ask(send)["answer"]
+        line = f"attest {row['run_id']} 1 --row-revision {current['row_revision']}"
+        return ask(template.replace("unknown", f"{line} --attester staff --statement stopped --evidence killed"))
+
+    assert attest(send.replace("recovery.toml", "operator.toml"))["problem"]["status"] == 403
+    assert wait_for("the attestation", lambda: attest(send).get("answer"))["run_state"] == "Quiesced"
+
+    host.run("systemctl kill --signal=KILL fencepost-runner@node1")
+    wait_for("a new pipe", lambda: host.says("stat --format %s /run/fencepost-node1/stdout") == "0")
+    wait_for("a response after the crash", lambda: ask(send).get("answer") == [])
+    host.run("systemctl stop fencepost-runner@node1")
+    assert host.run(send, check=False).returncode != 0, "a command must not wait for a later start"
+    host.run("systemctl start fencepost-runner@node1")
+    wait_for("the voter", lambda: host.run("fencepost apply -f schedules.toml", check=False).returncode == 0)
+
+
+def test_the_secrets_recipe_reaches_a_job(host):
+    page = (ROOT / "docs" / "how-to" / "secrets.md").read_text()
+    schedule, recipe = (re.search(rf"```{kind}\n(.*?)```", page, re.DOTALL)[1] for kind in ("toml", "console"))
+    host.put("sync.toml", schedule.encode())
+    host.put("sync-accounts", b'#!/bin/sh\ntest "$TOKEN" = example-token\n')
+    host.run("install sync-accounts /usr/local/bin && fencepost apply -f sync.toml")
+    host.run("set -e; TOKEN=example-token\n" + recipe.replace("$ ", ""))
+    host.run("fencepost trigger ops/sync --wait")
+    assert "Succeeded" in host.says("fencepost runs --schedule ops/sync")
+    host.run("fencepost delete ops/sync")
 
 
 def test_systemd_has_little_to_say_against_the_voter(host: Host) -> None:

@@ -39,3 +39,7 @@ def test_fencepost_knows_each_command_that_the_page_and_the_script_have() -> Non
     found = [words for line in lines for words in re.findall(r"(?:^| )fencepost ([a-z][^|<>]*)", line)]
     commands = [parser().parse_words(shlex.split(words)).command for words in found]
     assert {"init", "status", "apply"} <= set(commands)
+
+
+def test_only_voters_keep_standard_input_open():
+    assert [name for name, service in SERVICES.items() if service.get("stdin_open")] == ["node1", "node2", "node3"]

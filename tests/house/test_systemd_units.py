@@ -32,7 +32,7 @@ def test_systemd_takes_it_without_a_word(unit: Path, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("unit", UNITS, ids=lambda unit: unit.stem)
 def test_its_command_is_one_that_fencepost_knows(unit: Path) -> None:
-    _, *words = service(unit)["ExecStart"].split()
+    words = service(unit)["ExecStart"].partition("/usr/bin/fencepost ")[2].partition("<")[0].split()
     arguments = parser().parse_words(words)
     assert arguments.command in unit.stem
 
@@ -50,3 +50,8 @@ def test_a_restart_of_one_machine_leaves_commands_alone_as_that_of_a_worker_does
         assert up[key] == worker[key], key
     assert int(up["TimeoutStopSec"]) > 2 * ENDS_S, "`up` waits so long for its worker, and for its voter"
     assert "Delegate" not in up, "its worker shares the cgroup with it, and divides none"
+
+
+def test_jobs_keep_the_default_hard_limit_of_open_files():
+    (worker,) = (service(unit) for unit in UNITS if "worker" in unit.stem)
+    assert worker["LimitNOFILE"].partition(":")[2] == "524288", "DefaultLimitNOFILE in systemd-system.conf(5)"
