@@ -2,6 +2,7 @@
 
 import re
 import shutil
+import ssl
 import subprocess
 from pathlib import Path
 
@@ -11,7 +12,7 @@ from fencepost.admin import init
 from fencepost.config.files import load_node, load_worker
 from fencepost.tls.authority import Authority, certificates_in, new_request
 from fencepost.tls.contexts import Contexts
-from tests.rigs.certificates import now_ms
+from tests.rigs.certificates import now_ms, shake_hands
 from tests.rigs.configuration import layout, numbers
 
 PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "tls.md").read_text()
@@ -25,7 +26,7 @@ def blocks(kind: str) -> list[str]:
 def test_a_plain_cluster_gets_tls_by_hand(tmp_path: Path) -> None:
     folder = tmp_path / "c"
     init.create(folder, layout(), numbers())
-    for block in blocks("sh"):
+    for block in blocks("sh")[:2]:
         subprocess.run(["sh", "-eu", "-c", block], cwd=folder, check=True, capture_output=True)
     _, of_node, of_worker = blocks("toml")
     node, worker = folder / "node1.toml", folder / "worker.toml"
@@ -44,3 +45,38 @@ def test_a_plain_cluster_gets_tls_by_hand(tmp_path: Path) -> None:
     Contexts(tls.ca).present(
         Authority(tls.ca, tls.key).issue(request, name="node1", role="voter", now_ms=now_ms()), key
     )
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here: apt-get install openssl")
+@pytest.mark.parametrize("first_ca", ["init", "openssl"])
+def test_hosts_one_step_apart_connect_throughout_a_ca_rotation(tmp_path, first_ca):
+    create_ca, issue, trust_both, install_key, remove_old = blocks("sh")
+    files = tmp_path / "credentials"
+    files.mkdir()
+
+    def run(script):
+        subprocess.run(["sh", "-euc", script], cwd=tmp_path, check=True)
+
+    def restart():
+        ca, (key, request) = (files / "ca.pem").read_bytes(), new_request()
+        authority, voter, worker = Authority(ca, (files / "ca.key").read_bytes()), Contexts(ca), Contexts(ca)
+        voter.present(authority.issue(request, name="node1", role="voter", now_ms=now_ms()), key)
+        worker.present((files / "worker1.pem").read_bytes(), b"")
+        for context in (worker.calling, voter.for_workers):
+            context.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
+        return worker.calling, voter.for_workers
+
+    if first_ca == "init":
+        init.certify(tmp_path, "a-cluster", ["worker1"], now_ms())
+    else:
+        run(create_ca + issue)
+    run(f"mkdir -p new/credentials; cd new\n{create_ca}")
+    original = before = restart()
+    for step in (trust_both, install_key, issue, remove_old):
+        run(step)
+        after = restart()
+        for worker, voter in (after, (before[0], after[1]), (after[0], before[1])):
+            shake_hands(worker, voter, "node1")
+        before = after
+    with pytest.raises(ssl.SSLCertVerificationError):
+        shake_hands(after[0], original[1], "node1")
