@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 from fencepost.admin.atomic_files import check_free, put_in_place, replace_whole, write_new
 from fencepost.admin.grown_config import Growth, Seat
 from fencepost.admin.init import certify
+from fencepost.admin.requirements import require_sqlite
 from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
 from fencepost.cluster.snapshot.lone_voter import whole_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity, require_disk
@@ -64,6 +65,7 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], here: Host) -> str:
     Raises:
         Mistake, Failure, Unfit: it was not done. Either nothing has changed, or the text says to repeat it.
     """
+    require_sqlite()
     node = None
     if (begun := _cut_off(folder)) is not None:
         place, old = begun

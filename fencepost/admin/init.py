@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.admin.atomic_files import create_whole, write_new
+from fencepost.admin.requirements import require_sqlite
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.fsync import sync_folder
@@ -25,6 +26,7 @@ def create(folder: Path, layout: Layout, token_hex: Callable[[int], str]) -> Non
     Raises:
         Failure: the place is taken or cannot be written; nothing is changed then.
     """
+    require_sqlite()
     create_whole(folder, "init", lambda draft: _fill(draft, layout, token_hex), token_hex)
 
 

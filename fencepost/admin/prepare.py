@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.admin.atomic_files import create_whole
+from fencepost.admin.requirements import require_sqlite
 from fencepost.cluster.storage.disk_identity import create_disk, replacement_identity
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig
@@ -29,6 +30,7 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
     Raises:
         Failure: the folder holds anything, or cannot be written; nothing is changed then.
     """
+    require_sqlite()
     disk_id = token_hex(16)
     members = config.voters.keys()
     identity = replacement_identity(

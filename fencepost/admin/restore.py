@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from fencepost.admin.atomic_files import put_in_place
+from fencepost.admin.requirements import require_sqlite
 from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
@@ -122,6 +123,7 @@ def restore_backup(
         Failure, Mistake, Unfit: the backup, the configuration or a folder cannot be used, or a voter still answers; nothing
             is changed then.
     """
+    require_sqlite()
     nodes = voters_in(wish.folder)
     any_node = next(iter(nodes.values()))
     places = {name: any_node.data_dir.parent / name for name in any_node.voters}

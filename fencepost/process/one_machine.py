@@ -20,6 +20,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from fencepost.admin import init
+from fencepost.admin.requirements import require_sqlite
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.cluster.storage.disk_identity import require_disk
 from fencepost.config.console_file import load_console
@@ -64,6 +65,7 @@ def run(file: Path, data: Path | None, say: Callable[[str], None], *, live: bool
         Unfit: a voter's data folder is not there.
         Failure: the folder cannot be made or used, or the voter or the worker does not stay alive.
     """
+    require_sqlite()
     load_followed(file)
     folder = (file.parent / FOLDER if data is None else data).absolute()  # also for `ps`, and for who goes elsewhere
     if not (folder / "operator.toml").exists():

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 import structlog
 
+from fencepost.admin.requirements import require_sqlite
 from fencepost.cluster.api.relay import RelayClient
 from fencepost.cluster.api.routes import cluster_routes
 from fencepost.cluster.errors import FailStop
@@ -65,6 +66,7 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
     Raises:
         Unfit: a data folder or an address cannot be used; nothing on disk was changed.
     """
+    require_sqlite()
     log_to_stderr(node=config.name)
     sys.setswitchinterval(SWITCH_S)
     collect_rarely()

@@ -1,0 +1,61 @@
+"""A host whose system SQLite is 3.34, as on RHEL 9: clear errors, and a recipe that works."""
+
+import os
+import re
+import shutil
+import subprocess
+import sys
+
+import pytest
+
+from tests.rigs.one_machine import SCHEDULE
+from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, wait_for
+
+pytestmark = [
+    pytest.mark.host,
+    pytest.mark.timeout(600),
+    pytest.mark.skipif(shutil.which("micromamba") is None, reason="this host has no micromamba"),
+]
+
+
+@pytest.fixture(scope="module")
+def old_sqlite(tmp_path_factory):
+    """Return environment variables that replace the system's library."""
+    prefix = tmp_path_factory.mktemp("sqlite") / "env"
+    install = ["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "--no-deps", "sqlite=3.34.0"]
+    subprocess.run(install, check=True)
+    env = {"LD_LIBRARY_PATH": str(prefix / "lib")}
+    probe = [sys.executable, "-c", "import sqlite3; print(sqlite3.sqlite_version)"]
+    if subprocess.run(probe, env=env, capture_output=True, check=False).stdout != b"3.34.0\n":
+        pytest.skip("this Python cannot load another SQLite")
+    return env
+
+
+@pytest.mark.parametrize("command", ["init new", "runner --config c/node1.toml", "grow c", "dev s.toml"])
+def test_commands_name_the_cause_and_create_nothing(old_sqlite, tmp_path, command):
+    subprocess.run([*FENCEPOST, "init", "c", "--voters", "1"], cwd=tmp_path, env=ENVIRON, check=True)
+    (tmp_path / "s.toml").write_text(SCHEDULE.format(name="hello", code=0))
+    before = set(tmp_path.rglob("*"))
+    words = [*FENCEPOST, *command.split()]
+    done = subprocess.run(words, cwd=tmp_path, env=ENVIRON | old_sqlite, capture_output=True, text=True, check=False)
+    assert done.returncode == 1
+    assert "SQLite 3.34.0, but voters need 3.37.0" in done.stdout + done.stderr
+    assert set(tmp_path.rglob("*")) == before
+
+
+@pytest.mark.processes
+def test_the_recipe_runs_a_job(old_sqlite, tmp_path):
+    (recipe,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/system-requirements.md").read_text(), re.DOTALL)
+    recipe = recipe.replace("/opt/fencepost", f"{tmp_path}/opt").replace("/usr/bin", str(tmp_path))
+    env = {**os.environ, **old_sqlite, "PYTHONPATH": ""}
+    ignore = shutil.ignore_patterns(".*", "build", "dist", "tests", "__pycache__")
+    checkout = shutil.copytree(ROOT, tmp_path / "checkout", symlinks=True, ignore=ignore)
+    subprocess.run(["sh", "-euc", recipe], cwd=checkout, env=env, check=True)
+    (tmp_path / "s.toml").write_text(SCHEDULE.format(name="hello", code=0))
+    log = tmp_path / "log"
+    words = [tmp_path / "fencepost", "dev", "s.toml"]
+    with log.open("wb") as out, subprocess.Popen(words, cwd=tmp_path, env=env, stdout=out) as process:
+        try:
+            wait_for("a successful run", lambda: "demo/hello Succeeded" in log.read_text())
+        finally:
+            process.terminate()
