@@ -1,1 +1,1 @@
-"""How a decision becomes durable on a majority of voters; knows nothing of schedules (see DESIGN.md beside this file)."""
+"""Raft replication of opaque commands, independent of scheduling. See DESIGN.md in this directory."""

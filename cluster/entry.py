@@ -1,4 +1,4 @@
-"""Entries of the log: their five kinds, and the change of a voter's disk that one kind holds."""
+"""The five types of log entry and their encodings."""
 
 from dataclasses import dataclass
 from typing import Annotated, Final
@@ -9,25 +9,23 @@ from msgspec import Meta, Struct
 ShortText = Annotated[str, Meta(max_length=200)]
 MAX_VOTERS: Final = 64
 
-INITIAL_INDEX: Final = 1  # of the entry that every log begins with, since the genesis
-TABLES_INDEX: Final = 2  # where the log begins instead, if the genesis had tables already: no log can make them again
+INITIAL_INDEX: Final = 1  # the first entry of a new cluster's log
+TABLES_INDEX: Final = 2  # the first entry if the cluster starts with tables, which no log can rebuild
 
-REGULAR: Final = b"\x00"  # first byte of a command of the state machine
-NO_OP: Final = b"\x01"  # the whole command of a no-op
-RAISE: Final = b"\x02"  # first byte of a command that raises the cluster version; four bytes of version follow
+REGULAR: Final = b"\x00"  # prefix of a state machine command
+NO_OP: Final = b"\x01"
+RAISE: Final = b"\x02"  # prefix of a cluster version increase; a four-byte version follows
 RAISE_BYTES: Final = 5
-CONFIGURE: Final = b"\x03"  # first byte of a command that names another disk for a voter; a `Change` follows
+CONFIGURE: Final = b"\x03"  # prefix of a disk replacement; a `Change` follows
 
-COMPARE: Final = b"\x04"  # the whole command: each voter reads what its tables hold on disk, as of this entry
+COMPARE: Final = b"\x04"  # asks each voter to hash its on-disk tables as of this entry
 
 
 class Change(Struct, frozen=True, array_like=True, forbid_unknown_fields=True):
-    """A voter gets another disk.
+    """Assigns a new disk to the voter `name`.
 
     Attributes:
-        name: the voter.
-        disk_id: its disk from this entry on.
-        before: every voter's disk before this entry; a disk that is younger than the genesis learns them from here.
+        before: every voter's disk before this entry. Replacement disks learn the assignments from it.
     """
 
     name: ShortText
@@ -40,21 +38,17 @@ _change_of: Final = msgspec.msgpack.Decoder(Change)
 
 
 def encode_change(change: Change) -> bytes:
-    """Return the bytes of a change, the same for the same change."""
+    """Encode a disk assignment deterministically."""
     return _packed.encode(change)
 
 
 def decode_change(content: bytes) -> Change:
-    """Return the change in these bytes.
-
-    Raises:
-        msgspec.MsgspecError, UnicodeDecodeError: there is none.
-    """
+    """Decode a disk assignment; raise `msgspec.MsgspecError` or `UnicodeDecodeError` if it is invalid."""
     return _change_of.decode(content)
 
 
 def is_change(content: bytes) -> bool:
-    """Whether these bytes are a change."""
+    """Whether the bytes decode as a disk assignment."""
     try:
         decode_change(content)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
@@ -68,13 +62,13 @@ def raise_to(version: int) -> bytes:
 
 
 def raised_to(entry: bytes) -> int:
-    """Return the version that such an entry raises the cluster to."""
+    """Return the cluster version in a `RAISE` entry."""
     return int.from_bytes(entry[len(RAISE) :], "big")
 
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """One entry of the log; the command begins with its kind (`REGULAR`) or is `NO_OP`."""
+    """A log entry. The first byte of `command` is its type."""
 
     command: bytes
     index: int

@@ -1,7 +1,7 @@
-"""The three outcomes of a proposal (docs/reference/run-states.md, Outcomes of a request), and the errors that end a start or the process.
+"""The three outcomes of a proposal (see docs/reference/run-states.md), and fatal errors.
 
-A write that has begun must succeed or end the process (`must_succeed`): memory never leads the disk, and a failed fsync is
-never tried again.
+A write either succeeds or terminates the process (`must_succeed`), so a voter never continues with memory ahead of its
+disk and never retries a failed fsync.
 """
 
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from typing import Final
 
 REPLACE_DISK: Final = "replace this voter's disk"
 RESTORE: Final = "restore a backup (docs/how-to/disaster-recovery.md)"
-"""What helps where the other does not: only other voters can accept a new disk."""
+"""The fix when disk replacement is impossible, since only other voters can accept a new disk."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,43 +39,42 @@ class Why(Enum):
     STORE_FULL = "store_full"
     STORE_LOW = "store_low"  # the voters' disks are nearly full, and the command would add to them
     FAILED_TRIAL = "failed_trial"  # applying it would have stopped every voter; repeating it does not help
-    NO_COPY = "no_copy"  # a voter's tables cannot be copied, or not now
-    NO_REPLACEMENT = "no_replacement"  # a voter's disk cannot be replaced as asked, or not now
-    NOT_YET = "not_yet"  # not every voter's program can apply a command of its version
+    NO_COPY = "no_copy"  # the tables cannot be copied at present
+    NO_REPLACEMENT = "no_replacement"  # the requested disk replacement is not possible at present
+    NOT_YET = "not_yet"  # the command needs a higher cluster version
     EXPIRED = "expired"  # its deadline passed while it waited to be appended
     CLOSED = "closed"
 
 
 class NotApplied(Exception):
-    """The command was appended nowhere and never will be by this call; repeating it is safe."""
+    """The command is in no log, and this call will never append it. Retrying is safe."""
 
     def __init__(self, why: Why, detail: str = "") -> None:
-        """Keep the reason as a value, so that callers never parse text."""
         super().__init__(f"{why.value}: {detail}" if detail else why.value)
         self.why, self.detail = why, detail
 
 
 class OutcomeUnknown(Exception):
-    """Leadership or this process ended with the command pending: it may be applied now, later, or never."""
+    """Leadership was lost or the voter stopped with the command pending. It may or may not be applied."""
 
 
 class FailStop(BaseException):
-    """An invariant is broken or storage failed: the process must end and answer nothing more.
+    """An invariant is broken or storage failed. The process must exit without sending further responses.
 
-    A BaseException, so that no `except Exception` (ours or the library's) can swallow it.
+    This is a BaseException so that no `except Exception`, here or in PySyncObj, can swallow it.
     """
 
 
 class Unfit(Exception):
-    """This data directory or configuration cannot be used as it is; nothing on disk was changed.
+    """The data directory or configuration is unusable. Nothing on disk was changed.
 
-    The text is one line for a person: what, where, and what to do.
+    The message is one line with the location, problem and fix.
     """
 
 
 @contextmanager
 def naming_what_helps(*, alone: bool) -> Iterator[None]:
-    """Have an `Unfit` of the block name a way that exists, also if this voter is the only one."""
+    """For a single voter, make `Unfit` errors advise a restore instead of a disk replacement."""
     try:
         yield
     except Unfit as unfit:
@@ -86,7 +85,7 @@ def naming_what_helps(*, alone: bool) -> Iterator[None]:
 
 @contextmanager
 def must_succeed(doing: str) -> Iterator[None]:
-    """End the process if the block fails: an ordinary exception becomes `FailStop`, with the cause kept."""
+    """Convert any exception in the block to `FailStop`, keeping the cause."""
     try:
         yield
     except Exception as error:

@@ -1,10 +1,9 @@
-"""Every message between voters: strict msgpack, enumerated kinds, bounded numbers.
+"""The wire format between voters: strictly typed msgpack with bounded values.
 
-The first frame each way is a `Hello`. Every later one is a `Frame`: one message with its session, its term, and the
-sender's wall clock and applied index.
+Each side first sends a `Hello`, then only `Frame`s.
 
-A later version adds fields at the end of a message, and a receiver that does not know them goes without. It sends a new kind of
-message only once the cluster has its version (DESIGN.md, Versions).
+Later versions append fields, which older receivers ignore. A new message type may be sent only once the cluster version
+allows it (see Versions in DESIGN.md).
 """
 
 import hashlib
@@ -22,30 +21,28 @@ Index = Annotated[int, Meta(ge=1, le=LARGEST)]
 Digest = Annotated[bytes, Meta(min_length=32, max_length=32)]
 Version = Annotated[int, Meta(ge=1, lt=1 << 32)]
 
-MAX_PIECE_BYTES: Final = 1 << 18  # of a snapshot in one frame
+MAX_PIECE_BYTES: Final = 1 << 18  # snapshot bytes per frame
 
 PROTOCOL_VERSION: Final = 4
-"""Voters of different ones refuse each other. So an upgrade that changes it stops the cluster."""
+"""Voters with different protocol versions reject each other, so changing it prevents a rolling upgrade."""
 HELLO_MAX_BYTES: Final = 4096
 MAX_COMMAND_BYTES: Final = 4 << 20
-MAX_BATCH_BYTES: Final = 1 << 20  # of entries in one Append; one command may exceed it and then travels alone
-MAX_WINDOW_BYTES: Final = 4 << 20  # of entries in flight to one peer
+MAX_BATCH_BYTES: Final = 1 << 20  # per Append; a larger command is sent alone
+MAX_WINDOW_BYTES: Final = 4 << 20  # entries in flight to one peer
 MAX_FRAME_BYTES: Final = 8 << 20
-LINK_QUEUE_BYTES: Final = 2 * MAX_FRAME_BYTES  # a link that has more to send ends
+LINK_QUEUE_BYTES: Final = 2 * MAX_FRAME_BYTES  # a link closes if its send queue exceeds this
 NONCE_BYTES: Final = 16
 
 
 class Piece(Struct, frozen=True, array_like=True, tag=20):
-    """A piece of a snapshot: a copy of the leader's checkpoint.db, for a voter whose next entry is compacted away.
+    """A chunk of the leader's checkpoint.db, for a voter whose next entry has been compacted.
 
     Attributes:
-        index: up to where the copy is applied; with `digest` it identifies the copy.
-        term: of the entry at that index.
-        digest: sha256 of the whole copy.
-        total: size of the whole copy in bytes.
-        offset: where these bytes belong.
-        crc: CRC-32 of these bytes.
-        content: the bytes.
+        index: the snapshot's applied index. With `digest`, it identifies the snapshot.
+        term: the term of that entry.
+        digest: SHA-256 of the whole snapshot.
+        total: size of the whole snapshot in bytes.
+        crc: CRC-32 of `content`.
     """
 
     index: Index
@@ -58,7 +55,7 @@ class Piece(Struct, frozen=True, array_like=True, tag=20):
 
 
 class PieceKept(Struct, frozen=True, array_like=True, tag=21):
-    """The sender holds the first `offset` bytes of the copy. This claims nothing about any log."""
+    """Acknowledges the first `offset` bytes of a snapshot. It implies nothing about the log."""
 
     digest: Digest
     offset: Count
@@ -68,24 +65,19 @@ SnapshotMessage = Piece | PieceKept
 
 
 class Malformed(Exception):
-    """No voter of this version writes such a frame; the receiver drops it and changes nothing."""
+    """An invalid frame. The receiver drops it without changing state."""
 
 
 class Hello(Struct, frozen=True):
-    """The identity of a link's end, and where its log ends. Everything in it is durable at the sender.
+    """The handshake: the sender's identity and durable log position.
 
-    A receiver skips fields that it does not know, so that it can refuse a later version by its number.
+    Unknown fields are ignored, so that a later protocol can be rejected by its version number.
 
     Attributes:
-        version: protocol version of every frame that follows.
-        cluster_id: lower-case UUID of the cluster.
+        version: protocol version of all following frames.
         generation: restore generation.
-        name: the sender's name.
-        disk_id: identity of the sender's disk.
-        term: Raft term.
-        last_index: index of the last log entry.
-        nonce: 16 random bytes, fresh for this connection.
-        life: identity of the sender's process, fresh at each start.
+        nonce: 16 random bytes, new for each connection.
+        life: random ID of the sender's process, new at each start.
     """
 
     version: Count
@@ -100,13 +92,12 @@ class Hello(Struct, frozen=True):
 
 
 class VoterStatus(Struct, frozen=True, array_like=True, tag=1):
-    """The first message of a link, and one a second after that. The first election and the status depend on it.
+    """Sent on connection and every second. Used for the first election and for status reports.
 
     Attributes:
-        last_index: index of the sender's last entry.
-        version: the highest cluster version that the sender's program can apply.
+        version: the highest cluster version that the sender supports.
         low: the sender's disk is nearly full.
-        doubts: the sender does not believe its own tables, and needs a copy of the leader's.
+        doubts: the sender considers its tables corrupt and needs a snapshot.
         tzdata: version of the sender's time zone data; informational.
     """
 
@@ -139,13 +130,13 @@ class Conflict(Struct, frozen=True, array_like=True, tag=4):
 
 
 class Alive(Struct, frozen=True, array_like=True, tag=5):
-    """The answer to a message of an older term: it claims nothing but the term of its own frame."""
+    """The response to a message from an older term. It conveys only the current term."""
 
 
 class RequestVote(Struct, frozen=True, array_like=True, tag=6):
-    """A candidate asks for a vote in the term of its frame, and tells where its log ends.
+    """A candidate's request for a vote in the frame's term.
 
-    `by_leader_transfer` = the leader itself asked for this election, so no voter sticks to it.
+    `by_leader_transfer` means that the leader requested the election, which bypasses leader stickiness.
     """
 
     last_index: Index
@@ -154,11 +145,11 @@ class RequestVote(Struct, frozen=True, array_like=True, tag=6):
 
 
 class Vote(Struct, frozen=True, array_like=True, tag=7):
-    """The sender's one vote of the term of its frame."""
+    """Grants the sender's only vote in the frame's term."""
 
 
 class Goodbye(Struct, frozen=True, array_like=True, tag=8):
-    """Last frame of a link: why its sender ends it."""
+    """The last frame of a link, with the reason for closing it."""
 
     why: ShortText
 
@@ -171,7 +162,7 @@ class PreVote(Struct, frozen=True, array_like=True, tag=9):
 
 
 class WouldVote(Struct, frozen=True, array_like=True, tag=10):
-    """The sender would vote for the receiver in `term` now; this promises nothing."""
+    """Grants a non-binding pre-vote for `term`."""
 
     term: Count
 
@@ -181,10 +172,10 @@ class TimeoutNow(Struct, frozen=True, array_like=True, tag=11):
 
 
 class Digests(Struct, frozen=True, array_like=True, tag=30):
-    """The sender's state digests at some indices, its newest included: (applied index, running digest).
+    """The sender's recent and current (applied index, running digest) pairs.
 
     Attributes:
-        contents: what its tables held on disk at some entries, newest last: (index, digest of all rows).
+        contents: (index, digest of all on-disk rows) at recent comparison entries, newest last.
     """
 
     digests: Annotated[tuple[tuple[Index, Digest], ...], Meta(max_length=128)] = ()
@@ -192,7 +183,7 @@ class Digests(Struct, frozen=True, array_like=True, tag=30):
 
 
 class Full(Struct, frozen=True, array_like=True, tag=31):
-    """The answer of a voter whose disk is full: it took nothing, and this does not count as a sign of life."""
+    """Rejects an append because the disk is full. It does not count for liveness."""
 
 
 ElectionMessage = PreVote | WouldVote | TimeoutNow
@@ -201,14 +192,13 @@ Message = Consensus | VoterStatus | Goodbye | SnapshotMessage | Digests | Full
 
 
 class Frame(Struct, frozen=True, array_like=True):
-    """One message and what travels with it.
+    """A message and its envelope.
 
     Attributes:
-        session: the link it belongs to; a frame of any other session is dropped.
-        term: the sender's term when it wrote the message.
-        wall_ms: the sender's wall clock when the frame left, milliseconds since the epoch, UTC.
-        applied_index: what the sender's state machine had applied when the frame left.
-        message: one of the enumerated kinds.
+        session: identifies the link; frames from other sessions are dropped.
+        term: the sender's term when it created the message.
+        wall_ms: the sender's Unix time when it sent the frame.
+        applied_index: the sender's applied index when it sent the frame.
     """
 
     session: ShortText
@@ -224,94 +214,88 @@ _frame_of: Final = msgspec.msgpack.Decoder(Frame)
 
 
 def encode_hello(hello: Hello) -> bytes:
-    """Return the frame of a hello."""
     return _packed.encode(hello)
 
 
 def decode_hello(frame: bytes) -> Hello:
-    """Return the hello in a link's first frame.
+    """Decode a link's first frame.
 
     Raises:
-        Malformed: it is too large or not a hello; its text never repeats bytes of the frame.
+        Malformed: it is too large or invalid. The message never quotes the frame.
     """
     if len(frame) > HELLO_MAX_BYTES:
-        raise Malformed(f"a hello of {len(frame)} bytes; at most {HELLO_MAX_BYTES} are read")
+        raise Malformed(f"hello too large: {len(frame)} bytes, limit {HELLO_MAX_BYTES}")
     try:
         return _hello_of.decode(frame)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Malformed("not a hello of this protocol") from error
+        raise Malformed("invalid hello") from error
 
 
 def check_hello(identity: Identity, hello: Hello) -> str | None:
-    """Return why a voter refuses the sender of a hello, in words for both logs; None if it accepts.
+    """Return why the sender is rejected, for both voters' logs, or None.
 
-    Whether the sender's disk is accepted is for `VotingRights.refusal` to say.
+    `VotingRights.refusal` checks the sender's disk separately.
     """
     faults = (
         (
             hello.version != PROTOCOL_VERSION,
-            f"it speaks protocol version {hello.version}, this voter speaks {PROTOCOL_VERSION}",
+            f"protocol version {hello.version} does not match {PROTOCOL_VERSION}",
         ),
         (
             hello.cluster_id != identity.cluster_id,
-            f"it belongs to cluster {hello.cluster_id}, this voter to {identity.cluster_id}",
+            f"cluster {hello.cluster_id} does not match {identity.cluster_id}",
         ),
         (
             hello.generation != identity.generation,
-            f"it is of restore generation {hello.generation}, this voter of {identity.generation}",
+            f"restore generation {hello.generation} does not match {identity.generation}",
         ),
-        (hello.name == identity.name, f"it calls itself {hello.name}, which is this voter's own name"),
-        (hello.name not in identity.members, f"{hello.name} is a stranger: no member of this cluster has that name"),
+        (hello.name == identity.name, f"both voters are named {hello.name}"),
+        (hello.name not in identity.members, f"{hello.name} is not a member of this cluster"),
     )
     return next((reason for wrong, reason in faults if wrong), None)
 
 
 def session_of(dialer_nonce: bytes, listener_nonce: bytes) -> str:
-    """Return the identity of a link from both nonces: 32 hex digits, the same at both ends, never used again."""
+    """Derive a link's unique session ID from both nonces: 32 hex digits, the same at both ends."""
     return hashlib.sha256(dialer_nonce + listener_nonce).hexdigest()[:32]
 
 
 def goodbye(session: str, why: str) -> bytes:
-    """Return the last frame of a link; claims no term. Before a session exists, `session` is empty."""
+    """Encode a link's closing frame, with term 0. `session` is empty before the handshake completes."""
     return encode_frame(Frame(session=session, term=0, wall_ms=0, applied_index=1, message=Goodbye(why[:200])))
 
 
 def encode_frame(frame: Frame) -> bytes:
-    """Return the bytes of a frame."""
     return _packed.encode(frame)
 
 
 def decode_frame(frame: bytes) -> Frame:
-    """Return the frame in these bytes.
+    """Decode and validate a frame.
 
     Raises:
-        Malformed: too large, of an unknown kind, or no leader of this version would have written its entries.
+        Malformed: it is too large, has an unknown type or contains invalid entries.
     """
     if len(frame) > MAX_FRAME_BYTES:
-        raise Malformed(f"a frame of {len(frame)} bytes; at most {MAX_FRAME_BYTES} are read")
+        raise Malformed(f"frame too large: {len(frame)} bytes, limit {MAX_FRAME_BYTES}")
     try:
         decoded = _frame_of.decode(frame)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Malformed("not a frame of this protocol") from error
+        raise Malformed("invalid frame") from error
     if isinstance(decoded.message, Append):
         _check_entries(decoded.term, decoded.message)
     return decoded
 
 
 def decode_frame_of(session: str, frame: bytes) -> Frame:
-    """Return the frame in bytes that came over a link of a session.
-
-    Raises:
-        Malformed: as `decode_frame`, or it was written for another session.
-    """
+    """Like `decode_frame`, but also raise `Malformed` if the frame belongs to another session."""
     decoded = decode_frame(frame)
     if decoded.session != session:
-        raise Malformed("a frame of another session")
+        raise Malformed("frame from another session")
     return decoded
 
 
 def is_command(entry: bytes) -> bool:
-    """Return whether an entry is of one of the kinds that exist."""
+    """Whether a log entry is well formed and of a known type."""
     kind = entry[:1]
     raises = kind == RAISE and len(entry) == RAISE_BYTES
     return (
@@ -323,17 +307,17 @@ def is_command(entry: bytes) -> bool:
 
 
 def _check_entries(term: int, append: Append) -> None:
-    """Terms never fall along a log nor exceed the leader's, and only five kinds of command exist."""
+    """Raise `Malformed` if terms decrease or exceed the leader's, or an entry has an invalid type or size."""
     if append.prev_index == 1 and append.prev_term != 0:
-        raise Malformed("the initial entry has term 0")
+        raise Malformed("the initial entry must have term 0")
     previous = append.prev_term
     for entry_term, command in append.entries:
         if not previous <= entry_term <= term:
-            raise Malformed("terms of entries fall, or exceed the leader's")
+            raise Malformed("entry terms decrease or exceed the leader's")
         if not is_command(command):
-            raise Malformed("an entry of an unknown kind of command")
+            raise Malformed("unknown entry type")
         if len(command) > MAX_COMMAND_BYTES + len(REGULAR):
-            raise Malformed("an entry larger than any command may be")
+            raise Malformed("entry exceeds the command size limit")
         previous = entry_term
     if previous > term:
-        raise Malformed("the entry before the batch is of a later term than its leader's")
+        raise Malformed("the previous entry's term exceeds the leader's")

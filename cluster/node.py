@@ -1,4 +1,4 @@
-"""One voter in an asyncio loop, around the step machine of `cluster/raft/replica.py`."""
+"""Runs a replica (`cluster/raft/replica.py`) on an asyncio loop."""
 
 import asyncio
 import contextlib
@@ -43,14 +43,10 @@ _log = structlog.get_logger("cluster.node")
 
 
 class Node:
-    """One voter. All methods belong to the thread of one event loop.
-
-    Attributes:
-        identity: of this voter's disk.
-    """
+    """One voter. Call all methods from its event loop's thread."""
 
     def __init__(self, replica: Replica, lock: FolderLock, executor: Executor, clock: Clock) -> None:
-        """Take over an open replica, its executor and the lock of its folder; most callers want `open()`."""
+        """Take ownership of an open replica, its executor and its directory lock. Most callers want `open()`."""
         self.identity: Final[Identity] = replica.identity
         self._replica, self._lock, self._now_s = replica, lock, clock.mono_s
         self._wake = asyncio.Event()
@@ -78,20 +74,17 @@ class Node:
         free_bytes: FreeBytes | None = None,
         tzdata: str = "",
     ) -> Self:
-        """Open a voter's folder, checked and locked.
+        """Lock, validate and open a voter's data directory.
 
         Args:
-            data_dir: made by `storage.disk_identity.create_disk`.
-            name: this voter, as configured.
-            cluster_id: its cluster, as configured.
-            members: all voters' names as configured, this one's included.
-            machine: applies commands.
-            bounds: when to compact, what to keep, how fast to send a snapshot.
-            free_bytes: how much may still be written; None asks the file system of the folder.
+            data_dir: created by `storage.disk_identity.create_disk`.
+            members: all configured voter names, including this one.
+            bounds: compaction and snapshot limits.
+            free_bytes: reports free space; by default, that of the directory's file system.
             tzdata: time zone data version to announce to peers.
 
         Raises:
-            Unfit: the folder, the configuration or the installed library cannot be used; nothing on disk was changed.
+            Unfit: the directory, configuration or installed PySyncObj is unusable. Nothing on disk was changed.
         """
         check_library()
         require_disk(data_dir)
@@ -151,13 +144,13 @@ class Node:
         self._wake.clear()
 
     def _publish(self) -> None:
-        """Log and announce, once a tick is committed, a new role, term or leader, refused frames and new trouble."""
+        """After a tick, log changes in role, health and rejected frames, and wake waiting tasks."""
         if self._replica.refused_frames != self._refused:
             self._refused = self._replica.refused_frames
-            _log.warning("frames refused", since_start=self._refused)
+            _log.warning("frames rejected", since_start=self._refused)
         was, self._trouble = self._trouble, self._replica.trouble
         if (was is None) != (self._trouble is None):
-            _log.error("not ready", why=self._trouble) if self._trouble else _log.info("no trouble any more")
+            _log.error("not ready", why=self._trouble) if self._trouble else _log.info("healthy again")
         now, leader = self._replica.leadership, self._replica.leader
         if now != self._seen:
             _log.info("role", role=now.role, term=now.term, leader=leader)
@@ -172,72 +165,70 @@ class Node:
         changed.set()
 
     async def close(self) -> None:
-        """End `run()`, answer what is pending, close the stores, give up the folder. Idempotent.
+        """Stop `run()`, fail pending proposals, close the stores and unlock the directory. Idempotent.
 
-        A proposal that was appended ends in `OutcomeUnknown`, one that was only queued in `NotApplied(CLOSED)`.
+        Appended proposals get `OutcomeUnknown`; queued ones get `NotApplied(CLOSED)`.
         """
         self._closing = True
         self._wake.set()
         self._ring()
         async with self._ticking:
-            await self._flusher.close()  # a tick that was cancelled may have left its flush behind
+            await self._flusher.close()  # a cancelled tick's flush may still be running
             self._replica.close()
-        await asyncio.to_thread(self._executor.shutdown, cancel_futures=True)  # a copy under way still reads the folder
+        await asyncio.to_thread(self._executor.shutdown, cancel_futures=True)  # a copy may still be reading files
         self._lock.release()
 
     # ---- links, for the transport
 
     def hello(self, nonce: bytes, life: str) -> bytes:
-        """Return the first frame for a new link; `nonce` is 16 random bytes, fresh for it, and `life` names this process."""
+        """Encode the handshake for a new link. `nonce` is 16 fresh random bytes; `life` identifies this process."""
         return self._replica.hello(nonce, life)
 
     def objection(self, hello: Hello) -> str | None:
-        """Return why this voter refuses a link with the sender of a hello, in words for both logs; None if it accepts."""
+        """Return why the sender of a hello is rejected, for both voters' logs, or None."""
         return self._replica.objection(hello)
 
     def connected(self, link: Link) -> None:
-        """Take a link whose two ends have accepted each other's hello; it replaces an older link of the same peer."""
+        """Register a link after its handshake, replacing any older link to the same peer."""
         self._refusals.clear()
         self._replica.connected(link)
         self._wake.set()
 
     def received(self, link: Link, frame: bytes) -> None:
-        """Take a frame of a link."""
+        """Queue an incoming frame for the next tick."""
         self._replica.received(link, frame)
         if self._replica.urgent:
             self._wake.set()
 
     def disconnected(self, link: Link) -> None:
-        """Note that a link ended."""
+        """Report that a link has closed."""
         self._replica.disconnected(link)
         self._wake.set()
 
     def refused(self, peer: str) -> None:
-        """Note that an unlinked peer's address refused a fresh connection, so that no process listens there."""
+        """Report that a disconnected peer refused a new TCP connection, which suggests that its process is dead."""
         self._replica.refused(peer)
         self._wake.set()
 
     def turned_away(self, peer: str, why: str) -> None:
-        """Note that a peer refuses to link with this voter, and why."""
+        """Record why a peer rejected this voter's handshake, for `status()`."""
         self._refusals[peer] = why
 
-    # ---- the callers' side
+    # ---- caller interface
 
     async def propose(self, command: bytes, within_s: float = math.inf, version: int = 1) -> Applied:
-        """Replicate a command and return its result, once this voter has applied it.
+        """Replicate a command and return its result once this voter has applied it.
+
+        Cancelling the call does not withdraw the proposal, and leaves its outcome unknown.
 
         Args:
-            command: for the state machine.
-            within_s: how long to wait at most. A command that is still queued then is never appended
-                (`NotApplied(EXPIRED)`); the outcome of an appended one is unknown.
-            version: the cluster version that it needs; a later one than `status()` tells is `NotApplied(NOT_YET)`.
-
-        Blocks: until it is applied, `within_s` has passed, or leadership or this voter ends. If the caller is
-        cancelled, the proposal is not taken back and its outcome is unknown.
+            within_s: timeout. A command still queued by then is never appended (`NotApplied(EXPIRED)`); an appended one
+                has an unknown outcome.
+            version: the required cluster version. If it is not reached yet, the result is `NotApplied(NOT_YET)`.
 
         Raises:
-            NotApplied: the command is in no log and never will be; repeating it is safe.
-            OutcomeUnknown: the command may be applied now, later or never.
+            NotApplied: the command is in no log and never will be; retrying is safe.
+            OutcomeUnknown: timeout, loss of leadership or shutdown; the command may or may not be applied.
         """
         return await self._answered(lambda answer: self._replica.propose(command, answer, within_s, version))
 
@@ -255,33 +246,30 @@ class Node:
         return (await self._answered(self._replica.barrier)).index
 
     async def replace(self, name: str, disk_id: str, within_s: float = math.inf) -> int:
-        """Replace a voter's disk, and return the index of the entry that names the new one.
+        """Replace a voter's disk and return the index of the configuration entry.
 
-        From that entry on the old disk never counts again; the new one counts once it has applied that entry.
+        The old disk stops counting at that entry; the new one counts once it has applied it. Idempotent: if the disk is
+        already assigned, any voter returns the index immediately.
 
         Args:
-            name: the voter.
-            disk_id: its new disk, made by `storage.disk_identity.create_disk` and linked to this voter, which leads.
+            disk_id: the new disk, which must be connected to this voter, the leader.
             within_s: as in `propose`.
 
-        Blocks: as `propose`.
-        Idempotent: for the voter's current disk, any voter returns the index at once.
-
         Raises:
-            NotApplied: the disk cannot be replaced, or not now; the text says why and what to do.
-            OutcomeUnknown: the entry may be committed now, later or never; ask again.
+            NotApplied: a precondition fails; the message has the cause and fix.
+            OutcomeUnknown: the entry may or may not be committed; retry.
         """
         disk = self._replica.configuration.disk(name)
         if disk is not None and disk.disk_id == disk_id:
             return disk.since
-        _log.warning("replace a disk", voter=name, disk=disk_id)
+        _log.warning("replacing a disk", voter=name, disk=disk_id)
         return (await self._answered(lambda answer: self._replica.replace(name, disk_id, answer, within_s))).index
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query on this voter's committed state, in one snapshot; it must not write.
+        """Run a read-only query on a consistent view of this voter's committed state.
 
-        Blocks: at a follower, until it has applied what it knows to be committed, for some 0.4 s at most; at a leader,
-            until the command under way is committed or leadership ends.
+        A follower first applies the entries known to be committed, for at most about 0.4 s. A leader waits until the
+        command in flight commits or leadership is lost.
 
         Raises:
             NotApplied: the voter is closed.
@@ -295,14 +283,12 @@ class Node:
         return self._replica.read(query)
 
     async def copy(self) -> OpenCopy:
-        """Copy this voter's committed state for one reader, who closes the file; this voter goes on meanwhile.
-
-        Blocks: as `read`, and for as long as copying the whole file takes.
+        """Copy the committed state in the background, for a backup. The caller closes the returned file.
 
         Raises:
-            NotApplied: the voter is closed, or has no copy to give now; the text says why.
+            NotApplied: the voter is closed or cannot make a copy now.
         """
-        await self.read(lambda _: None)  # from here until the copy begins, nothing is on trial
+        await self.read(lambda _: None)  # no trial is open from here until the copy starts
         job = self._replica.copy()
         try:
             return await asyncio.wrap_future(job)
@@ -325,10 +311,7 @@ class Node:
                 yield yielded
 
     def status(self) -> Status:
-        """Return this voter's own view; nothing in it is linearizable.
-
-        A voter without any link tells why a peer refuses it.
-        """
+        """Return this voter's local, non-linearizable view. If it has no links, include any peer's rejection."""
         status = self._replica.status()
         if (
             status.trouble
@@ -337,15 +320,15 @@ class Node:
         ):
             return status
         peer, why = min(self._refusals.items())
-        return replace(status, trouble=f"{peer} refuses this voter: {why}")
+        return replace(status, trouble=f"{peer} rejects this voter: {why}")
 
     @property
     def cluster_version(self) -> int:
-        """The version that every voter can apply commands of, as far as this one knows; it never falls."""
+        """The locally applied cluster version. It never decreases."""
         return self._replica.cluster_version
 
     def clocks(self) -> tuple[PeerClock, ...]:
-        """Return each peer's wall clock, as its newest frame told it."""
+        """Return each peer's wall clock from its latest frame."""
         return self._replica.clocks()
 
     def resign(self, why: str) -> None:
@@ -355,11 +338,11 @@ class Node:
         self._wake.set()
 
     def distrust(self, why: str) -> None:
-        """Say that this voter's tables hold what nobody committed; `why` tells what shows it, in words for a person.
+        """Mark this voter's tables as corrupt, with the evidence in `why`. Idempotent.
 
-        It steps back until a leader has given it a copy of its own tables. A lone voter goes on. Idempotent.
+        The voter stops leading and applying until it has installed a snapshot. A single voter continues.
         """
-        _log.error("bytes have changed", why=why)
+        _log.error("corruption detected", why=why)
         self._replica.distrust(why)
         self._wake.set()
 
@@ -411,6 +394,6 @@ class Node:
 
 
 def _close_copy(job: Future[OpenCopy]) -> None:
-    """Give back the space of a copy that nobody waits for any more."""
+    """Free a copy whose caller was cancelled."""
     if not job.cancelled() and job.exception() is None:
         job.result().file.close()

@@ -1,4 +1,4 @@
-"""What the caller hands to this package: clock, randomness, links and the state machine; and what it gets to read."""
+"""Injected interfaces (clock, randomness, links, state machine) and the status types returned to callers."""
 
 import sqlite3
 from collections.abc import Mapping
@@ -10,16 +10,16 @@ class Clock(Protocol):
     """Two clocks that are never compared with each other."""
 
     def mono_s(self) -> float:
-        """Return seconds that only grow while the host runs; not comparable between hosts."""
+        """Return monotonic time, which is not comparable between hosts."""
         ...
 
     def wall_ms(self) -> int:
-        """Return milliseconds since the Unix epoch, UTC, as this host believes; may step either way."""
+        """Return this host's Unix time, which can step in either direction."""
         ...
 
 
 class Randomness(Protocol):
-    """Where election timeouts and session ids come from; `random.Random` fits."""
+    """The source of election timeouts and session IDs. `random.Random` implements it."""
 
     def random(self) -> float:
         """Return a float in [0, 1)."""
@@ -31,9 +31,9 @@ class Randomness(Protocol):
 
 
 class Link(Protocol):
-    """One live connection to one peer, both ends authenticated, frames in order.
+    """An ordered, mutually authenticated connection to one peer.
 
-    A link that ends may lose the last frames that were sent; it never drops a frame and goes on.
+    A closing link may lose its last frames, but a link never skips a frame and continues.
     """
 
     @property
@@ -43,7 +43,7 @@ class Link(Protocol):
 
     @property
     def disk_id(self) -> str:
-        """Identity of the disk at the other end, as its hello said."""
+        """The disk ID from the peer's hello."""
         ...
 
     @property
@@ -56,15 +56,15 @@ class Link(Protocol):
         ...
 
     def close(self, why: str) -> None:
-        """Say goodbye with a reason for the peer's log, and end. Idempotent."""
+        """Send a reason for the peer's log and close the link. Idempotent."""
         ...
 
 
 class StateMachine(Protocol):
-    """Applies the replicated commands; the package above supplies it. Its tables are the truth, its memory is a cache.
+    """Applies replicated commands. Its tables are authoritative; its memory is only a cache.
 
     Attributes:
-        version: the highest cluster version whose commands and meanings it knows.
+        version: the highest cluster version that it supports.
     """
 
     version: int
@@ -74,10 +74,10 @@ class StateMachine(Protocol):
         ...
 
     def complete(self, db: sqlite3.Connection) -> None:
-        """Add to tables that an earlier program made what this one knows besides, inside the caller's transaction.
+        """Upgrade an earlier release's schema at startup, in the caller's transaction.
 
-        Called at each start, while voters of the earlier program may go on. So it adds columns without a value, empty tables
-        and indexes, and nothing else: that program can go on with the same file.
+        Other voters may still run that release, and it must still be able to open this file. Add only empty columns,
+        empty tables and indexes.
         """
         ...
 
@@ -96,32 +96,30 @@ class StateMachine(Protocol):
         ...
 
     def flush(self, db: sqlite3.Connection) -> None:
-        """Write to the tables what `apply()` held back, inside the caller's transaction.
+        """Write rows cached by `apply()` to the tables, in the caller's transaction.
 
-        Called before each commit, and after each command that could still be rolled back alone.
+        Called before each commit, and after each command that could be rolled back individually.
         """
         ...
 
     def committed(self) -> None:
-        """Note that all flushed rows are committed by the cluster and to the file: others may learn of them now."""
+        """Publish the flushed rows, which the cluster has now committed."""
         ...
 
     def forget(self) -> None:
-        """Drop everything in memory: a transaction or a part of it was rolled back, or another file is open now."""
+        """Clear all caches, after a rollback or after the file was replaced."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class Identity:
-    """A disk's identity, written when the disk is made and never changed.
+    """A disk's immutable identity.
 
     Attributes:
-        cluster_id: lower-case UUID of the cluster.
+        cluster_id: a lower-case UUID.
         generation: restore generation, from 1.
-        name: this voter's name.
-        disk_id: identity of this disk, 32 hex digits drawn when it was made.
-        members: every voter's name, this one's included, with the identity of its disk. A disk that was made later, to
-            replace another one, knows only its own; the others are empty.
+        disk_id: 32 random hex digits.
+        members: disk IDs by voter name, including this voter. On a replacement disk, the other IDs are empty.
     """
 
     cluster_id: str
@@ -132,19 +130,18 @@ class Identity:
 
     @property
     def at_genesis(self) -> bool:
-        """Whether this disk took part in the genesis of the cluster."""
+        """Whether this is one of the cluster's original disks, not a replacement."""
         return all(self.members.values())
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Raft's lengths of time, all in seconds.
+    """Raft timeouts and intervals.
 
     Attributes:
-        raft_min_s: the shortest election timeout.
-        raft_max_s: the longest one.
-        heartbeat_s: a leader sends at least this often.
-        commit_delay_s: how long a leader holds a new commit index back, so that it travels with the next entries.
+        raft_min_s: minimum election timeout.
+        raft_max_s: maximum election timeout.
+        commit_delay_s: how long a new commit index waits to be sent with the next entries.
     """
 
     raft_min_s: float = 0.45
@@ -155,13 +152,7 @@ class Timing:
 
 @dataclass(frozen=True, slots=True)
 class PeerClock:
-    """Another voter's wall clock, as its newest frame told it.
-
-    Attributes:
-        name: the voter.
-        wall_ms: its wall clock in the frame, milliseconds since the epoch, UTC.
-        seen_mono_s: this process's monotonic clock when the frame came in, seconds.
-    """
+    """A peer's Unix time from its latest frame, and the local monotonic time at which that frame arrived."""
 
     name: str
     wall_ms: int
@@ -178,16 +169,15 @@ class Leadership:
 
 @dataclass(frozen=True, slots=True)
 class PeerStatus:
-    """What this voter knows of another one, or of itself.
+    """The local view of one voter. `disk_id`, `suffrage`, `version` and `tzdata` are empty while it is disconnected.
 
     Attributes:
-        disk_id: the disk behind its link, "" while it is not linked.
-        suffrage: the voting rights of that disk. "voter" counts; "catching_up" is accepted and does not count yet; no entry
-            names a "not_accepted" disk; a "retired" one was replaced; "" while it is not linked.
-        full: its disk is full; of another voter, its last answer refused entries for that.
-        low: its disk is full or nearly so.
-        version: the highest cluster version that its program knows; 0 while it is not linked.
-        tzdata: version of its time zone data; "" if it is not linked or does not report one.
+        suffrage: "voter" (counts), "catching_up" (assigned, does not count yet), "not_accepted" (unassigned disk) or
+            "retired" (replaced disk).
+        full: its disk is full. For a peer, its last response was `Full`.
+        low: its disk is full or nearly full.
+        version: the highest cluster version that it supports.
+        tzdata: its time zone data version, if it reports one.
     """
 
     name: str
@@ -203,12 +193,12 @@ class PeerStatus:
 
 @dataclass(frozen=True, slots=True)
 class Status:
-    """One voter's own view; nothing in it is linearizable.
+    """One voter's local, non-linearizable view of the cluster.
 
     Attributes:
-        cluster_version: what every voter can apply; commands of later versions are refused.
-        trouble: why this voter is not ready, in words for a person; None while it is.
-        no_tables: why its tables are not those of the cluster yet, in words for a person; None once they are.
+        cluster_version: commands that need a later version are rejected.
+        trouble: why this voter is not ready, or None.
+        no_tables: why this voter does not have the cluster's tables yet, or None.
     """
 
     name: str

@@ -1,1 +1,1 @@
-"""What a voter's cluster listener serves."""
+"""The cluster listener's API."""

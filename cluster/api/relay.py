@@ -1,4 +1,4 @@
-"""Relays a request from the voter that got it to the owner, with the caller's own bearer beside the cluster's."""
+"""Forwards requests to the owner, with both the caller's bearer token and the cluster's."""
 
 import ssl
 from collections.abc import Awaitable, Callable, Mapping
@@ -20,8 +20,8 @@ TARGET: Final = "Fencepost-Path"
 RELAYED: Final = "Fencepost-Relayed"
 KEY: Final = "Idempotency-Key"
 _KEPT_HEADERS: Final = ("Allow", "Fencepost-Next", "Fencepost-Stale", "Retry-After", "WWW-Authenticate")
-_BUSY: Final = frozenset({429, 503})  # of the listener itself, before any handler
-_REFUSED_BY_LISTENER: Final = frozenset({401, 403, 404, 405, 413, 431})  # of the listener itself, too
+_BUSY: Final = frozenset({429, 503})  # sent by the listener before any handler runs
+_REFUSED_BY_LISTENER: Final = frozenset({401, 403, 404, 405, 413, 431})  # likewise
 
 
 class Unreachable(Exception):
@@ -34,13 +34,11 @@ class ReplyLost(Exception):
 
 @dataclass(frozen=True, slots=True)
 class RelayRequest:
-    """A caller's request on its way to another voter; bearer and body stay out of its repr.
+    """A request to forward to another voter. The token and body are excluded from its repr.
 
     Attributes:
-        method: of the caller's request.
-        path: target path with its query, as the caller sent it.
-        caller: raw value of the caller's Authorization header, which the other voter checks again.
-        idempotency_key: the caller's, or None.
+        path: the path and query as the caller sent them.
+        caller: the caller's raw Authorization header, which the receiver verifies again.
     """
 
     method: str
@@ -52,7 +50,7 @@ class RelayRequest:
 
 
 class RelayClient:
-    """The sending end."""
+    """Forwards requests to other voters' cluster listeners."""
 
     def __init__(
         self,
@@ -63,14 +61,14 @@ class RelayClient:
         reply_s: float = 10.0,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Keep the addresses; `relay` connects.
+        """Configure the client; connections are opened per request.
 
         Args:
-            urls: base URL of each voter's cluster listener by name.
-            token: the cluster bearer; assign the attribute of that name to send another one from then on.
-            connect_s: to connect, seconds.
-            reply_s: for the whole exchange, seconds.
-            tls: the context in which https addresses are called; then a voter's certificate has to name the voter.
+            urls: base URL of each voter's cluster listener.
+            token: the cluster bearer token. Assign the attribute to rotate it.
+            connect_s: connection timeout.
+            reply_s: timeout for the whole request.
+            tls: the context for https URLs. A voter's certificate must match its name.
         """
         self._urls = dict(urls)
         self.token = token
@@ -89,7 +87,7 @@ class RelayClient:
             ReplyLost: the voter may have handled the request.
         """
         if voter not in self._urls:
-            raise Unreachable(f"no address of {voter} is configured")
+            raise Unreachable(f"no address is configured for {voter}")
         try:
             async with self._opened().request(
                 request.method,
@@ -102,16 +100,16 @@ class RelayClient:
                 body = await _bounded_body(response, voter)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
             why = words_for(error) or type(error).__name__
-            raise Unreachable(f"{voter} cannot be connected to ({why})") from None
+            raise Unreachable(f"cannot connect to {voter} ({why})") from None
         except (aiohttp.ClientError, TimeoutError, ConnectionError) as error:
-            raise ReplyLost(f"the answer of {voter} was lost ({type(error).__name__})") from None
+            raise ReplyLost(f"the response from {voter} was lost ({type(error).__name__})") from None
         if RELAYED not in response.headers:
             raise _not_relayed(voter, response.status)
         kept = {name: response.headers[name] for name in _KEPT_HEADERS if name in response.headers}
         return Reply(response.status, body, response.content_type, kept)
 
     async def tell_refusals(self, voter: str, summary: bytes) -> bool:
-        """Hand a summary of refusals to the owner, and return whether it took it. Blocks for at most `reply_s`."""
+        """Send a summary of rejected requests to the owner; return whether it was accepted within `reply_s`."""
         headers = {"Authorization": f"Bearer {self.token.decode('ascii')}"}
         try:
             async with self._opened().post(
@@ -135,7 +133,7 @@ class RelayClient:
         if self._session is None:
             hush_aiohttp()
             self._session = aiohttp.ClientSession(
-                # A connection for each request: a kept one may close under a request, whose outcome is then unknown.
+                # One connection per request: a reused one could close mid-request and leave the outcome unknown.
                 connector=aiohttp.TCPConnector(force_close=True, ssl=self._tls or True),
                 timeout=self._timeout,
                 cookie_jar=aiohttp.DummyCookieJar(),
@@ -164,7 +162,7 @@ def relay_handler_of(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Calla
     async def handle(request: Request) -> Reply:
         path = request.headers.get(TARGET.lower(), "")
         if not path.startswith("/") or not path.isascii():
-            raise Problem(400, "Bad Request", f"{TARGET} must name a path, such as /v1/runs.", "not_done")
+            raise Problem(400, "Bad Request", f"{TARGET} must be a path, such as /v1/runs.", "not_done")
         try:
             reply = await relay(
                 RelayRequest(
@@ -188,16 +186,16 @@ async def _bounded_body(response: aiohttp.ClientResponse, voter: str) -> bytes:
     async for chunk in response.content.iter_any():
         body += chunk
         if len(body) > MAX_REPLY_BYTES:
-            raise ReplyLost(f"the answer of {voter} is longer than {MAX_REPLY_BYTES} bytes")
+            raise ReplyLost(f"the response from {voter} is longer than {MAX_REPLY_BYTES} bytes")
     return bytes(body)
 
 
 def _not_relayed(voter: str, status: int) -> Unreachable | ReplyLost:
-    """Return the error for an answer that the other listener gave itself, without the handler behind the relay."""
+    """Classify a response that came from the other voter's listener instead of its relay handler."""
     if status in _BUSY:
-        return Unreachable(f"the cluster listener of {voter} has no room for the relay (HTTP {status})")
+        return Unreachable(f"the cluster listener of {voter} is overloaded (HTTP {status})")
     if status in _REFUSED_BY_LISTENER:
         return Unreachable(
-            f"the cluster listener of {voter} refused the relay (HTTP {status}); same cluster credential?"
+            f"{voter} rejected the forwarded request (HTTP {status}); check that both use the same cluster credential"
         )
-    return ReplyLost(f"{voter} failed while it answered (HTTP {status})")
+    return ReplyLost(f"{voter} failed while handling the request (HTTP {status})")

@@ -1,4 +1,4 @@
-"""What a voter's cluster listener serves to other voters."""
+"""Routes that a voter serves to other voters."""
 
 import sqlite3
 from collections.abc import Awaitable, Callable, Collection
@@ -45,12 +45,11 @@ def cluster_routes(
     """Return the routes of a cluster listener.
 
     Args:
-        node: the voter to show.
-        peers: takes the Raft links.
-        table_names: tables of the checkpoint that may be read.
-        relay: answers a relayed request on this voter, after it has checked the caller's own bearer.
-        program: the version that runs here, as people call it.
-        refusals: takes what another voter sums up of whom it refused, if this one owns.
+        peers: accepts Raft links.
+        table_names: the checkpoint tables that may be read.
+        relay: authenticates the original caller and handles a forwarded request locally.
+        program: this release's version string.
+        refusals: on the owner, accepts another voter's summary of rejected requests.
     """
 
     async def status(_request: Request) -> Reply:
@@ -75,21 +74,19 @@ def cluster_routes(
 async def _table(node: Readable, table_names: Collection[str], request: Request) -> Reply:
     name = request.params["table"]
     if name not in table_names:
-        raise Problem(
-            404, "Not Found", f"There is no table {name!r}; known: {', '.join(sorted(table_names))}.", "not_done"
-        )
+        raise Problem(404, "Not Found", f"Unknown table {name!r}; known: {', '.join(sorted(table_names))}.", "not_done")
     limit = _limit(request)
 
     def query(db: sqlite3.Connection) -> tuple[int, Page]:
-        # Both in one turn of the voter's loop: the index is the one that these rows stand at.
+        # Read both without yielding, so that the index matches the rows.
         return node.status().applied_index, read_page(db, name, after=request.query.get("after"), limit=limit)
 
     try:
         applied_index, page = await node.read(query)
     except BadCursor as fault:
-        raise Problem(400, "Bad Request", f"`after` is {fault}; take it from `next` of a page.", "not_done") from None
+        raise Problem(400, "Bad Request", f"`after` is {fault}; use the `next` value of a page.", "not_done") from None
     except (NotApplied, OutcomeUnknown):
-        raise Problem(503, "Service Unavailable", "This voter is shutting down; ask another.", "not_done") from None
+        raise Problem(503, "Service Unavailable", "This voter is shutting down; try another.", "not_done") from None
     return Reply(
         body=msgspec.json.encode(
             {

@@ -1,4 +1,4 @@
-"""One page of one table of the checkpoint, in key order."""
+"""Keyset pagination of checkpoint tables."""
 
 import base64
 import binascii
@@ -19,7 +19,7 @@ Value = int | str | bytes | float | None
 
 
 class BadCursor(ValueError):
-    """No page of this table has ended with such a cursor."""
+    """The cursor is invalid for this table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,16 +38,15 @@ class Page:
 
 
 def read_page(db: sqlite3.Connection, table: str, *, after: str | None, limit: int) -> Page:
-    """Read the rows that follow a cursor. The cursor is the last row's key, so rows that come and go never shift a page.
+    """Read the rows after a cursor. The cursor is the last row's key, so inserts and deletes never shift a page.
 
     Args:
-        db: the checkpoint, between two commands.
-        table: name of an existing table.
-        after: `next` of the page before, or None for the first.
+        table: an existing table.
+        after: the previous page's `next`, or None for the first page.
         limit: 1 to `MAX_ROWS`.
 
     Raises:
-        BadCursor: `after` is not a cursor of this table.
+        BadCursor: `after` is invalid for this table.
     """
     key = _key_columns(db, table)
     where = ""
@@ -89,7 +88,7 @@ def _encode_cursor(key: Sequence[Value]) -> str:
 
 def _decode_cursor(cursor: str, length: int) -> tuple[Value, ...]:
     if len(cursor) > MAX_CURSOR_CHARS:
-        raise BadCursor("longer than any cursor")
+        raise BadCursor("too long")
     try:
         packed = base64.b64decode(cursor.encode("ascii"), altchars=b"-_", validate=True)
         key = _KEY.decode(packed)
@@ -101,7 +100,7 @@ def _decode_cursor(cursor: str, length: int) -> tuple[Value, ...]:
 
 
 def _is_stored(value: int) -> bool:
-    return -(1 << 63) <= value < 1 << 63  # what SQLite can hold
+    return -(1 << 63) <= value < 1 << 63
 
 
 def _quoted(name: str) -> str:

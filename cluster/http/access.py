@@ -1,4 +1,4 @@
-"""Who may use a path: by role, and by how far a credential reaches."""
+"""Route authorization by role and namespace scope."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -9,13 +9,14 @@ from fencepost.cluster.http.problem import Problem
 
 
 class Reach(Enum):
-    """What a credential for some namespaces gets of a path.
+    """How a route treats a credential that is limited to some namespaces.
 
     Attributes:
-        OWN: what is in them; lists leave out the rest, and whatever else is named does not exist for it.
-        NAMED: a request that names another one is refused.
-        GIVEN: of a worker's namespaces and pools, item by item.
-        NOTHING: the path concerns all namespaces.
+        ALIKE: like any other credential.
+        OWN: lists omit other namespaces, and their resources return 404.
+        NAMED: a request that names another namespace returns 403.
+        GIVEN: each item is checked against the worker's namespaces and pools.
+        NOTHING: the route is cluster-wide and returns 403.
     """
 
     ALIKE = "the same"
@@ -27,11 +28,11 @@ class Reach(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Access:
-    """Who may use one path.
+    """The permissions of one route.
 
     Attributes:
-        stdin: a runner's standard input may too, without a credential.
-        anyone: so may whoever reaches the listener; their request has no body.
+        stdin: also available on a runner's standard input, without a credential.
+        anyone: needs no authentication; the request body is ignored.
     """
 
     roles: frozenset[str]
@@ -40,19 +41,15 @@ class Access:
     anyone: bool = False
 
     def demand(self, principal: Principal) -> None:
-        """Return if a principal may use the path; what it may touch there is for the handler to judge.
-
-        Raises:
-            Problem: 403.
-        """
+        """Raise a 403 `Problem` unless the principal may use the route. Handlers check individual resources."""
         if principal.role not in self.roles:
             may = " or ".join(sorted(self.roles))
             detail = f"The role {principal.role!r} may not use this path; it needs: {may}."
             raise Problem(403, "Forbidden", detail, "not_done")
         if self.reach is Reach.NOTHING and principal.namespaces is not None:
-            detail = f"This concerns all namespaces, and the credential of {principal.name!r} is for some of them; use one that is for all."
+            detail = f"This request covers all namespaces, but the credential of {principal.name!r} is limited to some; use an unrestricted one."
             raise Problem(403, "Forbidden", detail, "not_done")
 
 
 VOTERS: Final = Access(frozenset({"cluster"}), Reach.ALIKE)
-"""For what voters ask of each other."""
+"""For requests between voters."""

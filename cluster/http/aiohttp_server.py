@@ -1,12 +1,12 @@
-"""aiohttp's server, with guards against what it leaks.
+"""Hardens aiohttp's server against leaked headers, swallowed fatal errors and connection exhaustion.
 
-aiohttp answers a NUL or an oversized header with 400 before any handler runs, prints part of the header in its log, and
-resets the connection before a sender of a megabyte has read the answer. A BaseException in a handler ends only the task of
-that connection. This server answers an unreadable request in our own form once the sender has stopped sending, logs nothing
-of a request, and passes `FailStop` on, so that the process ends.
+On a NUL or an oversized header, aiohttp responds 400 before any handler runs, logs part of the header, and resets the
+connection before a large sender can read the response. A BaseException in a handler kills only that connection's task.
+This server instead responds with problem details and lingers, never logs request contents, and propagates `FailStop` so
+that the process exits.
 
-It never waits long for headers, and a connection that only waits gives way to a new one: whoever opens very many of them
-keeps nobody out.
+Headers have a deadline, and idle connections are evicted for new ones, so opening many connections cannot lock out
+other clients.
 """
 
 import asyncio
@@ -29,21 +29,21 @@ LINGER_S: Final = 2.0
 LINGER_MAX_BYTES: Final = 16 << 20
 MAX_HEADERS: Final = 128
 HEAD_S: Final = 10.0
-"""How long the headers of a request may take, counted from their first byte, or from the connection."""
+"""Timeout for a request's headers, from their first byte or from the connection."""
 IDLE_S: Final = 75.0
-"""How long a connection is kept for a next request: longer than reverse proxies keep theirs, or they would use dead ones."""
+"""Keep-alive timeout. It exceeds that of reverse proxies, which would otherwise reuse closed connections."""
 LOG_PAUSE_S: Final = 60.0
 MOST_SHAKING: Final = 256
-"""Connections whose ends are shaking hands: if all say at once what costs most, everything else still has its turn in time."""
+"""Concurrent TLS handshakes. This many cannot starve the loop, even if all reach their costliest step at once."""
 
 _AUTHORIZATION: Final = re.compile(rb"^authorization:[ \t]*([^\r\n]*)", re.IGNORECASE | re.MULTILINE)
 
 _CLIENT_HELLO: Final = b"\x16\x03"
 SPEAKS_TLS: Final = (
-    "it speaks TLS where plain HTTP is spoken: give this host [tls], or write http:// where this address is told to it"
+    "the client uses TLS, but this listener uses plain HTTP: configure [tls] here, or use http:// on the client"
 )
-TOO_LARGE: Final = "the head of its request is larger than this listener reads: send fewer or shorter headers"
-UNREADABLE: Final = "it sends what is no well-formed HTTP request: look at what calls from there"
+TOO_LARGE: Final = "request headers too large: send fewer or shorter headers"
+UNREADABLE: Final = "malformed HTTP request: check the client at that address"
 
 _AIOHTTP_LOGGERS: Final = ("access", "client", "internal", "server", "web", "websocket")
 
@@ -51,14 +51,13 @@ _log = structlog.get_logger("cluster.listener")
 
 
 class GuardedServer(web.Server):
-    """Makes a `GuardedConnection` of every accepted connection, and decides which of them stay.
+    """Creates a `GuardedConnection` per client and enforces the connection limits.
 
-    A connection is *held* while a whole request with a valid bearer is answered on it. All others wait. If the server is
-    full, the one that has waited longest is dropped for a new one: a caller sends its request at once, and is held long
-    before its turn to be dropped comes.
+    A connection is *held* while a complete, authenticated request is being handled. All others are *waiting*. A full
+    server evicts the longest-waiting one; a normal client sends its request long before that.
 
-    A known caller may also owe the rest of a request, or take its time to read an answer. Each credential has so many such
-    connections and no more: the one that has waited longest is dropped for the next. So it never keeps itself out either.
+    Each credential may also have a limited number of *slow* connections, which are still sending a body or reading a
+    response. The oldest is evicted for a new one, so a client cannot lock itself out either.
     """
 
     def __init__(
@@ -71,15 +70,15 @@ class GuardedServer(web.Server):
         max_connections: int,
         max_slow_of_one: int,
     ) -> None:
-        """Hush aiohttp's loggers and prepare to serve.
+        """Configure the server and redact aiohttp's logs.
 
         Args:
-            answer: answers one request; must not raise.
-            is_known: whether the Authorization headers of a request hold a valid bearer.
-            fail_stop: gets a `FailStop` that `answer` raised; its connection has ended without an answer.
-            max_header_bytes: limit of the request line and of each header field.
-            max_connections: open at once; if all are held, one more is answered 503 and closed.
-            max_slow_of_one: connections on which one credential sends half requests, or leaves answers unread.
+            answer: handles one request; must not raise.
+            is_known: whether the Authorization headers contain a valid token.
+            fail_stop: receives a `FailStop` raised by `answer`. That request gets no response.
+            max_header_bytes: limit for the request line and for each header.
+            max_connections: if this many are held, a new one gets 503 and is closed.
+            max_slow_of_one: slow connections per credential.
         """
         super().__init__(answer)
         hush_aiohttp()
@@ -87,16 +86,16 @@ class GuardedServer(web.Server):
         self._max_header_bytes = max_header_bytes
         self._max_connections = max_connections
         self._max_slow_of_one = max_slow_of_one
-        self._slow: dict[str, dict[GuardedConnection, None]] = {}  # by caller, in the order in which they began
+        self._slow: dict[str, dict[GuardedConnection, None]] = {}  # by caller, oldest first
         self._held: set[GuardedConnection] = set()
-        self._shaking: dict[GuardedConnection, None] = {}  # in the order in which they began
-        self._waiting: dict[GuardedConnection, None] = {}  # in the order in which they began to wait
+        self._shaking: dict[GuardedConnection, None] = {}  # oldest first
+        self._waiting: dict[GuardedConnection, None] = {}  # longest-waiting first
         self._told_at = -LOG_PAUSE_S
         self.is_known = is_known
         self.strangers = Strangers(self._loop.time)
 
     def admits(self, connection: "GuardedConnection") -> bool:
-        """Take a new connection on, if need be in the place of the one that has waited longest; False if all are held."""
+        """Admit a connection, evicting the longest-waiting one if needed. Return False if all are held."""
         if len(self._held) + len(self._waiting) >= self._max_connections:
             oldest = next(iter(self._waiting), None)
             self._tell(turned_away=oldest is None)
@@ -108,7 +107,7 @@ class GuardedServer(web.Server):
         return True
 
     def shake(self, connection: "GuardedConnection") -> None:
-        """Let the ends of a new connection shake hands, if need be in the place of those that have taken longest over it."""
+        """Track a new TLS handshake, and abort the oldest one if there are too many."""
         self._shaking[connection] = None
         if len(self._shaking) > MOST_SHAKING:
             oldest = next(iter(self._shaking))
@@ -117,26 +116,26 @@ class GuardedServer(web.Server):
             oldest.drop()
 
     def has_shaken(self, connection: "GuardedConnection") -> None:
-        """Take note that a connection is past that. Idempotent."""
+        """Stop tracking a connection's handshake. Idempotent."""
         self._shaking.pop(connection, None)
 
     def hold(self, connection: "GuardedConnection") -> None:
-        """Keep a connection from being dropped, unless it has ended."""
+        """Protect an open connection from eviction."""
         if connection in self._waiting:
             del self._waiting[connection]
             self._held.add(connection)
 
     def let_go(self, connection: "GuardedConnection") -> None:
-        """Have a connection wait from here on, unless it has ended."""
+        """Make a held connection evictable again."""
         if connection in self._held:
             self._held.remove(connection)
             self._waiting[connection] = None
 
     @contextmanager
     def slowed(self, connection: "GuardedConnection", caller: str) -> Iterator[None]:
-        """Have a connection wait for its known caller, who has yet to send or to read something."""
+        """Count a connection as slow and evictable while its authenticated caller sends or reads."""
         self.let_go(connection)
-        if connection in self._waiting:  # it has begun something: others have waited longer
+        if connection in self._waiting:  # it made progress, so move it to the back
             self._waiting[connection] = self._waiting.pop(connection)
         slow = self._slow.setdefault(caller, {})
         slow[connection] = None
@@ -152,7 +151,7 @@ class GuardedServer(web.Server):
                 del self._slow[caller]
 
     def forget(self, connection: "GuardedConnection") -> None:
-        """Take note that a connection has ended. Idempotent."""
+        """Stop tracking a closed connection. Idempotent."""
         self.has_shaken(connection)
         self._held.discard(connection)
         self._waiting.pop(connection, None)
@@ -162,7 +161,7 @@ class GuardedServer(web.Server):
         now = self._loop.time()
         if now - self._told_at >= LOG_PAUSE_S:
             self._told_at = now
-            event = "connections turned away" if turned_away else "waiting connections dropped for new ones"
+            event = "connections rejected" if turned_away else "waiting connections dropped for new ones"
             _log.warning(event, open=self._max_connections, answering=len(self._held))
 
     def __call__(self) -> "GuardedConnection":
@@ -182,7 +181,7 @@ class GuardedServer(web.Server):
 
 
 class GuardedConnection(web.RequestHandler):
-    """One connection; it answers an unreadable request as it answers a wrong bearer."""
+    """A client connection with a header deadline and safe handling of malformed requests."""
 
     def __init__(self, server: GuardedServer, *, fail_stop: Callable[[FailStop], None], **settings: Any) -> None:  # noqa: ANN401 - aiohttp's own settings, passed on
         super().__init__(server, **settings)
@@ -193,13 +192,13 @@ class GuardedConnection(web.RequestHandler):
         self._discarded_bytes = 0
         self._gone = asyncio.Event()
         self._wire: asyncio.Transport | None = (
-            None  # aiohttp forgets its own while the end of an answer is still to be read
+            None  # aiohttp clears its own reference before the client has read the whole response
         )
         self._head = b""
         self._head_deadline: asyncio.TimerHandle | None = None
 
     def arrive(self, wire: asyncio.Transport, *, shakes: bool = False) -> bool:
-        """Take a place among the open connections, before the ends shake hands if they do that; False if it is full."""
+        """Reserve a connection slot before any TLS handshake; return False if the server is full."""
         if not self._server.admits(self):
             return False
         if shakes:
@@ -209,7 +208,7 @@ class GuardedConnection(web.RequestHandler):
         return True
 
     def leave(self) -> None:
-        """Give that place back. Idempotent."""
+        """Release the connection slot. Idempotent."""
         self._server.forget(self)
         self._end_head_deadline()
 
@@ -226,14 +225,14 @@ class GuardedConnection(web.RequestHandler):
 
     @contextmanager
     def waiting_for(self, caller: str) -> Iterator[None]:
-        """Wait for the rest of a request whose bearer is valid, and hold the connection until the answer is there."""
+        """Treat the connection as slow while the block reads the body, then protect it until the response is ready."""
         self._caller = caller
         with self._server.slowed(self, caller):
             yield
         self._server.hold(self)
 
     def drop(self) -> None:
-        """End the connection at once, whatever the peer has yet to send or to read."""
+        """Abort the connection, discarding unsent and unread data."""
         if self._wire is not None:
             self._wire.abort()
 
@@ -245,7 +244,7 @@ class GuardedConnection(web.RequestHandler):
             self._fail_stop(stop)
 
     def data_received(self, data: bytes) -> None:
-        """Take bytes; after a refusal discard them, so that the sender can finish and read the answer."""
+        """Parse incoming bytes. After a rejection, discard them so that the client can finish and read the response."""
         if not self._refused:
             self._head = data[: self.max_field_size]
             super().data_received(data)
@@ -256,7 +255,6 @@ class GuardedConnection(web.RequestHandler):
             self.force_close()
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        """Note that the sender has hung up."""
         self._gone.set()
         self.leave()
         super().connection_lost(exc)
@@ -264,7 +262,7 @@ class GuardedConnection(web.RequestHandler):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        """Send an answer; whoever does not read it waits like all who send nothing."""
+        """Send the response. The connection is evictable while the client reads it."""
         caller, self._caller = self._caller, None
         if caller is None:
             self._server.let_go(self)
@@ -279,10 +277,10 @@ class GuardedConnection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Answer an unreadable request: 431 if it is too large, 400 if it shows a valid bearer, else 401."""
+        """Respond to a malformed request: 431 if it is too large, 400 if it has a valid token, otherwise 401."""
         del status, message  # both quote the request
         if request.writer.output_size > 0:
-            raise ConnectionError("part of an answer is already sent")
+            raise ConnectionError("the response is already partly sent")
         assert isinstance(exc, HttpProcessingError), f"{type(exc).__name__} left the listener's middleware"
         self._refused = True
         too_large = isinstance(exc, LineTooLong) or "Too many headers" in exc.message
@@ -297,7 +295,7 @@ class GuardedConnection(web.RequestHandler):
         return _LastAnswer(problem, self._linger)
 
     def _watch_head(self) -> None:
-        """Give headers of which a part has come their time; once they are whole, the request has its own limits."""
+        """Run the header deadline while headers are incomplete. Other limits apply afterwards."""
         is_partial = self._waiter is not None and not self._waiter.done()
         if not is_partial:
             self._end_head_deadline()
@@ -310,7 +308,7 @@ class GuardedConnection(web.RequestHandler):
             self._head_deadline = None
 
     async def _linger(self) -> None:
-        """Wait until the sender has hung up, so that no reset overtakes the answer."""
+        """Wait for the client to close, so that a TCP reset cannot discard the response."""
         transport = self.transport
         if transport is None:
             return
@@ -332,7 +330,7 @@ def _turned_away(problem: Problem) -> bytes:
 
 
 class _LastAnswer(web.Response):
-    """The last answer of a connection, which ends once the sender has stopped sending."""
+    """A final response that lingers until the client stops sending."""
 
     def __init__(self, problem: Problem, linger: Callable[[], Awaitable[None]]) -> None:
         super().__init__(
@@ -347,7 +345,7 @@ class _LastAnswer(web.Response):
 
 
 class _Hushed(logging.Filter):
-    """Replaces a log record of aiohttp, which may quote a request, by one without any detail of it."""
+    """Replaces aiohttp's log records, which may quote a request, with redacted ones."""
 
     def filter(self, record: logging.LogRecord) -> bool:
         error = record.exc_info[0] if record.exc_info else None
@@ -359,6 +357,6 @@ _HUSHED: Final = _Hushed()
 
 
 def hush_aiohttp() -> None:
-    """Keep aiohttp's loggers from printing anything of a request. Idempotent: a logger keeps one filter once."""
+    """Keep request contents out of aiohttp's logs. Idempotent."""
     for name in _AIOHTTP_LOGGERS:
         logging.getLogger(f"aiohttp.{name}").addFilter(_HUSHED)

@@ -1,4 +1,4 @@
-"""Whose bearer counts only together with a certificate of the same name."""
+"""Requires voters and workers to present a client certificate that matches their bearer token."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -8,20 +8,19 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 
 _ROLES: Final[Mapping[str, str]] = MappingProxyType({"cluster": "voter", "worker": "worker"})
-"""Role of a bearer to that of its certificate; all other bearers count alone."""
+"""The certificate role required for each token role. Other roles need no certificate."""
 
 
 def holder_of(shown: Mapping[str, Any] | None) -> tuple[str, str]:
-    """Return the role and the name in a certificate, as `ssl.SSLSocket.getpeercert` tells it; empty ones without any."""
+    """Return the role and name in a `getpeercert()` result; empty strings if there is no certificate."""
     parts = {key: value for part in (shown or {}).get("subject", ()) for key, value in part}
     return parts.get("organizationalUnitName", ""), parts.get("commonName", "")
 
 
 def demand_certificate(shown: Mapping[str, Any] | None, principal: Principal) -> None:
-    """Hold a caller's certificate against its bearer. All voters share one bearer: which one it is, their hello says.
+    """Raise a 403 `Problem` if the principal needs a matching certificate and did not present it.
 
-    Raises:
-        Problem: 403: the bearer counts only with a certificate that was not shown.
+    Voters share one token, so their names are checked against the hello instead.
     """
     wanted = _ROLES.get(principal.role)
     role, name = holder_of(shown)
@@ -29,5 +28,7 @@ def demand_certificate(shown: Mapping[str, Any] | None, principal: Principal) ->
         return
     whose = "a voter" if wanted == "voter" else principal.name
     came = f"that of the {role} {name}" if name else "none"
-    detail = f"This bearer counts only with the certificate of {whose}, and {came} came; correct [tls] in its file."
+    detail = (
+        f"This token requires the certificate of {whose}, but the client presented {came}; correct its [tls] section."
+    )
     raise Problem(403, "Forbidden", detail, "not_done")

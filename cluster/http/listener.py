@@ -1,7 +1,7 @@
-"""One HTTP listener: the cluster, admission and management listeners are each one, with routes of their own.
+"""The HTTP listener used for the cluster, admission and management APIs.
 
-Every request is checked in this order: bearer (401), name and page (421, 403), path and method (404, 405), access (403),
-body (413, 408), load (429, 503). Then its handler runs.
+Checks run in this order before the handler: token (401), Host and Origin (421, 403), path and method (404, 405),
+authorization (403), body (413, 408), load (429, 503).
 """
 
 import asyncio
@@ -33,9 +33,9 @@ from fencepost.cluster.http.tls_end import TlsEnds
 BODY_S: Final = 15.0
 
 QUEUE: Final = 1024
-"""Connections that the kernel keeps until they are accepted: a caller whom it has no room for tries again after 1 s."""
+"""The kernel's accept backlog. Beyond it, clients retry after 1 s."""
 ACCEPTED_AT_ONCE: Final = 16
-"""Connections that are accepted before the loop does anything else. asyncio takes this for the length of the queue too."""
+"""Connections accepted per loop iteration. asyncio also uses this as the backlog, so `start` overrides that."""
 
 CLOSE_GRACE_S: Final = 0.5
 
@@ -43,10 +43,10 @@ _log = structlog.get_logger("cluster.listener")
 
 
 async def body_of(request: web.BaseRequest, max_bytes: int) -> bytes:
-    """Read the body, but never more than the limit.
+    """Read a size-limited request body.
 
     Raises:
-        Problem: 413 for a longer body, 408 for one that does not arrive in time, 400 for one that breaks off.
+        Problem: 413 if it is too long, 408 on timeout, 400 if it is truncated.
     """
     too_large = Problem(413, "Content Too Large", f"The body is longer than {max_bytes} bytes.", "not_done")
     if (request.content_length or 0) > max_bytes:
@@ -59,9 +59,9 @@ async def body_of(request: web.BaseRequest, max_bytes: int) -> bytes:
                 if len(body) > max_bytes:
                     raise too_large
     except TimeoutError:
-        raise Problem(408, "Request Timeout", f"The body did not come within {BODY_S:g} s.", "not_done") from None
+        raise Problem(408, "Request Timeout", f"The body did not arrive within {BODY_S:g} s.", "not_done") from None
     except (web.RequestPayloadError, ConnectionError):
-        raise Problem(400, "Bad Request", "The body broke off or is wrongly framed.", "not_done") from None
+        raise Problem(400, "Bad Request", "The body is truncated or incorrectly framed.", "not_done") from None
     return bytes(body)
 
 
@@ -114,10 +114,10 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Reply:
-    """The answer of a handler.
+    """A handler's response.
 
     Attributes:
-        file: sent in the place of a body, a piece at a time as the caller reads it, and then closed.
+        file: streamed instead of `body`, then closed.
     """
 
     status: int = 200
@@ -155,15 +155,10 @@ class SocketRoute:
 
 @contextmanager
 def bound(name: str, host: str, port: int) -> Iterator[sockets.socket]:
-    """Bind a listening address, and keep it from every other process from here on.
-
-    Args:
-        name: of the listener, for errors.
-        host: address to bind.
-        port: port to bind, 0 for any free one.
+    """Bind and reserve an address for the listener `name`. Port 0 selects a free port.
 
     Raises:
-        Unfit: the address cannot be bound; the text says which and what to do.
+        Unfit: the address cannot be bound.
     """
     try:
         family, _, _, _, address = sockets.getaddrinfo(host, port, type=sockets.SOCK_STREAM)[0]
@@ -193,19 +188,17 @@ class Listener:
         refused: Callable[[Refusal], None] = lambda _: None,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Keep the routes; `start` serves them.
+        """Configure the listener; `start` begins serving.
 
         Args:
-            name: of the listener, for logs and errors.
-            socket: where to listen, from `bound`; closed by `close`.
-            access: who may use each route, by its method and path.
-            max_body_bytes: a longer body is answered 413.
-            max_header_bytes: a longer request line or header field is answered 431.
-            limits: of open connections and requests.
-            names: by which people reach it with a browser or through a proxy, see `own_names.demand_own`.
-            refused: is told of each request that is answered 401 or 403.
-            tls: the context of each new connection, None for plain HTTP. If it asks for certificates, those of voters and
-                workers are demanded along with their bearers.
+            name: used in logs and errors.
+            socket: from `bound`; closed by `close`.
+            access: the permissions of each route, by method and path.
+            max_body_bytes: a longer body gets 413.
+            max_header_bytes: a longer request line or header gets 431.
+            names: allowed host names; see `own_names.demand_own`.
+            refused: called for each 401 or 403 response.
+            tls: None for plain HTTP. If it verifies client certificates, voters and workers must present one.
         """
         self._name = name
         self._names = names
@@ -217,7 +210,7 @@ class Listener:
         self._max_header_bytes = max_header_bytes
         self._limits = limits
         self._limiter = RequestLimiter(limits)
-        assert access.keys() == {(each.method, each.path) for each in routes}, f"{name}: who may use which route?"
+        assert access.keys() == {(each.method, each.path) for each in routes}, f"{name}: routes and access rules differ"
         self._table = RouteTable((each.method, each.path, (access[each.method, each.path], each)) for each in routes)
         self._open = {
             (each.method, each.path): each
@@ -230,7 +223,7 @@ class Listener:
         self._stopped = asyncio.Event()
 
     async def start(self) -> int:
-        """Serve, and return the port; connections since `bound` have waited until now."""
+        """Start serving, including connections queued since `bound`, and return the port."""
         http = GuardedServer(
             self._answer,
             is_known=lambda authorization: self._bearers.authenticate(authorization) is not None,
@@ -247,11 +240,7 @@ class Listener:
         return port
 
     async def watch(self) -> NoReturn:
-        """Block until a handler raises `FailStop`, and raise it here, in the task that ends the process.
-
-        Raises:
-            FailStop: of the handler, whose caller got no answer.
-        """
+        """Wait until a handler raises `FailStop`, and re-raise it here so that the process exits."""
         await self._stopped.wait()
         assert self._stop is not None
         raise self._stop
@@ -274,7 +263,7 @@ class Listener:
         self._stopped.set()
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Answer one request, even if its handler fails: the HTTP middleware."""
+        """Handle a request and convert exceptions to problem responses."""
         try:
             return await self._serve(request)
         except Problem as problem:
@@ -283,16 +272,14 @@ class Listener:
             answer = nothing_done(fault)
         except Exception as error:  # noqa: BLE001 - the one middleware: a fault in a handler must not end the listener
             _log.error("handler failed", listener=self._name, error=type(error).__name__, where=_where(error))
-            answer = Problem(
-                500, "Internal Server Error", "The request failed inside; see this voter's log.", "unknown"
-            )
+            answer = Problem(500, "Internal Server Error", "Internal error; see this voter's log.", "unknown")
         if request.writer.output_size > 0:
-            raise ConnectionAbortedError("a socket cannot be answered once it is one")
+            raise ConnectionAbortedError("cannot send a response after a WebSocket upgrade")
         return _problem_response(answer)
 
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
         is_open = self._open.get((request.method, request.rel_url.raw_path))
-        if is_open is not None:  # its body is not read: whoever sends none to its end takes no room from others
+        if is_open is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
             return _response(await is_open.handler(_request(request, {}, ANYONE, b"")))
         principal = await self._bearers.recognise(
             [v for name, v in request.raw_headers if name.lower() == b"authorization"]
@@ -308,7 +295,7 @@ class Listener:
             raise
 
     def _route_of(self, request: web.BaseRequest) -> str:
-        """Return what was asked for in our own words, not in the caller's."""
+        """Return the matched route pattern or the listener's name, never caller-supplied text."""
         try:
             (_, route), _ = self._table.find(request.method, request.rel_url.raw_path)
         except Problem:
@@ -364,7 +351,7 @@ async def _serve_socket(request: web.BaseRequest, route: SocketRoute, principal:
     )
     if not socket.can_prepare(request):
         raise Problem(
-            426, "Upgrade Required", "This path speaks WebSocket only.", "not_done", headers={"Upgrade": "websocket"}
+            426, "Upgrade Required", "This path requires a WebSocket.", "not_done", headers={"Upgrade": "websocket"}
         )
     await socket.prepare(request)
     await route.handler(socket, principal)

@@ -1,4 +1,4 @@
-"""Limits on the open requests of one listener, in all and of one credential, and on how often a credential asks."""
+"""Concurrency limits, rate limits and event loop fairness for a listener's credentials."""
 
 import asyncio
 from collections.abc import Callable, Iterator
@@ -11,18 +11,18 @@ from fencepost.cluster.http.problem import Problem
 
 RETRY_S: Final = 1
 ROUND_S: Final = 0.01
-"""Once a credential has had so much of a round of the event loop, it waits for the next one."""
+"""Time that one credential may use per event loop iteration."""
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How many connections and requests one listener takes at once.
+    """A listener's concurrency limits.
 
     Attributes:
-        connections: open at once; one more takes the place of one on which nothing is answered, or gets 503 unread.
-        requests: being answered at once, held polls included; one more is answered 503.
-        requests_of_one: the same of one credential; one more is answered 429. It may have as many connections beside them
-            on which it has yet to send the rest of a request, or to read an answer; for one more the oldest is cut off.
+        connections: beyond this, a new connection evicts a waiting one or gets 503.
+        requests: requests in progress, including held polls; more get 503.
+        requests_of_one: the same per credential; more get 429. It separately limits the credential's connections that
+            are still sending a body or reading a response, evicting the oldest.
     """
 
     connections: int = 4_096
@@ -37,7 +37,6 @@ class RequestLimiter:
     """Counts the open requests, and refuses those beyond the limits."""
 
     def __init__(self, limits: Limits) -> None:
-        """Begin without requests."""
         self._limits = limits
         self._all = 0
         self._of: dict[str, int] = {}
@@ -51,7 +50,7 @@ class RequestLimiter:
         """
         mine = self._of.get(name, 0)
         if mine >= self._limits.requests_of_one:
-            detail = f"{name!r} has {mine} requests open here; let some end first."
+            detail = f"{name!r} has {mine} requests in progress; wait for some to finish."
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_S)
         if self._all >= self._limits.requests:
             raise too_busy()
@@ -66,53 +65,43 @@ class RequestLimiter:
 
 
 class Allowance:
-    """Requests of one kind that each credential may send: so many at once, and then so many a second. Pure."""
+    """A token bucket per credential."""
 
     def __init__(self, at_once: int) -> None:
-        """Begin with all that may be sent at once."""
+        """`at_once` is the burst size. Buckets start full."""
         self._at_once = at_once
         self._left: dict[str, tuple[float, float]] = {}
 
     def take(self, name: str, per_s: float, mono_s: float) -> None:
-        """Count one request of a credential.
-
-        Args:
-            name: of the credential.
-            per_s: how many a second it may send now, once it has used up what it may send at once.
-            mono_s: a monotonic clock, seconds.
-
-        Raises:
-            Problem: 429: it has none left; the request did nothing.
-        """
+        """Consume one token from a credential's bucket, which refills at `per_s`; raise a 429 `Problem` if it is empty."""
         left, since_s = self._left.get(name, (float(self._at_once), mono_s))
         left = min(float(self._at_once), left + (mono_s - since_s) * per_s)
         self._left[name] = (left - 1 if left >= 1 else left), mono_s
         if left < 1:
             wait_s = ceil((1 - left) / per_s)
-            detail = f"{name!r} has asked for more than {self._at_once} changes in a short time; go on in {wait_s} s."
+            detail = f"Rate limit: {name!r} requested more than {self._at_once} changes in a short time; retry in {wait_s} s."
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=wait_s)
 
 
 class Turns:
-    """Bounds how long the event loop works for one credential before everything else is done, however much it asks for at once."""
+    """Limits each credential's share of an event loop iteration, so that it cannot starve other work."""
 
     def __init__(self) -> None:
-        """Begin with nothing done for anybody."""
         self._worked_s: dict[str, float] = {}  # in this round of the event loop
         self._next_round = asyncio.Event()
 
     def has_one(self, name: str) -> bool:
-        """Return whether more may be done for a credential in this round."""
+        """Whether a credential has time left in this loop iteration."""
         return self._worked_s.get(name, 0.0) < ROUND_S
 
     async def wait(self, name: str) -> None:
-        """Wait for the round in which more may be done for a credential: who waits longest comes first."""
+        """Wait, in FIFO order, until a credential has time left."""
         while not self.has_one(name):
             await self._next_round.wait()
 
     @contextmanager
     def taken(self, name: str, mono_s: Callable[[], float]) -> Iterator[None]:
-        """Count the time of a piece of work for a credential; `mono_s` is a monotonic clock."""
+        """Charge the block's duration to a credential."""
         if not self._worked_s:
             asyncio.get_running_loop().call_soon(self._begin_round)
         began_s = mono_s()
@@ -129,5 +118,5 @@ class Turns:
 
 def too_busy() -> Problem:
     """Return the answer to a connection or request beyond the listener's limit."""
-    detail = "This listener answers as many requests as it bears; come back a little later."
+    detail = "This listener is overloaded; retry shortly."
     return Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=RETRY_S)

@@ -57,19 +57,19 @@ class Problem(Exception):
 
 
 def unauthorized() -> Problem:
-    """Return the answer to every wrong bearer, the same for all, so that it gives nothing away."""
+    """Return the 401 response. It is identical for all invalid tokens, so it reveals nothing."""
     return Problem(
         401,
         "Unauthorized",
-        "This listener answers only requests with exactly one valid bearer token in Authorization.",
+        "The Authorization header must contain exactly one valid bearer token.",
         "not_done",
         headers={"WWW-Authenticate": "Bearer"},
     )
 
 
 def unreadable() -> Problem:
-    """Return the answer to a known caller whose request is no HTTP."""
-    return Problem(400, "Bad Request", "This is no well-formed HTTP request; correct its head.", "not_done")
+    """Return the 400 response for an authenticated caller's malformed request."""
+    return Problem(400, "Bad Request", "Malformed HTTP request; check its request line and headers.", "not_done")
 
 
 def headers_too_large(max_header_bytes: int) -> Problem:
@@ -83,5 +83,5 @@ def headers_too_large(max_header_bytes: int) -> Problem:
 
 
 def nothing_done(fault: NotApplied) -> Problem:
-    """Return the answer where a handler met what it does not know: this voter is ending, and has done nothing."""
-    return Problem(503, "Service Unavailable", f"Nothing was done ({fault}); ask another voter.", "not_done")
+    """Return the 503 response for an unhandled `NotApplied`, as during shutdown."""
+    return Problem(503, "Service Unavailable", f"Nothing was done ({fault}); try another voter.", "not_done")

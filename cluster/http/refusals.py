@@ -1,4 +1,4 @@
-"""Who was refused what: counted, and never more than so many of them, whatever a flood brings. Pure."""
+"""Counts rejected requests for the audit log, in bounded memory."""
 
 from collections import Counter
 from dataclasses import dataclass
@@ -12,12 +12,12 @@ MOST_TOLD: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """Somebody was answered 401 or 403. Nothing in here is of their choice, least of all a token.
+    """A request rejected with 401 or 403. It contains no caller-supplied text, and never a token.
 
     Attributes:
-        caller: the name of their credential; None if they showed none that is known.
-        address: from where they called, an address or a few words; None for several.
-        what: the listener, or the method and path as routes have them.
+        caller: the credential's name; None if unauthenticated.
+        address: the source address or a short description; None for several.
+        what: the listener's name, or the method and route pattern.
     """
 
     caller: str | None
@@ -27,26 +27,26 @@ class Refusal:
 
 ANY_PATH: Final = "any path"
 OTHERS: Final = Refusal(None, None, ANY_PATH)
-"""Stands for all that a summary does not name."""
+"""Aggregates the rejections that a summary omits."""
 
 
 class Refusals:
-    """Counts refusals until they are taken, those of each credential apart: nobody crowds out what another one was refused."""
+    """Counts rejections per credential, so that one caller's flood cannot hide another's."""
 
     def __init__(self) -> None:
-        """Begin without any."""
         self._of: dict[str | None, Counter[Refusal]] = {}
 
     def note(self, refusal: Refusal, count: int = 1) -> None:
-        """Count a refusal; beyond `MOST_KEPT` kinds of one credential, or of strangers, only that there was one more."""
+        """Count a rejection. Beyond `MOST_KEPT` distinct ones per caller, address and route are dropped."""
         kinds = self._of.setdefault(refusal.caller, Counter())
         is_kept = refusal in kinds or len(kinds) < MOST_KEPT
         kinds[refusal if is_kept else Refusal(refusal.caller, None, ANY_PATH)] += count
 
     def take(self) -> list[tuple[Refusal, int]]:
-        """Return what was counted since the last call: credentials first, then strangers, and how many others.
+        """Return and reset the counts: authenticated callers, unauthenticated ones, then a total of the rest.
 
-        Of credentials `MOST_NAMED` are told, the most frequent of each one before the second of any; of strangers `MOST_TOLD`.
+        It lists `MOST_NAMED` authenticated entries, with each credential's most frequent before any second one, and
+        `MOST_TOLD` unauthenticated entries.
         """
         strangers = self._of.pop(None, Counter[Refusal]()).most_common()
         ranked = [

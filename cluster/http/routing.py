@@ -43,7 +43,7 @@ class RouteTable(Generic[T]):
             raise Problem(
                 405,
                 "Method Not Allowed",
-                f"This path serves {allowed}.",
+                f"This path allows {allowed}.",
                 "not_done",
                 headers={"Allow": allowed},
             )

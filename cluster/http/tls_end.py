@@ -1,7 +1,7 @@
-"""The listener's end of TLS connections, which count among the open ones from their first byte on.
+"""Server-side TLS that counts connections toward the limit before their handshake.
 
-asyncio tells a protocol of a connection only once both ends have shaken hands. Whoever begins that and says no more would
-hold a descriptor that nobody counts.
+asyncio notifies a protocol only after the handshake, so a stalled handshake would otherwise hold an uncounted
+descriptor.
 """
 
 import asyncio
@@ -15,14 +15,14 @@ from fencepost.tls.faults import words_for
 
 HANDSHAKE_S: Final = 10
 GOODBYE_S: Final = 1.0
-"""How long the other end has to take part in ending a connection."""
+"""TLS shutdown timeout."""
 
 
 class TlsEnds:
-    """Makes the protocol of each accepted connection."""
+    """A protocol factory that wraps each HTTP connection in TLS."""
 
     def __init__(self, http: GuardedServer, context: ssl.SSLContext) -> None:
-        """Serve what `http` serves, under the context as it is at each connection."""
+        """Later changes to `context` apply to new connections."""
         self._http = http
         self._context = context
         self._loop = asyncio.get_running_loop()
@@ -33,9 +33,9 @@ class TlsEnds:
 
 
 class _TlsEnd(SSLProtocol):
-    """Shakes hands on behalf of a connection, which hears of it only if that succeeds."""
+    """Performs the handshake, and hands the connection to HTTP only on success."""
 
-    max_size = 32 * 1024  # of the buffer that each connection has; asyncio's own takes eight times as much
+    max_size = 32 * 1024  # per-connection buffer; asyncio's default is eight times larger
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class _TlsEnd(SSLProtocol):
         )
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Begin to shake hands, if there is room."""
+        """Start the handshake if a connection slot is available."""
         assert isinstance(transport, asyncio.Transport)
         self._address = str((transport.get_extra_info("peername") or "?")[0])
         if self._guarded.arrive(transport, shakes=True):
@@ -70,21 +70,20 @@ class _TlsEnd(SSLProtocol):
             transport.abort()
 
     def buffer_updated(self, nbytes: int) -> None:
-        """Take bytes."""
         self._was_told_something = True
         super().buffer_updated(nbytes)
 
     def connection_lost(self, exc: BaseException | None) -> None:
-        """Give the place back, also where nothing came of it."""
+        """Release the slot, even if the handshake failed."""
         self._guarded.leave()
         super().connection_lost(exc)
 
     def _judge(self, shaken: asyncio.Future[None]) -> None:
-        """Say why there is no TLS; whoever only looks whether somebody listens is no news."""
+        """Log a failed handshake, except for port probes that sent no data."""
         fault = shaken.exception()
         if fault is None or not self._was_told_something:
             return
         if isinstance(fault, ConnectionResetError):
-            self._note(self._address, "it hung up when it saw the certificate of this host: its log says why")
+            self._note(self._address, "the client disconnected on receiving this host's certificate; see its log")
         elif why := words_for(fault):
             self._note(self._address, why)

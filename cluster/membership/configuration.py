@@ -1,11 +1,11 @@
-"""The configuration: which disk each voter has, by the genesis and by the log entries that replaced a disk.
+"""The cluster configuration: the disk assigned to each voter, initially and by later replacements.
 
-The names of the voters never change; only the disk behind a name does, one at a time. A configuration entry takes effect
-as soon as it stands in a log, committed or not (Raft, 6): from then on the voter with that log ignores the old disk. The
-new disk counts later, once it has applied the committed entry itself (`cluster/membership/voting_rights.py`).
+Voter names never change; their disks do, one at a time. A configuration entry takes effect when appended, committed or
+not (Raft, section 6), and from then on the old disk is ignored. The new disk counts only once it has applied that entry
+itself (`cluster/membership/voting_rights.py`).
 
-A table of checkpoint.db holds the disks that entries have named, so snapshots carry them. Its rows are the same on every
-voter at the same index: a disk of the genesis stands in it only once an entry has named it.
+Assignments are stored in checkpoint.db, so snapshots include them. An original disk is stored only once an entry
+mentions it, which keeps the rows identical on all voters.
 """
 
 import sqlite3
@@ -24,7 +24,7 @@ CREATE TABLE cluster_disk (
 
 
 class VoterDisk(NamedTuple):
-    """A voter's disk, and the index of the entry that named it (`INITIAL_INDEX` = the genesis did)."""
+    """A voter's disk and the index of the entry that assigned it (`INITIAL_INDEX` for an original disk)."""
 
     since: int
     disk_id: str
@@ -58,7 +58,7 @@ class Configuration:
         return before.with_disks([(change.name, VoterDisk(index, change.disk_id))], again=True)
 
     def with_disks(self, named: Iterable[tuple[str, VoterDisk]], *, again: bool = False) -> "Configuration":
-        """Return the configuration with more disks; a known disk keeps its place unless it is named `again`."""
+        """Return a copy with disks added. A known disk keeps its assignment index unless `again` is set."""
         disks = dict(self.disks)
         for name, disk in named:
             known = disks.get(name, ())
@@ -70,7 +70,7 @@ class Configuration:
 
 
 def genesis_configuration(identity: Identity) -> Configuration:
-    """Return the configuration that a disk knows without any entry: the genesis, or nothing if the disk is younger."""
+    """Return the original disk assignments; empty on a replacement disk, which does not know them."""
     genesis = identity.members.items() if identity.at_genesis else ()
     return Configuration().with_disks((name, VoterDisk(INITIAL_INDEX, disk_id)) for name, disk_id in genesis)
 

@@ -1,7 +1,7 @@
-"""Whether the leader may replace a voter's disk now: one at a time, and only if the new disk can take over.
+"""Preconditions for replacing a voter's disk: one at a time, and only if the new disk can take over.
 
-A refusal here saves an operator from waiting for what cannot happen. `cluster/membership/voting_rights.py` is what keeps
-committed entries safe.
+These checks save operators from waiting for an impossible replacement. Safety comes from
+`cluster/membership/voting_rights.py`.
 """
 
 from collections.abc import Collection, Mapping
@@ -14,16 +14,13 @@ from fencepost.cluster.membership.configuration import Configuration
 
 @dataclass(frozen=True, slots=True)
 class LeaderView:
-    """What the leader knows when it decides.
+    """The leader's state for validating a replacement.
 
     Attributes:
-        own: its name.
-        members: all voters.
-        configuration: the configuration in force.
-        applied_index: how far it has applied the log.
-        linked: the disk of each linked peer.
-        counting: the linked peers whose acknowledgements count.
-        queued: whether another replacement waits to be appended.
+        own: the leader's name.
+        linked: the disk ID of each connected peer.
+        counting: the connected peers whose acknowledgements count.
+        queued: another replacement is waiting to be appended.
     """
 
     own: str
@@ -36,7 +33,7 @@ class LeaderView:
 
 
 def why_not(name: str, disk_id: str, leader: LeaderView) -> str | None:
-    """Return why a disk cannot be named for a voter now, in words with what to do; None if it can."""
+    """Return why the disk cannot be assigned to the voter now, with the fix; None if it can."""
     return (
         _of_the_voter(name, leader)
         or _of_others(name, leader)
@@ -46,10 +43,10 @@ def why_not(name: str, disk_id: str, leader: LeaderView) -> str | None:
 
 
 def change_to(name: str, disk_id: str, leader: LeaderView) -> bytes:
-    """Return the entry, without its kind, that names a disk for a voter.
+    """Return the configuration entry, without its type byte, that assigns the disk to the voter.
 
     Raises:
-        NotApplied: it cannot be named now; the text says why, and what to do.
+        NotApplied: a precondition fails; the message has the cause and fix.
     """
     if (why := why_not(name, disk_id, leader)) is not None:
         raise NotApplied(Why.NO_REPLACEMENT, why)
@@ -58,9 +55,9 @@ def change_to(name: str, disk_id: str, leader: LeaderView) -> bytes:
 
 def _of_the_voter(name: str, leader: LeaderView) -> str | None:
     if name not in leader.members:
-        return f"no voter is called {name}; there are {', '.join(sorted(leader.members))}"
+        return f"unknown voter {name}; the voters are {', '.join(sorted(leader.members))}"
     if name == leader.own:
-        return f"{name} leads from its disk as it is; stop it first, and ask again when another voter leads"
+        return f"{name} is the leader; stop it first, and retry once another voter is elected"
     return None
 
 
@@ -68,17 +65,17 @@ def _of_others(name: str, leader: LeaderView) -> str | None:
     disks = {each: disk for each in sorted(leader.members) if (disk := leader.configuration.disk(each)) is not None}
     for each, disk in disks.items():
         if disk.since > leader.applied_index:
-            return f"a replacement of {each} (entry {disk.since}) is under way; ask again once it is committed"
+            return f"a replacement of {each} (entry {disk.since}) is in progress; retry once it is committed"
         if disk.since > INITIAL_INDEX and each in leader.linked and each not in {name, leader.own, *leader.counting}:
-            return f"the replaced disk of {each} has not caught up yet; ask again once it has"
-    return "another replacement was just asked for; ask again in a moment" if leader.queued else None
+            return f"the new disk of {each} has not caught up yet; retry once it has"
+    return "another replacement is queued; retry in a moment" if leader.queued else None
 
 
 def _of_the_disk(name: str, disk_id: str, leader: LeaderView) -> str | None:
     if leader.configuration.retired(name, disk_id):
-        return f"disk {disk_id} of {name} was replaced earlier and can never speak for it again; prepare a new one"
+        return f"disk {disk_id} of {name} was replaced earlier and cannot be reused; prepare a new one"
     if leader.linked.get(name) != disk_id:
-        return f"no disk {disk_id} of {name} is linked to {leader.own}, which leads; start its runner first"
+        return f"disk {disk_id} of {name} is not connected to the leader, {leader.own}; start its runner first"
     return None
 
 
@@ -88,6 +85,6 @@ def _of_the_majority(name: str, leader: LeaderView) -> str | None:
     if len(others) >= needed:
         return None
     return (
-        f"it takes {needed} of {len(leader.members)} voters, not counting {name}, and only"
-        f" {', '.join(sorted(others))} can be counted now; bring another one back first"
+        f"a replacement needs {needed} of {len(leader.members)} voters, not counting {name} (available:"
+        f" {', '.join(sorted(others))}); bring another one back first"
     )

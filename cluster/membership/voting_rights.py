@@ -1,12 +1,11 @@
-"""Voting rights: which disk may vote and be counted for its voter, and which one only follows.
+"""Decides which disks may vote and count toward commits, and which only replicate.
 
-A lost disk takes its promises along: the entries that it acknowledged and the votes that it gave. The disk in its place
-must not vote or count before it holds everything that the lost one may have promised. It does once a majority of *all*
-voters has committed the entry that names it, without its help, and it has applied that entry itself: every majority that
-ever counted the lost disk shares another voter with that majority. Counting and voting begin together. Otherwise an entry
-could be committed with the disk's help, and later need a vote that the disk may not give.
+A lost disk loses its acknowledged entries and votes, so its replacement must not vote or count until it has them all.
+That holds once a majority of *all* voters, excluding the new disk, has committed its assignment and the new disk has
+applied it: this majority intersects every majority that counted the lost disk. Voting and counting start together.
+Otherwise an entry could commit with the disk's help and later need a vote that the disk may not cast.
 
-The configuration in force decides: the newest in this voter's log, committed or not (`cluster/membership/configuration.py`).
+The newest configuration in this voter's log applies, committed or not (`cluster/membership/configuration.py`).
 """
 
 from dataclasses import dataclass
@@ -19,13 +18,13 @@ from fencepost.cluster.ports import Identity
 
 
 class Log(Protocol):
-    """What voting rights need of the log."""
+    """The part of the log that determines voting rights."""
 
     configuring: list[Entry]
 
 
 class Applied(Protocol):
-    """What voting rights need of the checkpoint."""
+    """The part of the checkpoint that determines voting rights."""
 
     configuration: Configuration
     applied_index: int
@@ -33,12 +32,10 @@ class Applied(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class PeerDisk:
-    """The disk behind a peer's link.
+    """A connected peer's disk.
 
     Attributes:
-        disk_id: its identity.
-        applied_index: how far it has applied the log, as it said in this voter's term or an earlier one; every later
-            leader holds those entries.
+        applied_index: as reported in this voter's term or earlier, so every later leader has those entries.
     """
 
     disk_id: str
@@ -46,13 +43,12 @@ class PeerDisk:
 
 
 def entitled(disk: VoterDisk | None, *, disk_id: str, applied_index: int) -> bool:
-    """Return whether a disk may vote, stand and be counted for its voter.
+    """Return whether a disk may vote, campaign and count toward commits.
 
     Args:
-        disk: the voter's disk, as the configuration in force names it.
-        disk_id: the disk that asks.
-        applied_index: how far that disk has applied the log. If it has applied the entry that names it, the others have
-            committed that entry without it.
+        disk: the voter's assignment in the current configuration.
+        disk_id: the disk to check.
+        applied_index: that disk's applied index. If it covers the assignment, the other voters have committed it.
     """
     return disk is not None and disk.disk_id == disk_id and disk.since <= applied_index
 
@@ -61,13 +57,12 @@ class VotingRights:
     """The voting rights of every voter's disk, as one voter knows them from its log, its checkpoint and its links."""
 
     def __init__(self, identity: Identity, log: Log, checkpoint: Applied) -> None:
-        """Begin without links."""
         self._identity, self._log, self._checkpoint = identity, log, checkpoint
         self._peer_disks: dict[str, PeerDisk] = {}
 
     @property
     def configuration(self) -> Configuration:
-        """The configuration in force: as applied, changed by the entries of the log behind that."""
+        """The applied configuration, updated with the log's unapplied configuration entries."""
         configuration, applied_index = self._checkpoint.configuration, self._checkpoint.applied_index
         for entry in self._log.configuring:
             if entry.index > applied_index:
@@ -81,21 +76,21 @@ class VotingRights:
         return entitled(disk, disk_id=self._identity.disk_id, applied_index=self._checkpoint.applied_index)
 
     def link_up(self, peer: str, disk_id: str) -> bool:
-        """Note the disk behind a peer's new link; return whether it is another one than before."""
+        """Record the disk of a newly connected peer; return whether it is new or has changed."""
         known = self._peer_disks.get(peer)
         self._peer_disks[peer] = PeerDisk(disk_id)
         return known is None or known.disk_id != disk_id
 
     def note_applied(self, peer: str, applied_index: int) -> None:
-        """Note how far a linked peer has applied the log, as it said in this voter's term or an earlier one."""
+        """Record a peer's applied index, which must have been reported in this voter's term or earlier."""
         known = self._peer_disks[peer]
         if applied_index > known.applied_index:
             self._peer_disks[peer] = PeerDisk(known.disk_id, applied_index)
 
     def named(self, peer: str) -> bool:
-        """Whether a linked peer's disk is the one that the configuration names: then its vote counts.
+        """Whether the peer connected from its assigned disk, so that its vote counts.
 
-        A disk gives no vote before it has applied the entry that names it.
+        A disk never votes before it has applied its own assignment.
         """
         disk, linked = self.configuration.disk(peer), self._peer_disks.get(peer)
         return disk is not None and linked is not None and disk.disk_id == linked.disk_id
@@ -108,7 +103,7 @@ class VotingRights:
         )
 
     def suffrage(self, name: str, disk_id: str) -> str:
-        """Return the voting rights of a linked voter's disk, or of this voter's own, in the words of `PeerStatus`."""
+        """Return the `PeerStatus.suffrage` value for this voter or a connected peer."""
         configuration, applied_index = self.configuration, self._checkpoint.applied_index
         if configuration.retired(name, disk_id):
             return "retired"
@@ -119,29 +114,29 @@ class VotingRights:
         return "voter" if disk.since <= applied else "catching_up"
 
     def refusal(self, name: str, disk_id: str) -> str | None:
-        """Return why this voter refuses a link to a disk, in words; None if it accepts.
+        """Return why a connection from this disk is rejected, or None.
 
-        Only an applied entry retires a disk, since an entry that is not committed may vanish again.
+        Only an applied entry retires a disk, because an uncommitted one can be truncated.
         """
         disk = self._checkpoint.configuration.disk(name)
         if disk is None or not self._checkpoint.configuration.retired(name, disk_id):
             return None
         return (
-            f"this disk of {name} was replaced by disk {disk.disk_id} (entry {disk.since}) and never speaks for it"
-            " again; stop it, and remove its folder"
+            f"this disk of {name} was replaced by disk {disk.disk_id} (entry {disk.since}) and cannot be"
+            " reused; stop this voter and delete its data directory"
         )
 
     @property
     def trouble(self) -> str | None:
-        """Why this voter has no voting rights, in words for a person; None while it has them."""
+        """Why this voter has no voting rights, for operators; None if it has them."""
         if self.entitled:
             return None
         name, disk_id = self._identity.name, self._identity.disk_id
         disk = self.configuration.disk(name)
         if self.configuration.retired(name, disk_id):
-            return f"this disk of {name} was replaced by another one; stop this voter, and remove its folder"
+            return f"this disk of {name} was replaced by another one; stop this voter and delete its data directory"
         if disk is not None and disk.disk_id == disk_id:
-            return f"this disk is named for {name} by entry {disk.since}, which is not applied here yet"
+            return f"this disk is assigned to {name} by entry {disk.since}, which is not applied here yet"
         return (
             f"this disk is not accepted as {name} yet; run `fencepost voter replace {name} --disk {disk_id}` against"
             f" another voter; if a majority has lost its disks, {RESTORE}"

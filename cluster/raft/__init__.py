@@ -1,1 +1,1 @@
-"""One voter: elections, the log's way to a majority, and the tick that does it all."""
+"""Raft for one voter: elections, replication, and the tick that drives them."""

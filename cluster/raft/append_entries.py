@@ -1,7 +1,7 @@
-"""AppendEntries at a follower, as a pure decision (Raft, figure 2, receiver steps 2 to 5).
+"""A follower's AppendEntries logic as a pure function (Raft, figure 2, receiver steps 2 to 5).
 
-PySyncObj truncates behind `prev_index` even where both logs match, and so drops acknowledged entries. Here a follower
-truncates only at a conflict of terms, never at or below its commit index, and acknowledges only what it has matched.
+PySyncObj truncates after `prev_index` even where the logs match, which drops acknowledged entries. Here a follower
+truncates only on a term conflict above its commit index, and acknowledges only the matched prefix.
 """
 
 from dataclasses import dataclass
@@ -14,13 +14,13 @@ from fencepost.cluster.storage.raft_db import LogStore
 
 @dataclass(frozen=True, slots=True)
 class Accepted:
-    """The batch follows an entry that both logs hold.
+    """How to update the log with a batch whose previous entry matches.
 
     Attributes:
-        truncate_from: where our log contradicts the batch, or None.
-        fresh: entries to append after that.
-        matched: our log equals the leader's up to here.
-        commit_index: up to where the batch commits our log; never beyond `matched`, since the tail behind that may differ.
+        truncate_from: the first conflicting index, if any.
+        fresh: entries to append after truncating.
+        matched: the log then equals the leader's up to this index.
+        commit_index: never above `matched`, because later entries may differ from the leader's.
     """
 
     truncate_from: int | None
@@ -38,7 +38,7 @@ def check_append(append: Append, log: LogStore) -> Accepted | Conflict:
     if append.prev_index > log.last_index:
         return Conflict(log.last_index + 1)
     append = _from_start(append, log)
-    if append.prev_index < log.first_index:  # our log is compacted beyond it, so those entries are committed and equal
+    if append.prev_index < log.first_index:  # compacted entries are committed, so they match
         return Accepted(None, (), append.prev_index + len(append.entries), log.commit_index)
     if log.entry(append.prev_index).term != append.prev_term:
         if append.prev_index <= log.commit_index:
@@ -62,7 +62,7 @@ def check_append(append: Append, log: LogStore) -> Accepted | Conflict:
 
 
 def _from_start(append: Append, log: LogStore) -> Append:
-    """Return the batch without what lies before our log's start, unless all of it does."""
+    """Drop the batch's entries before the log's start, unless the whole batch precedes it."""
     compacted = log.first_index - append.prev_index
     if not 0 < compacted <= len(append.entries):
         return append
@@ -71,7 +71,7 @@ def _from_start(append: Append, log: LogStore) -> Append:
 
 
 def _held(append: Append, log: LogStore) -> int:
-    """Return how many entries of the batch our log holds already: same index and term, hence the same entry."""
+    """Count the batch's leading entries that the log already has, by index and term."""
     for count, (term, _) in enumerate(append.entries):
         index = append.prev_index + 1 + count
         if index > log.last_index or log.entry(index).term != term:
@@ -80,7 +80,7 @@ def _held(append: Append, log: LogStore) -> int:
 
 
 def _start_of_term(log: LogStore, index: int) -> int:
-    """Return where the conflicting term begins, behind the commit index, so that the leader skips all of it at once."""
+    """Return the first uncommitted index of the conflicting term, so that the leader can skip the whole term."""
     term = log.entry(index).term
     while index - 1 > log.commit_index and log.entry(index - 1).term == term:
         index -= 1

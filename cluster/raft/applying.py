@@ -1,7 +1,7 @@
-"""When a voter applies committed entries: a leader at once, a follower later and in sets.
+"""Schedules applying committed entries: immediately on the leader, deferred and batched on followers.
 
-A follower's tables have no caller waiting, and a set costs less than its commands one by one. So a follower lets entries
-wait in its synced log for a moment, and applies them at once when its tables are read or it may have to lead.
+No caller waits for a follower's tables, and batches are cheaper. A follower catches up immediately when it serves a
+read or may have to lead.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,19 +13,20 @@ from fencepost.cluster.storage.raft_db import LogStore
 
 MAX_ENTRIES_PER_TICK: Final = 256
 MAX_BYTES_PER_TICK: Final = 32 << 10
-"""Some 10 ms of work, since heartbeats wait for the tick. The entry that reaches the limit is still applied."""
+"""About 10 ms of work, since a tick delays heartbeats. The entry that reaches the limit is still applied."""
 
 MAX_LATER_S: Final = 2.0
 MAX_LATER_ENTRIES: Final = 2000
 MAX_LATER_BYTES: Final = 2 << 20
-"""A new leader applies what it let wait before it serves: these limits keep that to some 0.4 s.
+"""These limits keep a new leader's backlog to about 0.4 s of work.
 
-Time alone limits the work while a leader applies first what it sends, but not while a follower catches up on its log.
-Bytes measure the work of commands with many operations, entries that of small commands."""
+The time limit suffices in steady state, where the leader applies each entry first, but not while a follower catches up.
+Bytes measure the cost of large commands, and the entry count that of small ones.
+"""
 
 
 class Applying:
-    """How far one voter's tables are behind its log, and whether they may be."""
+    """Decides which committed entries to apply in each tick."""
 
     def __init__(
         self,
@@ -36,15 +37,13 @@ class Applying:
         *,
         alone: bool = False,
     ) -> None:
-        """Begin with no entry waiting.
+        """Set this voter's deferral limits.
 
         Args:
-            log: of this voter.
-            checkpoint: follows the log.
-            now_s: the host's monotonic clock.
-            patience: how much of `MAX_LATER_S` and `MAX_LATER_BYTES` this voter uses. It differs between voters, so that
-                they seldom apply at the same time: then one of them answers the leader at once.
-            alone: nobody else has the tables.
+            now_s: monotonic clock.
+            patience: the fraction of `MAX_LATER_S` and `MAX_LATER_BYTES` to use. It differs between voters, so that
+                they rarely apply at the same time and one can always acknowledge promptly.
+            alone: this is a single-voter cluster.
         """
         self._log, self._checkpoint, self._now_s = log, checkpoint, now_s
         self._later_s, self._later_bytes = patience * MAX_LATER_S, patience * MAX_LATER_BYTES
@@ -57,15 +56,15 @@ class Applying:
         committed = self._committed
         applied, tried = self._checkpoint.applied_index, self._checkpoint.tried
         if tried and applied < committed < applied + tried:
-            self._checkpoint.take_back()  # to apply the committed part alone: the rest may need it to be committed
+            self._checkpoint.take_back()  # apply the committed prefix alone; committing the rest may depend on it
         elif tried:
-            return self._log.after(applied, committed - applied)  # with the no-ops behind it, or nothing yet
+            return self._log.after(applied, committed - applied)  # the batch and any trailing no-ops, or none
         if not self.pending(follows=follows) or self._gives_way(follows=follows):
             return ()
         return self._some(applied, committed)
 
     def _gives_way(self, *, follows: bool) -> bool:
-        """Whether the leader waits for an answer to what this tick took: that goes first, every other tick at most."""
+        """Whether to skip applying so that new entries are acknowledged first; never twice in a row."""
         self._gave_way = follows and not self._gave_way and self._log.last_index > self._log.synced_index
         return self._gave_way
 
@@ -78,26 +77,26 @@ class Applying:
 
     @property
     def due_mono_s(self) -> float:
-        """When the waiting entries must be applied; infinity = there are none."""
+        """When deferred entries must be applied; infinity if there are none."""
         waits = self._checkpoint.applied_index < self._committed
         return self._since_s + self._later_s if waits else float("inf")
 
     def catch_up(self) -> int:
-        """Have everything applied that is committed by now, for a reader; return up to where that is."""
+        """Stop deferring the entries committed so far, for a reader; return the last one's index."""
         self._wanted = self._committed
         return self._wanted
 
     @property
     def _committed(self) -> int:
-        """Up to where entries may be applied; tables in doubt stay as they are until a leader's take their place."""
+        """The last index that may be applied. Tables in doubt are frozen until a snapshot replaces them."""
         if self._log.doubt is not None and not self._alone:
             return self._checkpoint.applied_index
         return min(self._log.commit_index, self._log.synced_index)
 
     def _may_wait(self, applied: int, committed: int) -> bool:
-        """Whether the committed entries may wait longer; as soon as one may not, all are applied.
+        """Whether the backlog is within all deferral limits.
 
-        An entry of the cluster itself never waits: voting rights depend on it.
+        Cluster entries other than no-ops are never deferred, because voting rights depend on them.
         """
         if self._counted <= applied:
             self._counted, self._bytes, self._since_s = applied, 0, self._now_s()
@@ -109,7 +108,7 @@ class Applying:
         return few and self._now_s() < self._since_s + self._later_s
 
     def _some(self, applied: int, committed: int) -> Iterable[Entry]:
-        """Yield the entries behind the applied index, limited so that a long replay never delays a heartbeat."""
+        """Yield one tick's worth of entries, so that a long replay cannot delay heartbeats."""
         size = 0
         for entry in self._log.after(applied, min(MAX_ENTRIES_PER_TICK, committed - applied)):
             yield entry

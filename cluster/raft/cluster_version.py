@@ -1,8 +1,8 @@
-"""The cluster version: the highest version of commands that every voter can apply.
+"""The cluster version: the highest command version that every voter can apply.
 
-During an upgrade some voters run a later program than others. A voter stops at a command that it cannot apply, so the
-leader takes commands of a version only once the log has raised the cluster to it. It appends that entry when every voter
-has announced the version. A program older than the cluster version does not start.
+A voter stops at a command that it cannot apply. During an upgrade, the leader therefore accepts newer commands only
+after an entry has raised the cluster version, which it appends once every voter has announced support. Releases older
+than the cluster version refuse to start.
 """
 
 from collections.abc import Collection
@@ -24,11 +24,7 @@ def offer_raise(proposals: Proposals, checkpoint: CheckpointStore, peers: Peers,
 
 
 def check_version(version: int, checkpoint: CheckpointStore) -> None:
-    """Refuse a command that some voter may not be able to apply.
-
-    Raises:
-        NotApplied: its version is not the cluster's yet.
-    """
+    """Raise `NotApplied` if a command needs a version that the cluster has not reached."""
     if version > checkpoint.cluster_version:
         detail = f"the cluster is at version {checkpoint.cluster_version} until every voter can apply {version}"
         raise NotApplied(Why.NOT_YET, detail)

@@ -1,7 +1,7 @@
-"""Elections: when a voter becomes a candidate, and which candidate gets its vote.
+"""Decides when a voter campaigns and which candidate gets its vote.
 
-Pre-vote keeps a voter that cannot win from raising the term. Stickiness keeps a leader that works. Every decision rests
-on the `VoterView` that the voter hands in; `cluster/raft/voter.py` carries it out.
+Pre-vote stops a voter that cannot win from raising the term, and stickiness protects a healthy leader. Decisions are
+based on a `VoterView`; `cluster/raft/voter.py` executes them.
 """
 
 from collections.abc import Callable, Collection
@@ -11,24 +11,20 @@ from typing import Final
 from fencepost.cluster.messages import Alive, ElectionMessage, PreVote, RequestVote, TimeoutNow, Vote, WouldVote
 from fencepost.cluster.ports import Timing
 
-STAGGER_S: Final = 0.08  # between the candidacies after a leader is gone: the next one begins only if this one failed
-PRE_VOTE_RETRY_S: Final = 0.02  # until a voter that has not noticed the loss of the leader is asked again
+STAGGER_S: Final = 0.08  # between voters' candidacies in a fast failover, to avoid split votes
+PRE_VOTE_RETRY_S: Final = 0.02  # other voters may not have noticed the leader's death yet
 
 
 @dataclass(frozen=True, slots=True)
 class VoterView:
-    """One voter, as its elections see it. All times are of its monotonic clock.
+    """A voter's state as input to election decisions. Times are monotonic.
 
     Attributes:
         role: "leader", "follower" or "candidate".
-        term: its current term.
-        last_term: term of its last log entry.
-        last_index: index of its last log entry.
-        now_s: the present.
-        deadline_s: when it becomes a candidate, unless it leads.
-        answered_s: when each peer last answered it as a leader.
-        entitled: whether its disk gives it voting rights. Without them it gives neither votes nor pre-votes and never
-            becomes a candidate; it still follows, acknowledges and adopts terms.
+        deadline_s: the election deadline.
+        answered_s: on a leader, the time of each peer's last response.
+        entitled: it has voting rights. Without them it grants no votes or pre-votes and never campaigns, but still
+            replicates and adopts terms.
     """
 
     role: str
@@ -43,12 +39,12 @@ class VoterView:
 
 @dataclass(frozen=True, slots=True)
 class ElectionStep:
-    """What one tick changes about elections.
+    """The election decisions of one tick.
 
     Attributes:
-        deadline_s: when the voter becomes a candidate; in the past = now.
-        pre_vote: the question that goes to all peers now, or None.
-        by_leader_transfer: whether the leader itself asked for the candidacy that begins now.
+        deadline_s: the new election deadline; a past one starts a candidacy now.
+        pre_vote: a request to broadcast, if any.
+        by_leader_transfer: the leader requested this candidacy.
     """
 
     deadline_s: float
@@ -57,44 +53,36 @@ class ElectionStep:
 
 
 class Elections:
-    """What one voter remembers between elections. None of it is durable: a restarted voter begins anew."""
+    """A voter's volatile election state."""
 
     def __init__(
         self, name: str, members: Collection[str], timing: Timing, timeout_s: Callable[[], float], now_s: float
     ) -> None:
-        """Begin without a leader.
-
-        Args:
-            name: this voter.
-            members: all voters, this one included.
-            timing: Raft's lengths of time.
-            timeout_s: draws the length of an election timeout.
-            now_s: the monotonic clock.
-        """
+        """`members` includes this voter, and `timeout_s` returns a random election timeout."""
         self._name, self._members, self._timing, self._timeout_s = name, tuple(sorted(members)), timing, timeout_s
         self._majority = len(self._members) // 2 + 1
         self._votes: set[str] = set()
-        self._votes_term = 0  # of this voter's newest candidacy
-        self._pre_vote_term: int | None = None  # of the pre-vote under way
+        self._votes_term = 0  # the term of this voter's latest candidacy
+        self._pre_vote_term: int | None = None  # set while a pre-vote is in progress
         self._pre_votes: set[str] = set()
-        self._transfer_term: int | None = None  # in which the leader handed leadership to this voter
+        self._transfer_term: int | None = None  # the term in which `TimeoutNow` arrived
         self._leader: str | None = None
         self._leader_contact_s = float("-inf")
         self._leader_gone_s: float | None = None  # when this voter found its leader gone
         self._last_tick_s = now_s
 
-    # ---- what happens
+    # ---- events
 
     def leader_contacted(self, leader: str, now_s: float) -> None:
-        """Note a message of the current term's leader; it ends a pre-vote of this voter's own."""
+        """Record contact with the current leader, and cancel any pre-vote."""
         self._leader, self._leader_contact_s, self._leader_gone_s, self._pre_vote_term = leader, now_s, None, None
 
     def leader_gone(self, peer: str, view: VoterView) -> float | None:
-        """Note that a peer's link ended and that its address refuses connections: no process runs there.
+        """Handle a disconnected peer whose address refuses connections.
 
         Returns:
-            The new election deadline if that peer led this voter, else None. Voters that find the same leader gone take
-            turns, in the order of their names, so that they do not split the vote.
+            An earlier election deadline if that peer was the leader, otherwise None. Deadlines are staggered by voter
+            name to avoid a split vote.
         """
         if peer != self._leader or view.role == "leader":
             return None
@@ -103,7 +91,7 @@ class Elections:
         return min(view.deadline_s, view.now_s + before * STAGGER_S)
 
     def take(self, view: VoterView, peer: str, term: int, message: ElectionMessage) -> tuple[WouldVote | Alive, ...]:
-        """Take one message about an election to come, written in `term`; return the answers to it."""
+        """Handle a pre-vote or transfer message sent in `term`, and return the responses."""
         match message:
             case PreVote():
                 return self._answer_pre_vote(view, term + 1, message)
@@ -119,17 +107,13 @@ class Elections:
     def answer_candidate(
         self, view: VoterView, candidate: str, term: int, request: RequestVote, voted_for: str | None
     ) -> Vote | Alive | None:
-        """Answer a candidate's request, written in `term`; None = ignore it, and adopt no term.
+        """Decide on a vote request. The caller adopts a later `term` unless the result is None.
 
         Args:
-            view: of this voter.
-            candidate: the peer that asks.
-            term: of the candidacy. A voter that answers adopts it, if it is later than its own.
-            request: tells where the candidate's log ends.
-            voted_for: the peer that has this voter's vote in its current term.
+            voted_for: this voter's vote in its current term.
 
         Returns:
-            The vote, or `Alive` for a candidate that cannot have it.
+            `Vote` to grant it, `Alive` to deny it, or None to ignore it because of leader stickiness.
         """
         if term > view.term and not request.by_leader_transfer and self.keeps_leader(view):
             return None
@@ -144,7 +128,7 @@ class Elections:
         self._votes.add(voter)
         return 1 + len(self._votes) >= self._majority
 
-    # ---- what follows from it
+    # ---- decisions
 
     def keeps_leader(self, view: VoterView) -> bool:
         """Whether this voter sticks to its leader, itself included, and ignores candidates.
@@ -158,15 +142,14 @@ class Elections:
         return view.role == "follower" and self._leader_gone_s is None and self._leader_contact_s > since_s
 
     def tick(self, view: VoterView, *, may_stand: bool, rest_s: float = 0.0) -> ElectionStep:
-        """Decide what this tick changes.
+        """Decide whether to start a pre-vote or a candidacy.
 
-        PySyncObj makes the voter a candidate as soon as its deadline has passed. So this puts the deadline off until a
-        majority has answered the pre-vote, or the leader has handed leadership over.
+        PySyncObj campaigns as soon as the election deadline passes, so this postpones the deadline until a majority
+        grants the pre-vote or the leader requests a transfer.
 
         Args:
-            view: of this voter.
-            may_stand: whether this voter may become a candidate at all.
-            rest_s: how long after the last tick this one was due, if no event came before.
+            may_stand: whether this voter may campaign at all.
+            rest_s: the planned interval since the last tick, used to detect stalls.
         """
         stalled = view.now_s - self._last_tick_s - rest_s > self._timing.raft_min_s / 2
         self._last_tick_s = view.now_s
@@ -174,10 +157,10 @@ class Elections:
             self._transfer_term = self._pre_vote_term = None
             passed = view.deadline_s <= view.now_s and view.role != "leader"
             return ElectionStep(view.now_s + self._timeout_s() if passed else view.deadline_s)
-        # After a stall, first read what came in meanwhile: the leader may have spoken.
+        # After a stall, read pending messages first: they may include a heartbeat.
         deadline_s = max(view.deadline_s, view.now_s + self._timeout_s() / 2) if stalled else view.deadline_s
         if view.role == "leader":
-            self._pre_vote_term = None  # it may have asked as a candidate, before it won
+            self._pre_vote_term = None  # it may have started a pre-vote just before winning
             return ElectionStep(deadline_s)
         pre_vote = None
         if deadline_s <= view.now_s and not self._may_become_candidate(view):
@@ -194,7 +177,7 @@ class Elections:
         return backed or self._transfer_term == view.term
 
     def _start_pre_vote(self, view: VoterView) -> float:
-        """Begin a pre-vote with this voter's own; return when to ask again."""
+        """Start a pre-vote and return when to retry it."""
         self._pre_vote_term = view.term + 1
         self._pre_votes.clear()
         hurried = self._leader_gone_s is not None and view.now_s < self._leader_gone_s + self._timing.raft_max_s
@@ -202,11 +185,11 @@ class Elections:
 
     def _answer_pre_vote(self, view: VoterView, asked_term: int, asking: PreVote) -> tuple[WouldVote | Alive, ...]:
         if asked_term <= view.term:
-            return (Alive(),)  # its frame carries our term, which the asker lacks
+            return (Alive(),)  # informs the sender of our newer term
         would = view.entitled and not (_behind(asking, view) or self.keeps_leader(view))
         return (WouldVote(asked_term),) if would else ()
 
 
 def _behind(asking: PreVote | RequestVote, view: VoterView) -> bool:
-    """Whether the asker's log lacks something that ours has (Raft, 5.4.1)."""
+    """Whether the requester's log is less up to date than ours (Raft, 5.4.1)."""
     return (asking.last_term, asking.last_index) < (view.last_term, view.last_index)

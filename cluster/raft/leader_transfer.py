@@ -1,4 +1,4 @@
-"""Leadership transfer (Raft thesis, 3.10): finish what is pending, let the target catch up, then have it start an election."""
+"""Leadership transfer (Raft thesis, 3.10): drain proposals, let the target catch up, then ask it to campaign."""
 
 from collections.abc import Mapping
 from enum import Enum
@@ -18,15 +18,13 @@ NO_QUORUM: Final = NoQuorum.NO_QUORUM
 
 
 class LeaderTransfer:
-    """One leader's transfer to another voter. While it is active, the leader appends nothing more.
+    """The state of a leadership transfer. While it is active, the leader appends no entries.
 
     Attributes:
-        active: whether a transfer is under way.
-        due_mono_s: when the next target is asked, unless the last one has won by then.
+        due_mono_s: when to retry if the last target has not won.
     """
 
     def __init__(self, voters: int, timing: Timing) -> None:
-        """Begin without a transfer, in a cluster of so many voters."""
         self._majority, self._again_s = voters // 2 + 1, timing.raft_min_s
         self.due_mono_s = float("-inf")
         self.active = False
@@ -37,18 +35,16 @@ class LeaderTransfer:
             self.active, self.due_mono_s = True, float("-inf")
 
     def target(self, view: VoterView, matched: Mapping[str, int], *, applied_index: int) -> str | NoQuorum | None:
-        """Return the voter that is to start an election now, or None while there is none.
+        """Return the voter to send `TimeoutNow` to, None to wait, or `NO_QUORUM` to give up.
 
-        It is the voter whose log matches furthest, the first by name among equals. The leader asks it once it holds the
-        whole log, since it would lose before. If it has not won within the shortest election timeout, the leader asks
-        again, or asks the voter that is best by then.
+        The target has the highest match index, with ties broken by name. It must have the whole log, or it would lose.
+        If it has not won within the minimum election timeout, the choice is repeated.
 
         Args:
-            view: of the leader.
-            matched: of each linked peer that could win, the index up to which its log equals the leader's.
-            applied_index: how far the leader has applied its log; at the end of the log nothing is pending.
+            matched: the match index of each eligible connected peer.
+            applied_index: the leader's, which must have reached the end of the log.
         """
-        self.active = self.active and view.role == "leader"  # it ends with leadership, one way or the other
+        self.active = self.active and view.role == "leader"
         if not self.active:
             return None
         if not matched or 1 + len(matched) < self._majority:

@@ -1,6 +1,6 @@
-"""Keeps a voter's files bounded: WAL checkpoints, compaction of the log, and snapshots for peers that need what is gone.
+"""Bounds a voter's files with WAL checkpoints and log compaction, and exchanges snapshots.
 
-Long work runs in an executor, on connections and files of its own; its results are taken up between ticks.
+Slow work runs in an executor, on separate connections and files. Results are collected between ticks.
 """
 
 import sqlite3
@@ -29,13 +29,15 @@ from fencepost.cluster.storage.raft_db import LogStore
 _log = structlog.get_logger("cluster.snapshot")
 
 LOG_FILE: Final = "raft.db"
-MOVABLE_BYTES: Final = RESERVE_BYTES // 2  # of WALs: the reserve covers copying so much into the files
+MOVABLE_BYTES: Final = RESERVE_BYTES // 2  # the disk reserve covers checkpointing this much WAL
 MAX_UNSAVED_S: Final = 2.0
 MAX_UNSAVED_BYTES: Final = 2 << 20
-"""A commit costs each changed page once, however often it was changed: some 12 KiB a run where each has a schedule of its own,
-so that one commit stays below the reserve. A start applies again what was not committed."""
-MOST_GIVEN: Final = 2  # copies that readers outside of the cluster have not read to their end
-PERIOD_S: Final = 0.1  # between two looks at a WAL: a reader may hold it back for long
+"""Keeps one commit below the disk reserve; startup replays unsaved entries.
+
+A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
+"""
+MOST_GIVEN: Final = 2  # backup copies open at once
+PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a long time
 
 
 def _holds_space(made: Future[OpenCopy]) -> bool:
@@ -64,7 +66,6 @@ class Maintenance:
         peers: Peers,
         trust: Trust,
     ) -> None:
-        """Begin with no job, copy or transfer."""
         self.installed = 0
         self._log, self._checkpoint, self._voter = log, checkpoint, voter
         self._post, self._executor, self._bounds = post, executor, bounds
@@ -76,15 +77,15 @@ class Maintenance:
         self._backfill: Future[None] | None = None
         self._copying: Future[OpenCopy] | None = None
         self._given: list[Future[OpenCopy]] = []
-        checkpoint.path.with_name(NAMELESS).unlink(missing_ok=True)  # an earlier process was killed over it
+        checkpoint.path.with_name(NAMELESS).unlink(missing_ok=True)  # left by a killed process
         self._saved_mono_s = clock.mono_s()
         self._not_before_mono_s = clock.mono_s()
-        self._looked_at: tuple[int, int] | None = None  # ends of log and checkpoint at the last look at the WALs
+        self._looked_at: tuple[int, int] | None = None  # last and applied index at the last WAL check
 
     # ---- between ticks: memory and disk agree
 
     def before_tick(self) -> None:
-        """Take up what the executor has finished; on a full disk, drop it.
+        """Collect finished background work, or discard it if the disk is full.
 
         Raises:
             FailStop: the disk failed.
@@ -103,7 +104,7 @@ class Maintenance:
             try:
                 done.result()
             except (sqlite3.Error, OSError) as error:
-                raise FailStop(f"copying a WAL into its file: {error}") from error
+                raise FailStop(f"checkpointing a WAL: {error}") from error
             if not self._disk_space.full:
                 self._log.finish_wal()
                 self._checkpoint.finish_wal()
@@ -140,25 +141,25 @@ class Maintenance:
         if leader is not None:
             self._post(leader, self._voter.term, Matched(copy.index))
 
-    # ---- for a reader outside of the cluster
+    # ---- backups
 
     def copy(self) -> Future[OpenCopy]:
-        """Begin a copy of the tables as they stand; not in a trial.
+        """Start a background copy of the tables. Not allowed during a trial.
 
         Raises:
-            NotApplied: something speaks against the tables, the disk would be nearly full, or another copy is being made.
+            NotApplied: the tables may be corrupt, disk space is short, or too many copies are in progress.
             FailStop: the disk failed.
         """
         size = self._checkpoint.path.stat().st_size + wal.size(self._checkpoint.path)
         if (why := self._trust.trouble) is not None:
             raise NotApplied(Why.NO_COPY, why)
         if not self._disk_space.has(size + LOW_BYTES - RESERVE_BYTES):
-            raise NotApplied(Why.NO_COPY, f"the disk of its data folder has no room for a copy of {size >> 20} MiB")
+            raise NotApplied(Why.NO_COPY, f"not enough space in the data directory for a copy of {size >> 20} MiB")
         if self._copies:
-            raise NotApplied(Why.NO_COPY, "it is making another copy now")
+            raise NotApplied(Why.NO_COPY, "another copy is in progress")
         self._given = [each for each in self._given if _holds_space(each)]
         if len(self._given) >= MOST_GIVEN:
-            why = f"{MOST_GIVEN} others still read theirs, and each takes room on its disk; end these backups"
+            why = f"{MOST_GIVEN} other backups are still downloading and use disk space; wait for them or cancel them"
             raise NotApplied(Why.NO_COPY, why)
         self._checkpoint.commit()
         self._copying = self._executor.submit(make_open_copy, self._checkpoint.path)
@@ -172,9 +173,9 @@ class Maintenance:
     # ---- within a tick
 
     def take(self, peer: str, frame: Frame) -> None:
-        """Take a piece of a snapshot, or the acknowledgement of one, over a peer's current link; ignore other frames.
+        """Handle a snapshot chunk or acknowledgement from a peer's current link; ignore other frames.
 
-        A piece never moves the commit index, the log or the term. Frames of another leadership are dropped.
+        Chunks never change the commit index, log or term. Frames from another term are dropped.
         """
         message, current = frame.message, frame.term == self._voter.term
         match message:
@@ -192,12 +193,12 @@ class Maintenance:
                 pass
 
     def link_down(self, peer: str) -> None:
-        """End the snapshot transfers, in either direction, over a link that ended."""
+        """Abort snapshot transfers to and from a disconnected peer."""
         self._sender.drop(peer)
         self._receiver.drop(peer)
 
     def after_commit(self) -> None:
-        """Begin the work that is due, after the commits of a tick and before its messages leave."""
+        """Start any work that is due. Runs after the tick's commit and before its messages are sent."""
         self._save()
         self._trust.read_on()
         if self._voter.role == "leader" and self._trust.dispute is None:
@@ -211,7 +212,7 @@ class Maintenance:
                 self._backfill = self._executor.submit(self._copy_wals)
 
     def _save(self) -> None:
-        """Commit the tables to their file when enough has gathered, or some time has passed since the last commit."""
+        """Commit checkpoint.db once the unsaved changes reach their size or age limit."""
         gathered, now_s = self._checkpoint.unsaved_bytes, self._now_s()
         if gathered == 0:
             self._saved_mono_s = now_s
@@ -224,7 +225,7 @@ class Maintenance:
             self._saved_mono_s = now_s
 
     def _send(self) -> None:
-        """Send a snapshot to each peer that needs one and has room for it, if this disk has room for the copy."""
+        """Send a snapshot to each peer that needs one, if both disks have space."""
         saved, last = self._checkpoint.durable_index, self._log.last_index
         able, first, path = self._peers.able(), self._log.first_index, self._checkpoint.path
         linked = self._voter.followers.linked

@@ -1,4 +1,4 @@
-"""Messages wait here until the commit that makes their claims true."""
+"""Holds outgoing messages until the state that they report is durable."""
 
 from collections.abc import Mapping
 from typing import Final
@@ -8,25 +8,25 @@ from fencepost.cluster.ports import Clock, Link
 
 
 class Outbox:
-    """The messages of one tick, oldest first, each bound to the link that was up when it was written."""
+    """One tick's messages in order, each bound to the link that was current when it was queued."""
 
     def __init__(self, links: Mapping[str, Link], clock: Clock) -> None:
-        """Begin empty; `links` holds the current link of each peer."""
+        """`links` is a live view of each peer's current link."""
         self._links: Final = links
         self._clock: Final = clock
         self._waiting: list[tuple[Link, int, Message]] = []
 
     def post(self, peer: str, term: int, message: Message) -> None:
-        """Queue a message; without a link to the peer it is lost, as it would be on a link that just ended."""
+        """Queue a message, or drop it if the peer is disconnected."""
         link = self._links.get(peer)
         if link is not None:
             self._waiting.append((link, term, message))
 
     def release_early(self, applied_index: int) -> None:
-        """Send the leader's batches before the commit, unless an older message to the same peer still waits.
+        """Send appends before the local sync, unless an older message to the same peer is waiting.
 
-        A batch claims nothing about the leader's own disk, since a leader counts itself only after its own commit. The
-        caller has made sure that term and vote are on disk.
+        This is safe because the leader counts itself only after its own sync. The term and vote must already be
+        durable.
         """
         held: list[tuple[Link, int, Message]] = []
         blocked: set[str] = set()

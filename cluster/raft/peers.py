@@ -1,7 +1,4 @@
-"""The peers of a voter: their links, and what their newest frames said.
-
-A frame may be well formed and still impossible (`implausible`): it ends its link and changes nothing else.
-"""
+"""Tracks each peer's link and last reported state, and detects well-formed but impossible frames."""
 
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
@@ -13,21 +10,21 @@ from fencepost.cluster.ports import Link, PeerClock, PeerStatus
 
 _ALONE: Final = 1 << 32  # more than any version: a lone voter has no peer to wait for
 
-MAX_LEAP: Final = 1 << 32  # of terms: more than a century of elections, one every second
+MAX_LEAP: Final = 1 << 32  # largest plausible term jump: over a century at one election per second
 
 
 @dataclass(slots=True)
 class _PeerState:
-    """What the newest frames of one peer said, over this link or an earlier one."""
+    """A peer's last reported state. All fields after `applied_index` are reset on disconnect."""
 
     clock: PeerClock | None = None
     applied_index: int = INITIAL_INDEX
-    genesis: int = 0  # over the current link: the only entry of its log, if that holds no history
-    version: int = 0  # over the current link: the highest cluster version that it can apply
-    full: bool = False  # over the current link: its last answer was `Full`
-    low: bool = False  # over the current link: its disk is nearly full
-    doubts: bool = False  # over the current link: it does not believe its own tables
-    tzdata: str = ""  # over the current link: the version of its time zone data
+    genesis: int = 0  # the index of its only entry, if it has no history
+    version: int = 0  # the highest cluster version that it supports
+    full: bool = False  # its last response was `Full`
+    low: bool = False  # its disk is nearly full
+    doubts: bool = False  # it considers its tables corrupt
+    tzdata: str = ""  # its time zone data version
 
 
 class Peers:
@@ -48,22 +45,22 @@ class Peers:
         return link.peer in self._states
 
     def current(self, link: Link) -> bool:
-        """Whether this is the peer's newest link; what comes over any other is dropped."""
+        """Whether this is the peer's newest link. Frames from older links are dropped."""
         return self.links.get(link.peer) is link
 
     def link_up(self, link: Link) -> None:
-        """Note a peer's new link; the caller has taken an older one down."""
+        """Register a peer's link. The caller has removed any older one."""
         self.links[link.peer] = link
 
     def link_down(self, link: Link) -> None:
-        """Forget a peer's link, and what was said over it alone."""
+        """Remove a peer's link and reset the state reported over it."""
         del self.links[link.peer]
         state = self._states[link.peer]
         state.genesis, state.version, state.full, state.low, state.doubts = 0, 0, False, False, False
         state.tzdata = ""
 
     def note_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
-        """Note what a peer's frame says of the peer itself."""
+        """Update a peer's clock, applied index and status from a frame."""
         state = self._states[peer]
         state.clock = PeerClock(peer, frame.wall_ms, seen_mono_s)
         state.applied_index = frame.applied_index
@@ -79,10 +76,10 @@ class Peers:
                 pass
 
     def may_stand(self, term: int, last_index: int, named: Callable[[str], bool]) -> bool:
-        """Whether a voter with such a log may become a candidate.
+        """Whether a voter with this term and last index may campaign.
 
-        A voter without history may only if every peer is linked from its disk of the genesis (`named`) and has no history
-        either: empty disks must never outvote a cluster that has one, nor one whose genesis had tables.
+        A voter without history may only if every peer is connected from its original disk (`named`) and has the same
+        empty log. Empty disks must never outvote a cluster that has history or started with tables.
         """
         return (
             term > 0
@@ -94,11 +91,11 @@ class Peers:
         )
 
     def able(self) -> tuple[str, ...]:
-        """Return the linked peers that can vote and follow: all but those whose disk is full."""
+        """Return the connected peers whose disks are not full."""
         return tuple(peer for peer, state in self._states.items() if peer in self.links and not state.full)
 
     def doubting(self) -> frozenset[str]:
-        """Return the linked peers that do not believe their own tables: they never lead, and need a copy of the leader's."""
+        """Return the connected peers that consider their tables corrupt. They cannot lead and need a snapshot."""
         return frozenset(peer for peer, state in self._states.items() if state.doubts)
 
     def heirs(self) -> tuple[str, ...]:
@@ -111,11 +108,11 @@ class Peers:
         return min(announced, default=_ALONE)
 
     def clocks(self) -> tuple[PeerClock, ...]:
-        """Return each peer's wall clock, as its newest frame told it."""
+        """Return each peer's wall clock from its latest frame."""
         return tuple(state.clock for state in self._states.values() if state.clock is not None)
 
     def statuses(self, suffrage: Callable[[str, str], str]) -> tuple[PeerStatus, ...]:
-        """Return the status of each peer; `suffrage` tells the voting rights of a linked one's disk."""
+        """Return each peer's status. `suffrage` maps a name and disk ID to its voting rights."""
         disks = {peer: self.links[peer].disk_id if peer in self.links else "" for peer in self._states}
         return tuple(
             PeerStatus(
@@ -134,19 +131,13 @@ class Peers:
 
 
 def implausible(frame: Frame, term: int, role: str, last_index: int) -> str | None:
-    """Return why a peer's frame is impossible, in words that follow the peer's name; None if it is valid.
+    """Return why a frame is impossible, as a phrase to follow the peer's name, or None.
 
-    A voter would store a term that is far ahead, and later elections would run out of numbers. An entry beyond the end of
-    the leader's log was never sent, so no follower can acknowledge it.
-
-    Args:
-        frame: of a peer's current link.
-        term: of this voter.
-        role: of this voter, as `Voter.role`.
-        last_index: end of this voter's log.
+    Adopting a huge term would exhaust the term range, and no follower can acknowledge an entry beyond the leader's log.
+    `term`, `role` and `last_index` are the receiver's.
     """
     if frame.term - term > MAX_LEAP:
-        return f"speaks of term {frame.term}, this voter is in {term}"
+        return f"sent term {frame.term}, but the current term is {term}"
     match frame.message:
         case Matched(index=index) if role == "leader" and frame.term == term and index > last_index:
             return f"acknowledges {index}, the log ends at {last_index}"

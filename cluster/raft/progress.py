@@ -1,4 +1,4 @@
-"""What a leader knows of its followers: where each log matches its own, what to send next, what is in flight."""
+"""A leader's replication state per follower: match index, next index and batches in flight."""
 
 from collections import deque
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -10,7 +10,7 @@ from fencepost.cluster.messages import MAX_BATCH_BYTES, MAX_WINDOW_BYTES, Alive,
 from fencepost.cluster.storage.raft_db import LogStore
 
 MAX_BATCH_ENTRIES: Final = 4096
-ENTRY_OVERHEAD_BYTES: Final = 16  # of an entry in a frame, beside its command
+ENTRY_OVERHEAD_BYTES: Final = 16  # framing per entry
 
 
 class Window:
@@ -21,10 +21,10 @@ class Window:
         self._bytes = 0
 
     def batches(self, log: LogStore, next_index: int) -> Iterator[Append]:
-        """Yield the entries from an index on, as far as the window has room; if none fits, one empty heartbeat.
+        """Yield batches from `next_index` until the window is full, or else one empty heartbeat.
 
-        If the next entry is compacted away, the heartbeat names the start of the log instead. A follower that holds that
-        entry goes on from there; any other one needs a snapshot.
+        If that entry is compacted, the heartbeat refers to the log's start. A follower that has that entry continues
+        from there; any other needs a snapshot.
         """
         if next_index <= log.first_index:
             start = log.entry(log.first_index)
@@ -54,34 +54,32 @@ class Window:
         return waiting
 
     def sent(self, batch: Sequence[Entry]) -> None:
-        """Note a batch as in flight."""
+        """Count a batch as in flight."""
         if batch:
             size = sum(len(entry.command) + ENTRY_OVERHEAD_BYTES for entry in batch)
             self._batches.append((batch[-1].index, size))
             self._bytes += size
 
     def acknowledged(self, index: int) -> None:
-        """Note that the follower holds every entry up to an index."""
+        """Release the batches up to `index` from the window."""
         while self._batches and self._batches[0][0] <= index:
             self._bytes -= self._batches.popleft()[1]
 
     def clear(self) -> None:
-        """Forget what is in flight: the link ended, or the follower found a conflict."""
+        """Empty the window, after a disconnect or a conflict."""
         self._batches.clear()
         self._bytes = 0
 
 
 class Progress:
-    """One follower, within one leadership.
+    """One follower's replication state in one term.
 
-    A follower whose store went back no longer holds all that it acknowledged, and may not know it. So when a link ends,
-    what the follower had matched stops counting for commit, until it has matched as much again over the next link.
-    Usually that takes one round trip. Its answers still count as a sign of life: the leader has the entries that the
-    follower lost, so making the leader step down would put them at risk.
+    A follower's storage may be rolled back without its knowledge. After a disconnect, it therefore counts toward
+    commits only once it has matched its previous index again, usually after one round trip. It still counts for
+    liveness, because deposing the leader that has the lost entries would put them at risk.
 
     Attributes:
-        matched: the follower's log equals the leader's up to here, as acknowledged over its current link; 0 = unknown.
-        next_index: the entry to send next.
+        matched: the match index acknowledged over the current link; 0 if unknown.
     """
 
     def __init__(self) -> None:
@@ -90,32 +88,32 @@ class Progress:
 
     @property
     def counted(self) -> int:
-        """Up to where the follower's log counts for commit."""
+        """The match index that counts toward commits."""
         return self.matched if self.matched >= self._remembered else 0
 
     def lead(self, last_index: int) -> None:
-        """Begin a leadership over a log that ends at an index, or begin anew with another disk."""
+        """Reset for a new term as leader, or for a follower with a new disk."""
         self._window.clear()
         self.matched = self._remembered = 0
         self.linked(last_index)
 
     def unlinked(self) -> None:
-        """Note that the link ended: what was in flight is lost, and what was acknowledged may be."""
+        """Discard the batches in flight and stop trusting earlier acknowledgements."""
         self._window.clear()
         self._remembered, self.matched = max(self._remembered, self.matched), 0
 
     def linked(self, last_index: int) -> None:
-        """Note a new link."""
+        """Resume after the previous match index, or else at the end of the log."""
         self.next_index = (self._remembered or last_index) + 1
 
     def acknowledged(self, index: int) -> None:
-        """Note that the follower holds every entry up to an index; a late acknowledgement never moves it back."""
+        """Advance the match index. A late acknowledgement never lowers it."""
         self.matched = max(self.matched, index)
         self.next_index = max(self.next_index, self.matched + 1)
         self._window.acknowledged(index)
 
     def contradicted(self, hint: int) -> None:
-        """Note that the follower lacks the entry before a batch; its hint moves `next_index` back, never below the match."""
+        """Lower `next_index` to a conflict's hint, but never to or below the match index."""
         self.next_index = max(self.matched + 1, 2, min(self.next_index, hint))
         self._window.clear()
 
@@ -130,7 +128,6 @@ class Followers:
     """All peers of a leader. Each one is sent the log; only those with voting rights count for commit."""
 
     def __init__(self, peers: Collection[str], voting_rights: VotingRights) -> None:
-        """Begin without any knowledge of the peers' logs."""
         self._voting_rights = voting_rights
         self._progress = {peer: Progress() for peer in peers}
         self._linked: set[str] = set()
@@ -139,12 +136,12 @@ class Followers:
         return self._progress[peer]
 
     def lead(self, last_index: int) -> None:
-        """Begin a leadership over a log that ends at an index."""
+        """Reset every follower's progress on becoming leader."""
         for progress in self._progress.values():
             progress.lead(last_index)
 
     def link_up(self, peer: str, disk_id: str, last_index: int) -> None:
-        """Note a peer's new link; if another disk than before is behind it, that disk has acknowledged nothing."""
+        """Register a connected peer, and reset its progress if its disk has changed."""
         progress = self._progress[peer]
         self._linked.add(peer)
         if self._voting_rights.link_up(peer, disk_id):
@@ -152,13 +149,12 @@ class Followers:
         progress.linked(last_index)
 
     def link_down(self, peer: str) -> None:
-        """Note that a peer's link ended."""
         self._linked.discard(peer)
         self._progress[peer].unlinked()
 
     @property
     def linked(self) -> dict[str, tuple[int, int]]:
-        """Of each linked peer, up to where its log equals the leader's, and the entry to send next."""
+        """The match index and next index of each connected peer."""
         linked = ((peer, self._progress[peer]) for peer in sorted(self._linked))
         return {peer: (progress.matched, progress.next_index) for peer, progress in linked}
 
@@ -168,7 +164,7 @@ class Followers:
         return frozenset(filter(self.counts, self._linked))
 
     def answered(self, peer: str, answer: Matched | Conflict | Alive) -> bool:
-        """Take an answer to this leadership; return whether it counts as a sign of life."""
+        """Update a follower's progress from a current-term response; return whether it counts for liveness."""
         progress = self._progress[peer]
         match answer:
             case Matched(index=index):
@@ -184,5 +180,5 @@ class Followers:
         return self._voting_rights.counts(peer)
 
     def counted(self) -> Mapping[str, int]:
-        """Return up to where each peer's log counts for commit; 0 = not at all."""
+        """Return each peer's match index for commit purposes; 0 if it does not count."""
         return {peer: each.counted if self.counts(peer) else 0 for peer, each in self._progress.items()}

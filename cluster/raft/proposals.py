@@ -1,7 +1,4 @@
-"""Proposals, from their callers into the log and back: each gets exactly one outcome, in the order of the log.
-
-The leader applies a queued proposal on trial before it appends it (`append_queued`).
-"""
+"""Tracks proposals from the queue to their result. Each gets exactly one outcome, in log order."""
 
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -17,8 +14,7 @@ from fencepost.cluster.storage.raft_db import LogStore
 MAX_PROPOSALS: Final = 1024  # queued and pending together
 MAX_PROPOSAL_BYTES: Final = 32 << 20
 MAX_BYTES_PER_TICK: Final = MAX_BATCH_BYTES // 2
-"""Appended in one tick, unless one command is larger. A batch of this size fits into one message, so a follower takes all of
-it or nothing."""
+"""Limit per tick, unless one command is larger. Such a batch fits in one message, so followers get it atomically."""
 _NEVER: Final = float("inf")
 
 Outcome = Applied | NotApplied | OutcomeUnknown
@@ -27,12 +23,11 @@ Answer = Callable[[Outcome], None]
 
 @dataclass(slots=True)
 class Proposal:
-    """One future entry of the log and its callers (several barriers share one no-op).
+    """A future log entry and its callers. Several barriers can share one no-op.
 
     Attributes:
-        command: as it stands in the log, its kind first.
-        answers: called once each.
-        expires_mono_s: the callers' deadline, on the host's monotonic clock.
+        command: includes the type byte.
+        answers: callbacks, each called once.
     """
 
     command: bytes
@@ -71,16 +66,15 @@ class Proposals:
         """Queue a command for the next tick.
 
         Args:
-            command: its content, as `kind` has it.
-            answer: called once, unless this raises.
-            expires_mono_s: the caller's deadline; at that instant it is answered with what is known.
-            kind: its first byte in the log.
+            answer: called exactly once with the outcome, unless this raises.
+            expires_mono_s: the caller's deadline; see `expire`.
+            kind: the entry's type byte.
 
         Raises:
-            NotApplied: the command is too large, or the queue is full; `answer` is not called then.
+            NotApplied: the command is too large or the queue is full.
         """
         if len(command) > MAX_COMMAND_BYTES:
-            raise NotApplied(Why.TOO_LARGE, f"{len(command)} bytes; at most {MAX_COMMAND_BYTES} fit")
+            raise NotApplied(Why.TOO_LARGE, f"{len(command)} bytes; the limit is {MAX_COMMAND_BYTES}")
         self._refuse_overflow(len(command))
         self._bytes += len(kind) + len(command)
         self._queued.append(Proposal(kind + command, [answer], expires_mono_s))
@@ -101,7 +95,7 @@ class Proposals:
 
     @property
     def configuring(self) -> bool:
-        """Whether an entry that names another disk waits to be appended."""
+        """Whether a disk replacement is queued."""
         return any(proposal.command[:1] == CONFIGURE for proposal in self._queued)
 
     def offer_raise(self, version: int) -> None:
@@ -110,7 +104,7 @@ class Proposals:
         self._queued.append(Proposal(raise_to(version)))
 
     def offer_comparison(self) -> None:
-        """Queue an entry that has every voter read what its tables hold on disk; it has no caller."""
+        """Queue an entry that makes every voter hash its on-disk tables; it has no caller."""
         self._bytes += len(COMPARE)
         self._queued.append(Proposal(COMPARE))
 
@@ -123,7 +117,7 @@ class Proposals:
             return
         for _, proposal in self._pending.values():
             if proposal.expires_mono_s <= now_mono_s:
-                self._settled.append((replace(proposal), lambda: OutcomeUnknown("its deadline passed; it is pending")))
+                self._settled.append((replace(proposal), lambda: OutcomeUnknown("timed out with the command pending")))
                 proposal.answers, proposal.expires_mono_s = [], _NEVER
         waiting, self._queued = self._queued, deque()
         for proposal in waiting:
@@ -143,11 +137,11 @@ class Proposals:
                 self._queued_barrier = None
             taken += len(proposal.command)
             yield proposal
-            if proposal.command == COMPARE:  # the tables are read as of this entry, with nothing behind it on trial
+            if proposal.command == COMPARE:  # the scan needs the state at exactly this entry
                 return
 
     def appended(self, proposal: Proposal, index: int, term: int) -> None:
-        """Note a proposal as pending: its entry answers it when applied, or the end of leadership does."""
+        """Mark a proposal as pending until its entry is applied or leadership is lost."""
         self._pending[index] = (term, proposal)
 
     def failed(self, proposal: Proposal, fault: str) -> None:
@@ -155,10 +149,10 @@ class Proposals:
         self._settle(proposal, lambda: NotApplied(Why.FAILED_TRIAL, fault))
 
     def applied(self, entry: Entry, result: object) -> None:
-        """Note an applied entry; `settle` tells its callers once the tick is committed.
+        """Record an entry's result, for `settle` to deliver once the tick has committed.
 
         Raises:
-            FailStop: another term's entry stands where a pending proposal was appended.
+            FailStop: an entry of another term replaced a pending proposal.
         """
         pending = self._pending.pop(entry.index, None)
         if pending is None:
@@ -183,14 +177,14 @@ class Proposals:
         self._queued_barrier = None
 
     def abandon(self) -> None:
-        """Answer every pending or settled proposal as unknown, after a tick that was cut short before its commit."""
+        """Make all pending and undelivered outcomes unknown, after a tick was interrupted before its commit."""
         for _, proposal in self._pending.values():
             self._settle(proposal, OutcomeUnknown)
         self._pending.clear()
         self._settled = [(proposal, OutcomeUnknown) for proposal, _ in self._settled]
 
     def settle(self) -> None:
-        """Call the answers that are due, in order. An answer may offer a new proposal."""
+        """Deliver the recorded outcomes in order. A callback may queue a new proposal."""
         settled, self._settled = self._settled, []
         for proposal, outcome in settled:
             for answer in proposal.answers:
@@ -203,14 +197,14 @@ class Proposals:
     def _refuse_overflow(self, size: int) -> None:
         waiting = len(self._queued) + len(self._pending)
         if waiting >= MAX_PROPOSALS or self._bytes + size > MAX_PROPOSAL_BYTES:
-            raise NotApplied(Why.QUEUE_FULL, f"{waiting} proposals of {self._bytes} bytes wait already")
+            raise NotApplied(Why.QUEUE_FULL, f"{waiting} proposals ({self._bytes} bytes) are already waiting")
 
 
 def append_queued(proposals: Proposals, log: LogStore, checkpoint: CheckpointStore, term: int) -> None:
-    """Append the queued proposals that pass their trial, up to one batch; refuse those that fail it.
+    """Append up to one batch of queued proposals, rejecting those that fail their trial.
 
-    One batch is in the log at a time, since the trial of the next one needs its state. Proposals that come meanwhile make
-    a larger batch. A no-op needs no trial, so it goes at once if no proposal is queued before it.
+    Only one batch is in flight, because the next trial needs its state; later proposals form the next batch. A barrier
+    needs no trial, so it is appended immediately if it is alone in the queue.
     """
 
     def append(proposal: Proposal) -> None:

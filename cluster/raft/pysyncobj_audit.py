@@ -1,7 +1,7 @@
-"""Proof that the installed PySyncObj is the one that was audited: its version, files and private names.
+"""Verifies that the installed PySyncObj is the audited one, by version, file hashes and private names.
 
-`cluster/raft/pysyncobj_translator.py` reads and replaces private names of the library. A release that renames or moves
-one of them would switch a guard off without a word, so a voter refuses to start on any other file than these.
+`cluster/raft/pysyncobj_translator.py` overrides private names. A release that renamed one would silently disable a
+guard, so a voter refuses to start if any file differs.
 """
 
 import hashlib
@@ -42,7 +42,7 @@ FILES: Final[Mapping[str, str]] = MappingProxyType(
     }
 )
 
-REPLACED: Final = frozenset(  # methods of SyncObj that the library calls and we answer
+REPLACED: Final = frozenset(  # methods of SyncObj that we override
     {
         "_SyncObj__applyLogEntries",
         "_SyncObj__onBecomeLeader",
@@ -62,7 +62,7 @@ CALLED: Final = frozenset(  # methods of SyncObj that we call
         "_SyncObj__setState",
     }
 )
-FIELDS: Final = frozenset(  # what SyncObj.__init__ sets and we read or set
+FIELDS: Final = frozenset(  # attributes of SyncObj that we read or set
     {
         "_SyncObj__lastResponseTime",
         "_SyncObj__newAppendEntriesTime",
@@ -80,11 +80,7 @@ BORROWED: Final = frozenset({"createJournal", "createPoller", "monotonicTime", "
 
 
 def check_library() -> None:
-    """Compare the installed library with the audited one.
-
-    Raises:
-        Unfit: a file or name differs; the line says which.
-    """
+    """Raise `Unfit` if the installed PySyncObj differs from the audited one."""
     folder = Path(pysyncobj.__file__).parent
     faults = [
         *([] if metadata.version("pysyncobj") == VERSION else [f"its version is {metadata.version('pysyncobj')}"]),

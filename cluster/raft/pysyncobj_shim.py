@@ -1,6 +1,6 @@
-"""What PySyncObj runs on: our clock, randomness, log and transport, without sockets, poller or thread of its own.
+"""Adapts our clock, randomness, log and transport for PySyncObj, and disables its sockets, poller and thread.
 
-This file uses the library's public names only; `cluster/raft/pysyncobj_translator.py` has the private ones.
+This file uses only public names; `cluster/raft/pysyncobj_translator.py` uses the private ones.
 """
 
 from collections.abc import Callable, Iterator
@@ -30,11 +30,9 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
     """The log as PySyncObj's journal. The library may read it, append its no-op, and set term, vote and commit index."""
 
     def __init__(self, log: LogStore) -> None:
-        """Adapt a log."""
         self._log: Final = log
 
     def add(self, command: bytes, idx: int, term: int) -> None:
-        """Append one entry."""
         self._log.append(command, idx, term)
 
     def __getitem__(self, item: int | slice) -> JournalEntry | list[JournalEntry]:
@@ -45,35 +43,30 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
         return len(self._log.entries)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803 - the library's names
-        """Set term and vote."""
         self._log.set_term(term, votedForNodeId)
 
     def getCurrentTerm(self) -> int:  # noqa: N802 - the library's name
-        """Return the term."""
         return self._log.term
 
     def getVotedForNodeId(self) -> str | None:  # noqa: N802 - the library's name
-        """Return the vote in the term."""
         return self._log.voted_for
 
     def setRaftCommitIndex(self, raftCommitIndex: int) -> None:  # noqa: N802, N803 - the library's names
-        """Set the commit index."""
         self._log.set_commit(raftCommitIndex)
 
     def getRaftCommitIndex(self) -> int:  # noqa: N802 - the library's name
-        """Return the commit index."""
         return self._log.commit_index
 
     def clear(self) -> NoReturn:
-        """Refuse: the library never drops entries."""
+        """Fail: the library must never drop entries."""
         raise FailStop("the library tried to clear the log")
 
     def deleteEntriesFrom(self, entryFrom: int) -> NoReturn:  # noqa: N802, N803 - the library's names
-        """Refuse: only our own append handler truncates."""
+        """Fail: only our append handler may truncate."""
         raise FailStop(f"the library tried to truncate the log at {entryFrom}")
 
     def deleteEntriesTo(self, entryTo: int) -> NoReturn:  # noqa: N802, N803 - the library's names
-        """Refuse: only `cluster/raft/maintenance.py` compacts, and only what checkpoint.db holds on disk."""
+        """Fail: only `cluster/raft/maintenance.py` may compact, and only entries durable in checkpoint.db."""
         raise FailStop(f"the library tried to compact the log to {entryTo}")
 
     def _destroy(self) -> None:
@@ -114,11 +107,7 @@ class TransportAdapter(Transport):  # type: ignore[misc]  # the library carries 
         self.by_leader_transfer = False
 
     def send(self, node: PeerNode, message: dict[str, Any]) -> bool:
-        """Post a candidate's request.
-
-        Raises:
-            FailStop: it is any other message: a guard is missing.
-        """
+        """Queue a vote request. Any other message means that a guard is missing, and raises `FailStop`."""
         if message["type"] != "request_vote":
             raise FailStop(f"the library tried to send {message['type']}")
         request = RequestVote(message["last_log_index"], message["last_log_term"], self.by_leader_transfer)
@@ -135,14 +124,13 @@ class NoPoller:
 
 @contextmanager
 def borrowed(clock: Clock, randomness: Randomness, journal: JournalAdapter | None = None) -> Iterator[None]:
-    """Lend a clock and randomness to the library, which reads both from globals of its module.
+    """Temporarily replace PySyncObj's module-level clock, randomness, journal factory and poller.
 
-    Every call into the library happens inside, so that several voters in one process never share a clock.
+    Wrap every library call in this, so that voters in one process never share a clock.
 
     Args:
-        clock: replaces the library's own, CLOCK_MONOTONIC_RAW, which cannot be compared with ours.
-        randomness: draws election timeouts.
-        journal: the log, which the library opens while it is constructed.
+        clock: replaces CLOCK_MONOTONIC_RAW, which is not comparable with our clock.
+        journal: needed only while the library object is constructed.
     """
     kept = (syncobj.monotonicTime, syncobj.random, syncobj.createJournal, syncobj.createPoller)
     syncobj.monotonicTime, syncobj.random = clock.mono_s, randomness
@@ -154,7 +142,7 @@ def borrowed(clock: Clock, randomness: Randomness, journal: JournalAdapter | Non
 
 
 def quorum_timeout_s(timing: Timing) -> float:
-    """Return how long a leader stays leader while no majority answers it, seconds."""
+    """Return how long a leader waits for responses from a majority before it steps down."""
     return 2 * timing.raft_max_s - timing.raft_min_s / 2
 
 

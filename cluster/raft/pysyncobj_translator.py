@@ -1,8 +1,7 @@
-"""PySyncObj in Raft's words: the only file that speaks the library's private names.
+"""Maps PySyncObj's private names to Raft terms. No other file uses them.
 
-`RaftCore` shows each private field under its name in Raft, and turns each method that the library calls on itself into
-a step that `cluster/raft/voter.py` takes. `cluster/raft/pysyncobj_audit.py` lists the names, and refuses a library that
-lacks one of them.
+`RaftCore` exposes the private fields and turns the library's internal calls into hooks for `cluster/raft/voter.py`.
+`cluster/raft/pysyncobj_audit.py` checks that all the names exist.
 """
 
 # ruff: noqa: N802, N803, SLF001 - the library's own names are read, called and replaced here
@@ -37,18 +36,13 @@ class Field(Generic[T]):
 
 
 class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no types
-    """What the library keeps and decides: candidacy, the count for commit, a leader's no-op and its step-down.
+    """The parts of Raft left to PySyncObj: candidacy, commit counting, the leader's no-op and step-down.
 
     Attributes:
-        term: the current term; on disk once the log is synced.
-        voted_for: who has this voter's vote in that term.
-        leader_node: who leads, as far as this voter has heard.
-        commit_index: up to where the log is committed, as far as this voter knows.
-        applied_index: up to where it is applied here.
-        election_deadline_s: when this voter becomes a candidate, unless it leads.
-        heartbeat_due_s: when a leader sends to its followers again, whatever else happens.
-        answered_s: when each follower last answered this leader.
-        match_index: up to where each follower's log counts for commit.
+        term: durable once the log is synced.
+        leader_node: the last known leader.
+        answered_s: the time of each follower's last response.
+        match_index: each follower's match index for commit purposes.
     """
 
     term = Field[int]("_SyncObj__raftCurrentTerm")
@@ -62,10 +56,10 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
     match_index = Field[dict[PeerNode, int]]("_SyncObj__raftMatchIndex")
 
     _SyncObj__raftState: int
-    _SyncObj__newAppendEntriesTime = 0.0  # the library looks at every attribute before it sets this one
+    _SyncObj__newAppendEntriesTime = 0.0  # the library inspects every attribute before it sets this one
 
     def __init__(self, own: PeerNode, peers: Sequence[PeerNode], timing: Timing, post: Post) -> None:
-        """Continue from the log that `pysyncobj_shim.borrowed` has lent."""
+        """Call this inside `pysyncobj_shim.borrowed`, which supplies the log."""
         self._transport = TransportAdapter(post)
         super().__init__(own, peers, conf=library_settings(timing), nodeClass=PeerNode, transport=self._transport)
 
@@ -74,7 +68,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         """One of "leader", "follower" and "candidate"."""
         return ROLES[self._SyncObj__raftState]
 
-    # ---- what a voter has the library do
+    # ---- calls into the library
 
     def _set_term(self, term: int, voted_for: str | None) -> None:
         self._SyncObj__setCurrentTerm(term, voted_for)
@@ -95,15 +89,15 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
     def _link_down(self, peer: PeerNode) -> None:
         SyncObj._SyncObj__onNodeDisconnected(self, peer)
 
-    # ---- what the library has a voter do, in the order of its tick
+    # ---- hooks called by the library, in tick order
 
     @abstractmethod
     def _leadership_ended(self) -> None:
-        """Act on the end of this voter's leadership."""
+        """Clean up after stepping down."""
 
     @abstractmethod
     def _apply_committed(self) -> None:
-        """Apply what is committed."""
+        """Apply the committed entries that are due."""
 
     @abstractmethod
     def _send_entries(self) -> None:
@@ -111,7 +105,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
 
     @abstractmethod
     def _append_proposals(self) -> None:
-        """Append what callers have proposed."""
+        """Append the queued proposals."""
 
     def _SyncObj__setState(self, newState: int) -> None:
         led = self.role == "leader"
@@ -133,4 +127,4 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         self._append_proposals()
 
     def _SyncObj__tryLogCompaction(self) -> None:
-        """Hazards L1, L2: no compaction and no snapshot of the library's ever runs."""
+        """Disable the library's compaction and snapshots (hazards L1, L2)."""

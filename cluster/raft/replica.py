@@ -1,6 +1,6 @@
-"""One voter as a step machine: events queue, and `tick()` decides, stores, and only then sends.
+"""One voter as a step machine: events are queued, and `tick()` decides, persists, then sends.
 
-It has no asyncio, thread or timer, so a simulator drives it on virtual time exactly as `cluster/node.py` drives it.
+It uses no asyncio, threads or timers, so the simulator can drive it exactly as `cluster/node.py` does.
 """
 
 import math
@@ -55,12 +55,11 @@ T = TypeVar("T")
 
 
 class Replica:
-    """One voter between its links, its two stores and its callers.
+    """Connects a voter's Raft logic to its links, stores and callers.
 
     Attributes:
-        identity: of its disk.
-        urgent: whether an event needs a tick at once.
-        refused_frames: frames dropped as malformed or of another session, since the start.
+        urgent: an event needs an immediate tick.
+        refused_frames: frames dropped since startup because they were malformed or from another session.
     """
 
     def __init__(
@@ -77,10 +76,10 @@ class Replica:
         free_bytes: FreeBytes = boundless,
         tzdata: str = "",
     ) -> None:
-        """Continue from the stores, which `close()` closes; the caller ends the executor after that.
+        """Take ownership of the stores. The caller shuts down the executor after `close()`.
 
         Raises:
-            Unfit: the checkpoint does not belong to the log; both are unchanged.
+            Unfit: the checkpoint does not match the log; both are unchanged.
         """
         settle_pair(log, checkpoint, alone=len(identity.members) == 1)
         self.identity: Final = identity
@@ -125,11 +124,11 @@ class Replica:
     # ---- events, which queue for the next tick
 
     def connected(self, link: Link) -> None:
-        """Take a link whose two ends have accepted each other's hello; it replaces an older link of the same peer."""
+        """Register a link after its handshake, replacing any older link to the same peer."""
         self._put(lambda: self._take_link(link))
 
     def received(self, link: Link, frame: bytes) -> None:
-        """Take a frame of a link; a malformed one, or one of another session, changes nothing."""
+        """Queue an incoming frame, or drop it if it is malformed or from another session."""
         try:
             read = decode_frame_of(link.session, frame)
         except Malformed:
@@ -140,15 +139,15 @@ class Replica:
         self.urgent = self.urgent or self._is_urgent(link.peer, read)
 
     def disconnected(self, link: Link) -> None:
-        """Note that a link ended."""
+        """Report that a link has closed."""
         self._put(lambda: self._drop_link(link))
 
     def refused(self, peer: str) -> None:
-        """Note that a peer's address refused a fresh connection, so that no process listens there."""
-        self._put(lambda: None if peer in self._peers.links else self._voter.refused(peer))  # else it is back already
+        """Report that a peer refused a new TCP connection, which suggests that its process is dead."""
+        self._put(lambda: None if peer in self._peers.links else self._voter.refused(peer))  # unless it reconnected
 
     def distrust(self, why: str) -> None:
-        """Note that this voter's tables hold what nobody committed (`cluster/raft/trust.py`); `why` is for a person."""
+        """Mark this voter's tables as corrupt (`cluster/raft/trust.py`). Operators see `why`."""
         self._put(lambda: self._trust.lose(why))
 
     def resign(self) -> None:
@@ -166,11 +165,10 @@ class Replica:
     # ---- proposals
 
     def propose(self, command: bytes, answer: Answer, within_s: float = math.inf, version: int = 1) -> None:
-        """Queue a command; a later tick, or `close()`, calls `answer` exactly once.
+        """Queue a command. A later tick or `close()` calls `answer` exactly once with the outcome.
 
         Args:
-            answer: gets the outcome.
-            within_s: the caller's deadline; the first tick after it answers with what is known then.
+            within_s: timeout, enforced by the first tick after it.
             version: the cluster version that the command needs.
 
         Raises:
@@ -194,10 +192,10 @@ class Replica:
         self.urgent = True
 
     def replace(self, name: str, disk_id: str, answer: Answer, within_s: float = math.inf) -> None:
-        """Queue the entry that names another disk for a voter; `answer` is called as in `propose`.
+        """Queue a disk replacement; `answer` is called as in `propose`.
 
         Raises:
-            NotApplied: as `propose`, or the disk cannot be replaced now.
+            NotApplied: as for `propose`, or the disk cannot be replaced now.
         """
         self._refuse_unless_leading()
         change = change_to(name, disk_id, self.leader_view(queued=self._proposals.configuring))
@@ -210,35 +208,35 @@ class Replica:
         if self._disk_space.full:
             raise NotApplied(Why.STORE_FULL, str(self._disk_space.trouble))
         if self._voter.role != "leader":
-            raise NotApplied(Why.NOT_LEADER, f"{self._voter.leader or 'no voter'} leads as far as this voter knows")
+            raise NotApplied(Why.NOT_LEADER, f"the leader is {self._voter.leader or 'unknown'}")
 
     # ---- the tick
 
     @property
     def due_mono_s(self) -> float:
-        """When the next tick is due, on the host's monotonic clock; in the past = at once."""
+        """When the next tick is due; a past time means immediately."""
         unfinished = self._voter.unfinished and not self._disk_space.full
         return float("-inf") if self.urgent or self._proposals.queued or unfinished else self._rest.until_mono_s
 
     def tick(self) -> None:
-        """Take one whole step, flush included; raises as `step`."""
+        """Run `step` to completion, flushing inline."""
         for flush in self.step():
             flush()
 
     def step(self) -> Iterator[Callable[[], None]]:
-        """Take one step; a message that claims durability leaves only after the commit that makes it true.
+        """Run one tick. Messages that imply durability are sent only after the sync.
 
-        Yields at most once: a flush, which the caller runs, in any thread, before it goes on. Meanwhile events and
-        proposals only queue.
+        Yields at most one flush, which the caller must run, in any thread, before resuming. Meanwhile events and
+        proposals are only queued.
 
         Raises:
-            FailStop: storage failed, an invariant is broken, or an earlier tick was cut short. No message has claimed what
-                is not on disk; the process must end.
+            FailStop: storage failed, an invariant is broken, or an earlier tick was interrupted. No message has
+                reported unsynced state; the process must exit.
         """
         if self._broken is not None:
             raise self._broken
         if self._cut_short or self._closed:
-            raise FailStop("an earlier tick was cut short" if self._cut_short else "the voter is closed")
+            raise FailStop("an earlier tick was interrupted" if self._cut_short else "the voter is closed")
         self._cut_short, self.urgent, began_s = True, False, self._clock.mono_s()
         with must_succeed("tick"):
             self._disk_space.look()
@@ -253,14 +251,14 @@ class Replica:
                 self._outbox.release_early(self._checkpoint.applied_index)
             full = self._disk_space.full
             assert not (full and self._log.claims_unsynced), "a full voter has changed its term or vote"
-            if not full and self._log.write():  # all that a full one may have to write is a doubt, and that waits
+            if not full and self._log.write():  # on a full disk only a doubt can be pending, and it can wait
                 self._flushing = True
                 yield self._log.flush
                 self._flushing = False
                 self._log.flushed()
             self._maintenance.after_commit()
             if self._checkpoint.pausing:
-                self._checkpoint.at_rest()  # the pause ends with the first tick that leaves nothing on trial
+                self._checkpoint.at_rest()  # clears the pause once no trial is open
             self._outbox.release(self._checkpoint.applied_index)
         self._cut_short = False
         self._rest.begin(began_s, self._instants())
@@ -268,17 +266,16 @@ class Replica:
             self._proposals.settle()
 
     def _instants(self) -> tuple[float, ...]:
-        """Return when time alone gives a tick work.
+        """Return the deadlines at which a tick is needed even without an event.
 
-        Work that may be late by the longest rest names no instant: what a thread has finished, a look at the free disk
-        space, the periodic `VoterStatus`.
+        Background results, disk space checks and the periodic `VoterStatus` have none; the fallback tick covers them.
         """
         return self._proposals.due_mono_s, *(() if self._disk_space.full else self._voter.instants())
 
     def _act(self) -> None:
-        """Let the voter act on time and proposals; on a full disk it steps down and begins no write."""
+        """Tick the voter or, on a full disk, step down and reject proposals without writing."""
         if self._disk_space.full:
-            self._voter.resign()  # and no tick: the first one with room again finds a stall
+            self._voter.resign()  # and skip its tick; the first one after recovery sees a stall
             self._proposals.refuse(Why.STORE_FULL)
         else:
             if self._trust.steps_back:
@@ -288,7 +285,7 @@ class Replica:
             self._voter.tick(may_stand=may_stand, able=self._peers.heirs, rest_s=self._rest.length_s)
 
     def _take_link(self, link: Link) -> None:
-        stranger = None if self._peers.knows(link) else f"{link.peer} is no member of this cluster"
+        stranger = None if self._peers.knows(link) else f"{link.peer} is not a member of this cluster"
         if (why := stranger or self._voting_rights.refusal(link.peer, link.disk_id)) is not None:
             link.close(why)
             return
@@ -307,16 +304,13 @@ class Replica:
         self._maintenance.link_down(link.peer)
 
     def _is_urgent(self, peer: str, frame: Frame) -> bool:
-        """Whether a frame needs a tick at once.
-
-        It does not if a follower that counts acknowledges the whole log again: that answers a heartbeat.
-        """
+        """Whether a frame needs an immediate tick. Only a caught-up voter's heartbeat acknowledgement does not."""
         whole, followers = self._log.last_index, self._voter.followers
         answers = (self._voter.role, self._voter.term, Matched(whole)) == ("leader", frame.term, frame.message)
         return not answers or followers.linked.get(peer) != (whole, whole + 1) or not followers.counts(peer)
 
     def _take_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
-        """Take one frame, unless a newer link has replaced the one that it came over."""
+        """Dispatch a frame unless its link was superseded. An impossible frame closes the link."""
         if not self._peers.current(link):
             return
         if (why := implausible(frame, self._voter.term, self._voter.role, self._log.last_index)) is not None:
@@ -336,7 +330,7 @@ class Replica:
             self._maintenance.take(link.peer, frame)
 
     def _decline(self, peer: str, frame: Frame) -> None:
-        """Take a frame on a full disk: follow the leader in name only, and append, adopt, vote and acknowledge nothing."""
+        """On a full disk, track the leader and respond to its appends with `Full`; ignore all other frames."""
         if isinstance(frame.message, Append) and frame.term >= self._voter.term:
             self._voter.note_leader(peer)
             self._outbox.post(peer, self._voter.term, Full())
@@ -365,24 +359,24 @@ class Replica:
 
     @property
     def trouble(self) -> str | None:
-        """Why this voter is not ready, in words for a person; None while it can do its part."""
+        """Why this voter is not ready, for operators; None if it is healthy."""
         return self._disk_space.trouble or self._log.trouble or self._trust.trouble or self._voting_rights.trouble
 
     def catch_up(self) -> int:
-        """Have the next ticks apply everything that is committed now, for a reader; return up to where that is."""
+        """Ask the next ticks to apply all committed entries for a reader; return the index to wait for."""
         self._checkpoint.at_rest()
         return self._voter.applying.catch_up()
 
     def lacks(self, index: int) -> bool:
-        """Whether the tables cannot be read yet up to an index that `catch_up` returned, and later ticks will change that."""
+        """Whether a read at the index from `catch_up` must wait for further ticks."""
         waits = self._checkpoint.applied_index < index or self._checkpoint.tried > 0
         return waits and not (self._closed or self._disk_space.full)
 
     def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query on the committed state, in one snapshot; a follower's tables may be behind its log.
+        """Run a query on a consistent view of the committed state. A follower's tables may lag its log.
 
         Raises:
-            NotApplied: the voter is closed, or its disk has failed: then the next tick tells, and nothing more is written.
+            NotApplied: the voter is closed or its disk failed. After a failure, the next tick raises without writing.
         """
         if self._closed or self._broken is not None:
             raise NotApplied(Why.CLOSED, "the voter is closed")
@@ -395,7 +389,7 @@ class Replica:
             raise NotApplied(Why.CLOSED, str(broken)) from broken
 
     def copy(self) -> Future[OpenCopy]:
-        """Begin a copy of what `read` has just read, before anything else happens; raises as `Maintenance.copy`."""
+        """Start a backup copy. Call it directly after `read`; it raises like `Maintenance.copy`."""
         return self._maintenance.copy()
 
     def close(self) -> None:
@@ -410,7 +404,7 @@ class Replica:
             self._proposals.abandon()
         else:
             self._proposals.leadership_lost()
-            with suppress(FailStop):  # what is not committed now, the next start applies again
+            with suppress(FailStop):  # the next startup replays unsaved entries
                 self._checkpoint.take_back()
                 if not self._disk_space.full:
                     self._checkpoint.commit()
@@ -419,7 +413,7 @@ class Replica:
         self._checkpoint.close()
         self._log.close()
 
-    # ---- what it reports
+    # ---- status
 
     @property
     def leadership(self) -> Leadership:
@@ -433,7 +427,6 @@ class Replica:
 
     @property
     def cluster_version(self) -> int:
-        """The version that every voter can apply commands of."""
         return self._checkpoint.cluster_version
 
     @property
@@ -442,7 +435,7 @@ class Replica:
         return self._checkpoint.configuration
 
     def hello(self, nonce: bytes, life: str = "") -> bytes:
-        """Return the first frame for a new link, which claims only what is on disk; both arguments as in `Hello`."""
+        """Encode the `Hello` for a new link, using only durable state."""
         return encode_hello(
             Hello(
                 version=PROTOCOL_VERSION,
@@ -458,19 +451,19 @@ class Replica:
         )
 
     def objection(self, hello: Hello) -> str | None:
-        """Return why this voter refuses a link with the sender of a hello, in words for both logs; None if it accepts.
+        """Return why the sender of a hello is rejected, for both voters' logs, or None.
 
-        A disk that is not accepted may link and follow, but never replaces the link of the accepted disk.
+        An unassigned disk may connect and replicate, but never displaces the assigned disk's link.
         """
         why = check_hello(self.identity, hello) or self._voting_rights.refusal(hello.name, hello.disk_id)
         links = self._peers.links
         linked_disk = links[hello.name].disk_id if hello.name in links else hello.disk_id
         if why is None and linked_disk != hello.disk_id and self._voting_rights.named(hello.name):
-            why = f"{hello.name} is linked from disk {linked_disk}, which speaks for it; stop one of the two"
+            why = f"{hello.name} is already connected from its assigned disk {linked_disk}; stop one of the two"
         return why
 
     def leader_view(self, *, queued: bool) -> LeaderView:
-        """Return what this leader knows when it decides on replacing a disk; `queued` = another replacement is queued."""
+        """Return the state needed to validate a disk replacement. `queued` means that another one is waiting."""
         return LeaderView(
             own=self.identity.name,
             members=self.identity.members,
@@ -482,11 +475,10 @@ class Replica:
         )
 
     def clocks(self) -> tuple[PeerClock, ...]:
-        """Return each peer's wall clock, as its newest frame told it."""
+        """Return each peer's wall clock from its latest frame."""
         return self._peers.clocks()
 
     def status(self) -> Status:
-        """Return this voter's own view."""
         return status_of(
             self.identity,
             self._log,

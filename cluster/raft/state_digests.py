@@ -1,7 +1,7 @@
-"""Compares the voters' state: digests at the same index must be equal, and the odd one out stops.
+"""Compares state digests between voters to detect divergence.
 
-The same program gives the same digest for the same log. If a digest differs, a disk, memory or program is broken, and any
-answer of that voter may be wrong. A majority never stops: its state is what the cluster has decided.
+The same log must produce the same digest. A difference means a faulty disk, memory or program, so any response from
+that voter may be wrong. The majority never stops, because its state is the cluster's.
 """
 
 from collections import Counter
@@ -11,29 +11,24 @@ from typing import Final
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.storage.checkpoint_db import DIGESTS_KEPT, IndexedDigest
 
-MAX_INDICES: Final = 4 * DIGESTS_KEPT  # remembered to compare, newest first
-CONTENTS_KEPT: Final = 2  # readings of the tables on disk
+MAX_INDICES: Final = 4 * DIGESTS_KEPT  # the latest indices kept for comparison
+CONTENTS_KEPT: Final = 2  # the latest table scans kept for comparison
 
 
 class DigestComparison:
-    """The digests that each voter has sent, by index.
+    """Compares the voters' running digests by index.
 
     Attributes:
-        dispute: a difference without a majority on either side yet, in words for a person, or None.
+        dispute: describes a difference that no majority has resolved yet.
     """
 
     def __init__(self, name: str, members: Iterable[str]) -> None:
-        """Begin without digests; `name` is this voter."""
         self._name, self._members = name, frozenset(members)
         self._digests: dict[int, dict[str, bytes]] = {}
         self.dispute: str | None = None
 
     def compare(self, voter: str, digests: Iterable[IndexedDigest], leader: str | None) -> None:
-        """Take the digests of one voter, which may be this one, and compare them with the others.
-
-        Raises:
-            FailStop: this voter is the odd one out.
-        """
+        """Record a voter's digests, possibly our own, and raise `FailStop` if this voter has diverged."""
         for index, digest in digests:
             self._digests.setdefault(index, {})[voter] = digest
         for index in sorted(self._digests)[:-MAX_INDICES]:
@@ -41,7 +36,7 @@ class DigestComparison:
         self._compare(leader)
 
     def forget(self, voter: str) -> None:
-        """Drop a voter's digests when its link ends: it may come back with its state made anew."""
+        """Drop a voter's digests, because it may have rebuilt its state."""
         for digests in self._digests.values():
             digests.pop(voter, None)
 
@@ -54,8 +49,8 @@ class DigestComparison:
             others = _others(digests, self._name)
             if is_odd(digests, self._name, voters=len(self._members), leader=leader):
                 raise FailStop(
-                    f"this voter's state differs from that of {others} at entry {index}, and it is the odd one out;"
-                    " move checkpoint.db away to have it made again from a whole log, or replace this voter's disk"
+                    f"this voter has diverged: its state differs from that of {others} at entry {index};"
+                    " move checkpoint.db away to rebuild it from a complete log, or replace this voter's disk"
                 )
             if not _has_majority(digests, self._name, len(self._members)):
                 self.dispute = (
@@ -65,17 +60,16 @@ class DigestComparison:
 
 
 class ContentsComparison:
-    """What the tables of each voter held on disk at the newest entries that asked for it.
+    """Compares digests of the voters' on-disk rows at recent comparison entries.
 
-    The running digest is of what was applied, so it does not see bytes that change later. Here a difference stops nobody.
-    A majority of all voters says what is right. Without one nobody can know, and a person has to.
+    This detects corruption after apply, which the running digest cannot. A difference stops no process. A majority of
+    all voters determines the correct state; without one, an operator must.
 
     Attributes:
-        dispute: a difference without a majority on either side, in words for a person, or None.
+        dispute: describes a difference without a majority.
     """
 
     def __init__(self, name: str, members: Iterable[str]) -> None:
-        """Begin without digests; `name` is this voter."""
         self._name, self._members = name, frozenset(members)
         self._digests: dict[int, dict[str, bytes]] = {}
         self.dispute: str | None = None
@@ -87,7 +81,7 @@ class ContentsComparison:
         )
 
     def compare(self, voter: str, digests: Iterable[IndexedDigest]) -> str | None:
-        """Take the digests of one voter, which may be this one; return what shows that this one's tables are wrong, or None."""
+        """Record a voter's digests, possibly our own; return evidence that our tables are wrong, or None."""
         for index, digest in digests:
             self._digests.setdefault(index, {})[voter] = digest
         for index in sorted(self._digests)[:-CONTENTS_KEPT]:
@@ -100,14 +94,14 @@ class ContentsComparison:
             if count <= len(self._members) // 2:
                 self.dispute = (
                     f"the tables on this disk differ from those of {_others(found, self._name)} as of entry {index}, and"
-                    " no majority says which are right; start the other voters, or replace the disk that is wrong"
+                    " there is no majority for either; start the other voters, or replace the corrupt disk"
                 )
             elif most != found[self._name]:
-                return f"its rows as of entry {index} are not those of {_others(found, self._name)}"
+                return f"its rows at entry {index} differ from those of {_others(found, self._name)}"
         return None
 
     def forget(self, voter: str) -> None:
-        """Drop a voter's digests: its tables may be others when it comes back."""
+        """Drop a voter's digests, because its tables may have been replaced."""
         for digests in self._digests.values():
             digests.pop(voter, None)
 
@@ -130,7 +124,7 @@ def is_odd(digests: Mapping[str, bytes], name: str, *, voters: int, leader: str 
 
 
 def _others(digests: Mapping[str, bytes], name: str) -> str:
-    """Return the voters whose digest differs from one voter's, as a list in words."""
+    """Return the comma-separated voters whose digest differs from that of `name`."""
     return ", ".join(sorted(voter for voter, digest in digests.items() if digest != digests[name]))
 
 

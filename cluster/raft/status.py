@@ -1,4 +1,4 @@
-"""A voter's status, as it reports it between two ticks, when memory and disk agree."""
+"""Builds a voter's status between ticks, when memory and disk agree."""
 
 from fencepost.cluster.membership.voting_rights import VotingRights
 from fencepost.cluster.ports import Identity, PeerStatus, Status
@@ -20,7 +20,7 @@ def status_of(
     low: bool,
     full: bool,
 ) -> Status:
-    """Return one voter's own view; `trouble` is why it is not ready, or None; its disk is nearly full (`low`) or `full`."""
+    """Assemble the local status. `trouble` is why the voter is not ready; `low` and `full` describe its disk."""
     name, disk_id, applied_index = identity.name, identity.disk_id, checkpoint.applied_index
     suffrage = voting_rights.suffrage
     own = PeerStatus(
@@ -46,5 +46,5 @@ def status_of(
         voters=tuple(sorted((own, *peers.statuses(suffrage)), key=lambda each: each.name)),
         trouble=trouble,
         cluster_version=checkpoint.cluster_version,
-        no_tables="it waits for a leader's copy of them" if checkpoint.void else voting_rights.trouble,
+        no_tables="it is waiting for a snapshot from the leader" if checkpoint.void else voting_rights.trouble,
     )

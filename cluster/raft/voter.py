@@ -1,8 +1,8 @@
-"""One voter's Raft: elections, replication, commit and apply, one tick at a time.
+"""One voter's Raft logic: elections, replication, commit and apply.
 
-PySyncObj decides who becomes a candidate and what a majority holds (`cluster/raft/pysyncobj_translator.py`). Here is the
-rest, with the guards without which that library loses acknowledged commands; the table in `cluster/DESIGN.md` says which
-hazard each guard closes (letters as there).
+PySyncObj decides candidacy and commitment (`cluster/raft/pysyncobj_translator.py`). This module does the rest, and adds
+the guards without which the library loses acknowledged commands. Hazard letters refer to the table in
+`cluster/DESIGN.md`.
 """
 
 from collections.abc import Callable, Collection, Sequence
@@ -47,17 +47,17 @@ class CommitNotifier:
     """
 
     def __init__(self, patience_s: float) -> None:
-        """Begin with everything unsent; a commit index waits for `patience_s` at most."""
+        """A new commit index is delayed by at most `patience_s`."""
         self._patience_s = patience_s
         self._sent = (0, 0)
         self.due_mono_s = _NEVER
 
     def resend(self) -> None:
-        """Make everything due again: a peer needs other entries."""
+        """Force a send in this tick, because a peer needs different entries."""
         self._sent = (0, 0)
 
     def sent(self, last_index: int, commit_index: int) -> None:
-        """Note what went out to all followers."""
+        """Record the indices sent to all followers."""
         self._sent, self.due_mono_s = (last_index, commit_index), _NEVER
 
     def due(self, last_index: int, commit_index: int, now_s: float) -> bool:
@@ -69,15 +69,10 @@ class CommitNotifier:
 
 
 class Voter(RaftCore):
-    """Takes messages and time; gives log entries, messages and applied commands.
+    """Turns messages and time into log entries, responses and applied commands.
 
-    Everything runs inside `pysyncobj_shim.borrowed`, from one thread, never re-entered. What a message claims is true
-    once `log.sync()` has returned, so the caller holds messages back until then.
-
-    Attributes:
-        leader_transfer: whether this voter hands its leadership over; a caller may begin it.
-        followers: what it knows of its peers' logs as their leader.
-        applying: which committed entries are applied when; a caller may hurry it.
+    Call it inside `pysyncobj_shim.borrowed`, from one thread, without re-entry. The caller holds outgoing messages
+    until `log.sync()` returns.
     """
 
     def __init__(
@@ -93,7 +88,7 @@ class Voter(RaftCore):
         clock: Clock,
         timing: Timing,
     ) -> None:
-        """Continue from the stores; `pysyncobj_shim.borrowed` has lent the log to the library."""
+        """Call this inside `pysyncobj_shim.borrowed`, which gives the library its log."""
         self._log, self._checkpoint, self._voting_rights = log, checkpoint, voting_rights
         self._proposals, self._post = proposals, post
         self._now_s, self._timing = clock.mono_s, timing
@@ -111,21 +106,21 @@ class Voter(RaftCore):
 
     @property
     def leader(self) -> str | None:
-        """Who leads, as far as this voter has heard."""
+        """The last known leader."""
         return None if self.leader_node is None else self.leader_node.id
 
     @property
     def unfinished(self) -> bool:
-        """Whether another tick has work at once: entries to apply or, for a lone voter, to count."""
+        """Whether another tick is needed immediately, to apply entries or to commit a single voter's."""
         if not self._nodes and self.role == "leader":
             return self._checkpoint.applied_index < self._log.last_index
         return self.applying.pending(follows=self._follows)
 
     def instants(self) -> tuple[float, ...]:
-        """Return when time alone gives this voter work.
+        """Return the deadlines at which a tick is needed even without an event.
 
-        A leader sends, steps down without a majority, or asks the target of a transfer. Any other voter starts an election,
-        or applies entries that have waited.
+        For a leader: heartbeat, commit notification, step-down and transfer retry. Otherwise: election and deferred
+        apply.
         """
         if self.role != "leader":
             return max(self.election_deadline_s, self._now_s()), self.applying.due_mono_s
@@ -134,12 +129,12 @@ class Voter(RaftCore):
         return self.heartbeat_due_s, self._notifier.due_mono_s, cut_off, self.leader_transfer.due_mono_s
 
     def tick(self, *, may_stand: bool, able: Callable[[], Collection[str]], rest_s: float) -> None:
-        """Run elections, count for commit, apply, append and send.
+        """Run elections, advance the commit index, apply, append and send.
 
         Args:
-            may_stand: whether this voter may become a candidate at all.
-            able: returns the peers that can vote and lead, and so take leadership over.
-            rest_s: how long after the last tick this one was due, if no event came before.
+            may_stand: whether this voter may campaign at all.
+            able: returns the peers eligible for a leadership transfer.
+            rest_s: the planned interval since the last tick, used to detect stalls.
         """
         self._campaign(may_stand=may_stand, rest_s=rest_s)
         if self.role == "leader":
@@ -153,23 +148,22 @@ class Voter(RaftCore):
     # ---- links
 
     def connected(self, name: str, disk_id: str) -> None:
-        """Note a new link to a peer's disk; what an older link carried is lost."""
+        """Register a new link and resend any entries that were in flight on an older one."""
         self._link_up(self._nodes[name])
         self.followers.link_up(name, disk_id, self._log.last_index)
         self._notifier.resend()
 
     def disconnected(self, name: str) -> None:
-        """Note that the link to a peer ended."""
         self._link_down(self._nodes[name])
         self.followers.link_down(name)
 
     def refused(self, name: str) -> None:
-        """Note that an unlinked peer's address refuses connections; if that peer led, this voter starts an election soon."""
+        """Start a fast failover if the disconnected peer that refuses connections is the leader."""
         if (stand_s := self._elections.leader_gone(name, self._view)) is not None:
             self.leader_node, self.election_deadline_s = None, stand_s
 
     def deliver(self, name: str, term: int, message: Consensus) -> None:
-        """Take one message of a peer's current link."""
+        """Handle a Raft message from a peer's current link."""
         peer = self._nodes[name]
         match message:
             case Append():
@@ -195,7 +189,7 @@ class Voter(RaftCore):
         if term > self.term:
             self._set_term(term, None)
         elif self.role == "leader":
-            raise FailStop(f"{leader.id} leads term {term}, and so does this voter")
+            raise FailStop(f"two leaders in term {term}: {leader.id} and this voter")
         self._become_follower()
         self.note_leader(leader.id)
         verdict = check_append(append, self._log)
@@ -306,7 +300,7 @@ class Voter(RaftCore):
             self.election_deadline_s += self._timing.raft_max_s  # later than any other voter's
 
     def note_leader(self, name: str) -> None:
-        """Note a message of the current term's leader, even if a full disk keeps this voter from following it."""
+        """Record contact with the leader and reset the election timer, even on a full disk."""
         self._elections.leader_contacted(name, self._now_s())
         self.leader_node = self._nodes[name]
         self._postpone_election()

@@ -1,1 +1,1 @@
-"""Snapshots: copies of checkpoint.db for voters whose next entry is compacted away; and images of it for backups."""
+"""Snapshots of checkpoint.db for lagging voters, and images of it for backups."""

@@ -1,4 +1,4 @@
-"""How far the log is compacted, as a pure decision; and the bounds of compaction and snapshots."""
+"""Log compaction policy, and limits for compaction and snapshots."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -10,17 +10,16 @@ from fencepost.cluster.messages import MAX_PIECE_BYTES
 
 @dataclass(frozen=True, slots=True)
 class Bounds:
-    """When to compact, what to keep, and how fast to send a snapshot.
+    """Compaction and snapshot limits.
 
     Attributes:
-        wal_bytes: a WAL of this size is checkpointed.
-        every_entries: checkpoint.db is checkpointed after this many applied entries, too.
-        keep_entries: how many entries that could go are kept at most, for voters that lag a little.
-        keep_bytes: the same in bytes of commands.
-        piece_bytes: size of a snapshot's piece.
-        window_pieces: pieces in flight to one voter.
-        stall_s: a transfer without an acknowledgement for so long ends; the next one begins after a pause as long, and
-            each later pause doubles.
+        wal_bytes: WAL size that triggers a WAL checkpoint.
+        every_entries: number of applied entries that also triggers one for checkpoint.db.
+        keep_entries: maximum compactable entries retained for lagging voters.
+        keep_bytes: the same limit in command bytes.
+        piece_bytes: snapshot chunk size.
+        window_pieces: chunks in flight per voter.
+        stall_s: a transfer aborts after this long without progress. It is also the initial backoff, which then doubles.
     """
 
     wal_bytes: int = 8 << 20
@@ -36,12 +35,10 @@ DEFAULT_BOUNDS: Final = Bounds()
 
 
 def start_of_log(entries: Sequence[Entry], limit: int, bounds: Bounds) -> int:
-    """Return the index that the log is to start at.
+    """Return the log's first index after compaction.
 
     Args:
-        entries: the retained log; its first entry is its start.
-        limit: entries behind this index must stay: checkpoint.db does not hold them durably, or a snapshot needs them.
-        bounds: how much is kept of what could go.
+        limit: later entries must stay, because they are not durable in checkpoint.db or a snapshot transfer needs them.
     """
     first = entries[0].index
     kept_bytes = 0

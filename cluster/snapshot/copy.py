@@ -1,4 +1,4 @@
-"""Copies of checkpoint.db, made by a thread: for a snapshot, which a thread of its receiver checks, and for a backup."""
+"""Makes and verifies copies of checkpoint.db for snapshots and backups. These functions run in a thread."""
 
 import hashlib
 import sqlite3
@@ -19,23 +19,22 @@ _BLOCK_BYTES: Final = 1 << 20
 
 
 class Unsound(Exception):
-    """A copy or an image must not be used; the text says why, and its reader names the file."""
+    """A snapshot or backup image is invalid. The caller adds the file name to the message."""
 
 
 class Altered(sqlite3.DatabaseError):
-    """Bytes of the live database have changed on the disk since they were written, so that no copy of it is right."""
+    """The live database is corrupt, so no valid copy can be made."""
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A whole copy on disk.
+    """A complete copy of checkpoint.db, without a WAL.
 
     Attributes:
-        path: the file, no WAL beside it.
-        index: the last entry applied in it.
-        term: of that entry.
+        index: its applied index.
+        term: the term of that entry.
         total: its size in bytes.
-        digest: sha256 of its bytes.
+        digest: SHA-256 of the file.
     """
 
     path: Path
@@ -47,11 +46,11 @@ class Copy:
 
 @dataclass(frozen=True, slots=True)
 class OpenCopy:
-    """A whole copy without a name: its space is free once the file is closed, even if this process is killed.
+    """An unlinked copy, whose space is freed when the file is closed or the process dies.
 
     Attributes:
-        file: open to read, at its start.
-        digest: sha256 of its bytes.
+        file: open for reading at offset 0.
+        digest: SHA-256 of the file.
     """
 
     file: BinaryIO
@@ -59,35 +58,27 @@ class OpenCopy:
 
 
 def make_copy(source: Path, target: Path) -> Copy:
-    """Copy the committed state of a live database, in one read transaction; its writer goes on meanwhile.
-
-    Blocks: for as long as reading and writing the whole file takes.
+    """Copy and verify a live database's committed state, in one read transaction that does not block its writer.
 
     Raises:
-        Altered: the source is not as it was written.
-        sqlite3.Error, OSError: the copy could not be written (a full disk); the source is unharmed.
+        Altered: the source is corrupt.
+        sqlite3.Error, OSError: the copy could not be written, as on a full disk. The source is unaffected.
     """
     target.unlink(missing_ok=True)
     with closing(open_reader(source)) as live:
         live.execute("BEGIN")
         index, term = live.execute("SELECT applied_index, applied_term FROM cluster_applied").fetchone()
         with closing(sqlite3.connect(target, isolation_level=None)) as copy:
-            copy.execute(
-                "PRAGMA synchronous = OFF"
-            )  # this voter sends the copy and deletes it, and never opens it as a checkpoint
+            copy.execute("PRAGMA synchronous = OFF")  # the copy is only sent and deleted
             live.backup(copy)
             copy.execute("PRAGMA journal_mode = DELETE")  # everything in one file
         if not PageSums(source).agree_with(target):
-            raise Altered("a copy of it is not as it was written")
+            raise Altered("a copy failed checksum verification")
     return Copy(target, int(index), int(term), target.stat().st_size, _sha256(target))
 
 
 def make_open_copy(source: Path) -> OpenCopy:
-    """Copy as `make_copy` does, for one reader who may take his time.
-
-    Raises:
-        sqlite3.Error, OSError: as `make_copy`; nothing is left of the copy.
-    """
+    """Like `make_copy`, but return an open, unlinked file. A failure leaves no file behind."""
     target = source.with_name(NAMELESS)
     try:
         copy = make_copy(source, target)
@@ -97,28 +88,26 @@ def make_open_copy(source: Path) -> OpenCopy:
 
 
 def check_copy(copy: Copy, identity: Identity, supported_version: int) -> None:
-    """Check a received copy as a whole and make its bytes durable.
-
-    Blocks: for as long as reading and syncing the whole file takes.
+    """Verify and sync a received snapshot.
 
     Raises:
-        Unsound: the copy is not the announced one, or not for this voter.
-        sqlite3.Error, OSError: the copy cannot be read or synced.
+        Unsound: it differs from the announced one or is incompatible with this voter.
+        sqlite3.Error, OSError: it cannot be read or synced.
     """
     if copy.path.stat().st_size != copy.total or _sha256(copy.path) != copy.digest:
-        raise Unsound("its bytes are not those that were announced")
+        raise Unsound("its size or digest differs from the announced one")
     with closing(open_reader(copy.path)) as db:
         row = db.execute(
             "SELECT format, cluster_version, cluster_id, generation, applied_index, applied_term FROM cluster_applied"
         ).fetchone()
     if row is None or row[0] != checkpoint_db_schema.FORMAT:
-        raise Unsound("it was written by another version of this program")
+        raise Unsound("it was written by another version of Fencepost")
     if row[1] > supported_version:
-        raise Unsound(f"the cluster has gone on to version {row[1]}, this program knows {supported_version}")
+        raise Unsound(f"the cluster version is {row[1]}, but this release supports only {supported_version}")
     if row[2:4] != (identity.cluster_id, identity.generation):
-        raise Unsound("it is of another cluster or restore generation")
+        raise Unsound("it belongs to another cluster or restore generation")
     if row[4:] != (copy.index, copy.term):
-        raise Unsound(f"it ends at entry {row[4]}, announced was {copy.index}")
+        raise Unsound(f"it ends at entry {row[4]}, expected {copy.index}")
     fsync.sync_file(copy.path)
 
 

@@ -1,13 +1,13 @@
-"""An image: all tables of a checkpoint in one file that any program can read; what `fencepost backup` writes.
+"""The portable image format that `fencepost backup` writes.
 
-An image is a stream of records. Each record is a msgpack array: the CRC-32 of some bytes, and these bytes, which are msgpack
-too. So the published `msgpack` library reads an image in three lines (`docs/how-to/backup.md`). The records are, in this order:
+An image is a stream of records. Each is a msgpack array of a CRC-32 and a msgpack payload, so the standard `msgpack`
+library can read it (`docs/how-to/backup.md`). The order is:
 
 - one `Origin`;
-- for each table one `Table`, and then its rows in the order of their keys, some in each record;
-- one `End`, which holds the sha256 of everything before it.
+- for each table, one `Table` and then batches of rows in key order;
+- one `End`, with the SHA-256 of all preceding bytes.
 
-The tables of the state machine are in it. Those of the cluster itself are not, since they belong to disks.
+It contains the state machine's tables. The cluster's own tables are disk-specific and left out.
 """
 
 # ruff: noqa: S608 -- names of tables and columns come from the file's own schema; values are always bound
@@ -28,27 +28,23 @@ from fencepost.cluster.snapshot.copy import Unsound
 from fencepost.cluster.storage import checkpoint_db_schema
 
 FORMAT: Final = 1
-ROWS_BYTES: Final = 1 << 18  # a record of rows ends with the row that reaches this
-MAX_RECORD_BYTES: Final = 1 << 26  # more than any row takes; a changed length must not fill the memory
+ROWS_BYTES: Final = 1 << 18  # target size of a batch of rows
+MAX_RECORD_BYTES: Final = 1 << 26  # exceeds any row; keeps a corrupt length from exhausting memory
 
 _HEAD: Final = struct.Struct(">BBIBI")  # an array of two, an integer of 32 bits, the length of bytes in 32 bits
 _ARRAY_2, _UINT_32, _BIN_32 = 0x92, 0xCE, 0xC6
 
-Rows = list[tuple[object, ...]]  # whole numbers, texts, bytes and None
+Rows = list[tuple[object, ...]]  # integers, strings, bytes and None
 
 
 class Origin(Struct, frozen=True, tag_field="record", tag="origin"):
-    """What an image is of.
+    """The image header.
 
     Attributes:
-        cluster_id: lower-case UUID of the cluster.
-        generation: its restore generation.
-        cluster_version: of commands, as of the applied index.
-        applied_index: the last log entry applied in the tables.
-        applied_term: the term of that entry.
-        voter: whose tables they are.
-        taken_ms: when the image was written, by the writer's wall clock; of a stopped voter, when its newest change was made.
-        format: of the image.
+        generation: the cluster's restore generation.
+        cluster_version: as of the applied index.
+        voter: the voter that supplied the tables.
+        taken_ms: the writer's wall clock; for a stopped voter, the time of its latest change.
     """
 
     cluster_id: str
@@ -94,22 +90,20 @@ _unpacked: Final = msgspec.msgpack.Decoder(Record).decode
 
 
 def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int) -> Origin:
-    """Write an image of what a checkpoint.db holds, in one read transaction.
-
-    Blocks: for as long as reading all rows takes; a live file's WAL cannot be emptied meanwhile.
+    """Write an image of checkpoint.db in one read transaction, which pins a live file's WAL.
 
     Args:
-        db: a connection to the file, without a transaction; it may be read-only.
-        image: takes the bytes; the caller makes them durable.
+        db: must have no open transaction; may be read-only.
+        image: the caller syncs it.
 
     Raises:
-        Unsound: the tables cannot be read, or another version of this program wrote them; nothing of them is in the text.
+        Unsound: the tables are unreadable or have another format. The message never quotes their contents.
         OSError: the image cannot be written.
     """
     try:
         return _write(db, image, voter, taken_ms)
-    except sqlite3.Error as error:  # its own text may quote a row
-        why = getattr(error, "sqlite_errorname", "a text in them is no UTF-8")
+    except sqlite3.Error as error:  # its message may quote a row
+        why = getattr(error, "sqlite_errorname", "invalid UTF-8 in a text value")
         raise Unsound(f"the tables cannot be read: {why}") from None
 
 
@@ -120,9 +114,11 @@ def _write(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) 
             "SELECT format, cluster_id, generation, cluster_version, applied_index, applied_term, digest FROM cluster_applied"
         ).fetchone()
         if known != checkpoint_db_schema.FORMAT:
-            raise Unsound("the tables are of another version of this program; use the one that the voter runs")
+            raise Unsound(
+                "the tables were written by another version of Fencepost; use the version that the voter runs"
+            )
         if state == checkpoint_db_schema.VOID:
-            raise Unsound("this voter waits for a leader's copy of its tables; take it from another one")
+            raise Unsound("this voter is waiting for a snapshot from the leader; back up another voter")
         origin = Origin(cluster_id, generation, version, index, term, voter, taken_ms)
         digest, counts = hashlib.sha256(), Counter[str]()
         for record in chain([origin], _records(db, counts)):
@@ -131,23 +127,23 @@ def _write(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) 
             image.write(written)
         image.write(_sealed(End(dict(counts), digest.digest())))
     finally:
-        if db.in_transaction:  # a disk that fails may have ended it
+        if db.in_transaction:  # a disk error may have aborted it
             db.execute("ROLLBACK")
     return origin
 
 
 def read(image: IO[bytes]) -> Iterator[Record]:
-    """Yield the records of an image; it is sound once they have ended, and not before.
+    """Yield an image's records. The image is verified only once iteration completes.
 
     Raises:
-        Unsound: it is no image, was changed or cut off, or a later version of this program wrote it.
+        Unsound: it is invalid, corrupt, truncated or from a later version.
         OSError: it cannot be read.
     """
     written, record = _next_record(image)
     if not isinstance(record, Origin):
-        raise Unsound("it does not begin as an image does")
+        raise Unsound("the backup header is missing")
     if record.format != FORMAT:
-        raise Unsound(f"it has format {record.format}, this program knows {FORMAT}; use the version that wrote it")
+        raise Unsound(f"format {record.format}, but this release supports {FORMAT}; use the version that wrote it")
     digest, counts, table = hashlib.sha256(), Counter[str](), ""
     while not isinstance(record, End):
         yield record
@@ -159,20 +155,20 @@ def read(image: IO[bytes]) -> Iterator[Record]:
         elif isinstance(record, list):
             counts[table] += len(record)
     if record.sha256 != digest.digest() or record.rows != counts or image.read(1):
-        raise Unsound("records are missing, or there are others than those that were written")
+        raise Unsound("records are missing, added or modified")
     yield record
 
 
 def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
-    """Fill a database without tables from an image, inside the caller's transaction.
+    """Load an image into an empty database, in the caller's transaction.
 
-    A backup may come from a stranger, and whoever restores it may be root: its statements only create, in this database.
-    Rows come before indexes and triggers, so that nothing counts them again. The caller adds the tables of the cluster
-    itself (`storage.checkpoint_db_schema`).
+    The backup may be untrusted and the user may be root, so only CREATE statements are accepted. Rows are inserted
+    before indexes and triggers exist, so that triggers do not count them again. The caller adds the cluster's own
+    tables (`storage.checkpoint_db_schema`).
 
     Raises:
-        Unsound, OSError: as `read`; the caller takes its transaction back.
-        sqlite3.Error: the database cannot take the tables.
+        Unsound, OSError: as for `read`; the caller rolls back.
+        sqlite3.Error: the tables cannot be written.
     """
     later: list[str] = []
     insert = ""
@@ -181,7 +177,7 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
             case Origin():
                 origin = record
             case Table(sql=sql) if not all(statement.startswith("CREATE ") for statement in sql):
-                raise Unsound("it holds statements that are no part of a table")
+                raise Unsound("it contains SQL other than CREATE statements")
             case Table(name=name, columns=columns, sql=(create, *others)):
                 db.execute(create)
                 later += others
@@ -234,19 +230,19 @@ def _sealed(record: object) -> bytes:
 
 
 def _next_record(image: IO[bytes]) -> tuple[bytes, Record]:
-    """Return the next record, as it is written and as it is meant."""
+    """Read and verify the next record; return its raw bytes and decoded value."""
     head = image.read(_HEAD.size)
     if len(head) < _HEAD.size:
-        raise Unsound("it is cut off")
+        raise Unsound("the file is truncated")
     *marks, length = _HEAD.unpack(head)
     if (marks[0], marks[1], marks[3]) != (_ARRAY_2, _UINT_32, _BIN_32) or length > MAX_RECORD_BYTES:
-        raise Unsound("it holds something that is no record")
+        raise Unsound("invalid record header")
     content = image.read(length)
     if len(content) < length:
-        raise Unsound("it is cut off")
+        raise Unsound("the file is truncated")
     if zlib.crc32(content) != marks[2]:
-        raise Unsound("it has changed since it was written")
+        raise Unsound("the file is corrupt (checksum mismatch)")
     try:
         return head + content, _unpacked(content)
     except msgspec.DecodeError as error:
-        raise Unsound(f"another version of this program wrote it: {error}") from error
+        raise Unsound(f"it was written by another version of Fencepost: {error}") from error

@@ -1,6 +1,6 @@
-"""Installs a checked copy as this voter's checkpoint.db; a crash between any two steps leaves the old state or the new.
+"""Installs a verified snapshot as checkpoint.db. A crash at any step leaves either the old or the new state.
 
-A note in raft.db tells an interrupted installation from a checkpoint.db that does not belong to its log.
+An intent record in raft.db distinguishes an interrupted installation from mismatched files.
 """
 
 from collections.abc import Callable
@@ -45,24 +45,21 @@ def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tup
 
 
 def settle_pair(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = False) -> None:
-    """At a start, finish or drop an interrupted installation, and check that the two stores belong together.
+    """At startup, complete or discard an interrupted installation, and check that the two stores match.
 
-    A voter applies an entry only once it is on this disk. So a checkpoint ahead of its log belongs to another log, unless
-    raft.db has gone back: then the checkpoint holds what the log lost, and the log starts at it.
+    Entries are applied only once synced, so a checkpoint ahead of the log belongs to another log. The exception is a
+    rolled-back raft.db, whose log then restarts at the checkpoint.
 
-    Entries that have changed on disk are neither applied nor sent. The log starts behind those that the checkpoint has
-    applied; a leader sends the others again.
+    Corrupt entries are never applied or sent. The log restarts after applied ones, and a leader resends the others.
 
     Args:
-        log: not settled yet.
-        checkpoint: of the same voter.
-        alone: no other voter has what this one loses.
+        alone: this is a single-voter cluster, so lost entries cannot be recovered.
 
     Raises:
-        Unfit: the stores do not belong together, a lone voter's log has lost entries for good, or another process reads
-            checkpoint.db; both are unchanged.
+        Unfit: the stores do not match, a single voter has lost entries, or another process is reading checkpoint.db.
+            Both stores are unchanged.
     """
-    if checkpoint.altered and checkpoint.applied_index < log.first_index:  # a crash has cut the same short before
+    if checkpoint.altered and checkpoint.applied_index < log.first_index:  # a crash interrupted an earlier discard
         _discard(log, checkpoint, alone=alone)
     index, term = checkpoint.applied_index, checkpoint.applied_term
     if log.altered:
@@ -73,7 +70,7 @@ def settle_pair(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = Fal
     ahead = not fits and noted != (index, term)
     if ahead and (log.entitled or index <= log.commit_index or term > log.term):
         raise Unfit(
-            f"checkpoint.db has applied entry {index} of term {term}, which raft.db does not hold; {REPLACE_DISK}"
+            f"checkpoint.db has applied entry {index} of term {term}, which is missing from raft.db; {REPLACE_DISK}"
         )
     if checkpoint.altered:
         _discard(log, checkpoint, alone=alone)
@@ -81,8 +78,10 @@ def settle_pair(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = Fal
         ahead, behind, fits = False, False, True
     if ahead or behind:
         checkpoint.finish_wal()
-        if checkpoint.durable_index != index:  # the log must start at what is on disk
-            raise Unfit("another process reads checkpoint.db, which must be made whole first; end it and start again")
+        if checkpoint.durable_index != index:  # the log must start at a durable entry
+            raise Unfit(
+                "another process is reading checkpoint.db and blocks its recovery; stop that process and restart"
+            )
     log.settle()
     if noted == (index, term):
         with must_succeed("installing a snapshot"):
@@ -95,22 +94,19 @@ def settle_pair(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = Fal
 
 
 def _discard(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None:
-    """Let a checkpoint whose bytes have changed give way to an empty one, which a leader's copy fills, or a lone voter's log."""
+    """Replace a corrupt checkpoint with an empty one, to be filled from a snapshot or a single voter's log."""
     if alone and log.first_index > INITIAL_INDEX:
         raise Unfit(
-            f"{checkpoint.path}: bytes of it have changed on this disk since they were written; {REPLACE_DISK}, or remove"
-            " checkpoint.sums beside it to have it believed as it is"
+            f"{checkpoint.path}: the file is corrupt (checksum mismatch); {REPLACE_DISK}, or remove"
+            " checkpoint.sums from the same directory to use the file without verification"
         )
-    _log.error("bytes of checkpoint.db have changed on this disk", log_starts_at=log.first_index)
+    _log.error("checkpoint.db is corrupt", log_starts_at=log.first_index)
     checkpoint.discard(None if alone else (log.first_index, log.entries[0].term))
 
 
 def _leave_out_altered(log: LogStore, index: int, term: int, *, alone: bool) -> None:
     lost = sorted(altered for altered in log.altered if altered > index)
     if alone and lost:
-        raise Unfit(
-            f"entry {lost[0]} of raft.db has changed on this disk since it was written, and no other voter has it;"
-            f" check the disk, and {RESTORE}"
-        )
-    _log.error("entries have changed on this disk", indices=sorted(log.altered)[:MOST_NAMED], count=len(log.altered))
+        raise Unfit(f"entry {lost[0]} of raft.db is corrupt, and no other voter has it; check the disk, and {RESTORE}")
+    _log.error("log entries are corrupt", indices=sorted(log.altered)[:MOST_NAMED], count=len(log.altered))
     log.leave_out_altered(index, term)

@@ -1,4 +1,4 @@
-"""What a stopped lone voter has on record, all of it: the tables with which a larger cluster begins."""
+"""Extracts a stopped single voter's complete state, to seed a larger cluster."""
 
 from pathlib import Path
 
@@ -13,15 +13,13 @@ from fencepost.cluster.storage.raft_db import LogStore
 
 @naming_what_helps(alone=True)
 def whole_tables(data_dir: Path, identity: Identity, machine: StateMachine) -> Tables:
-    """Apply what the log holds and the tables lack, and return the tables.
+    """Apply all remaining log entries and return the tables.
 
-    A lone voter is its own majority: what is on its disk is committed, whatever it had come to when it was killed. The
-    folder stays that of a voter which may start again. The caller holds its lock.
-
-    Blocks: for as long as a start of the voter takes.
+    A single voter is its own majority, so every entry on its disk is committed, even after a kill. The voter can still
+    start afterwards. The caller holds the directory lock.
 
     Raises:
-        Unfit: the voter has lost something, or its disk fails.
+        Unfit: the voter has lost data, or its disk fails.
     """
     log = LogStore(data_dir / raft_db_schema.FILE_NAME)
     try:
@@ -32,7 +30,7 @@ def whole_tables(data_dir: Path, identity: Identity, machine: StateMachine) -> T
             if log.trouble is not None:
                 raise Unfit(f"{data_dir}: {log.trouble}")
             if log.doubt is not None:
-                raise Unfit(f"{path}: bytes have changed on this disk: {log.doubt}; {RESTORE}")
+                raise Unfit(f"{path}: the file is corrupt: {log.doubt}; {RESTORE}")
             for entry in log.after(checkpoint.applied_index, log.last_index - checkpoint.applied_index):
                 checkpoint.apply(entry)
             checkpoint.finish_wal()

@@ -1,4 +1,4 @@
-"""Receives a snapshot: writes its pieces in order into a file of their own, then checks the whole."""
+"""Writes incoming snapshot chunks to a temporary file, then verifies it."""
 
 import sqlite3
 import zlib
@@ -16,10 +16,10 @@ _log = structlog.get_logger("cluster.snapshot")
 
 
 class SnapshotReceiver:
-    """Receives at most one copy at a time, from one leader over one link, and drops pieces that do not fit."""
+    """Receives one snapshot at a time, from one leader over one link."""
 
     def __init__(self, folder: Path, identity: Identity, supported_version: int, executor: Executor) -> None:
-        """Begin without a copy; remove what an earlier process has left half-received."""
+        """Delete any partial snapshot left by the previous process."""
         self._path: Final = folder / INCOMING
         self._identity, self._supported_version, self._executor = identity, supported_version, executor
         self._sender: str | None = None
@@ -29,9 +29,9 @@ class SnapshotReceiver:
         self._path.unlink(missing_ok=True)
 
     def take(self, sender: str, piece: Piece) -> PieceKept | None:
-        """Keep a piece from the current leader, and return its acknowledgement; None if it does not fit."""
+        """Store a chunk from the current leader and return its acknowledgement; None if it was dropped."""
         if self._check is not None:
-            return None  # a thread checks the file, so no piece may change it
+            return None  # a thread is verifying the file
         if zlib.crc32(piece.content) != piece.crc or piece.offset + len(piece.content) > piece.total:
             return None
         copy = Copy(self._path, piece.index, piece.term, piece.total, piece.digest)
@@ -45,7 +45,7 @@ class SnapshotReceiver:
                 file.write(piece.content)
             self._offset += len(piece.content)
         except OSError as error:  # a full disk: the leader tries again later
-            _log.warning("snapshot not kept", error=str(error))
+            _log.warning("cannot store snapshot", error=str(error))
             self.drop()
             return None
         if self._offset == piece.total:
@@ -58,18 +58,18 @@ class SnapshotReceiver:
             self.done()
 
     def drop(self, sender: str | None = None) -> None:
-        """Drop a half-received copy, of one sender if it is named; a whole copy stays for its check."""
+        """Abandon a partial snapshot, optionally only one from `sender`. A complete one is kept for verification."""
         if self._check is None and sender in {None, self._sender}:
             self._sender = self._copy = None
 
     def checked(self) -> Copy | None:
-        """Return the copy that has passed its check, until `done()`; None if there is none."""
+        """Return the verified snapshot, if any, until `done()` is called."""
         if self._check is None or not self._check.done():
             return None
         try:
             self._check.result()
         except (Unsound, sqlite3.Error, OSError) as error:
-            _log.warning("snapshot refused", sender=self._sender, error=str(error))
+            _log.warning("snapshot rejected", sender=self._sender, error=str(error))
             self.done()
             return None
         return self._copy

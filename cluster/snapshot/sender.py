@@ -1,4 +1,4 @@
-"""Sends snapshots: a thread makes one copy, and each voter that needs it gets it as fast as it acknowledges."""
+"""Sends one shared snapshot to all lagging voters, each paced by its acknowledgements."""
 
 import os
 import sqlite3
@@ -16,7 +16,7 @@ from fencepost.cluster.ports import Clock
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.copy import OUTGOING, Altered, Copy, make_copy
 
-MAX_BACKOFF_STALLS: Final = 30  # the longest pause between two transfers, in lengths of a stall: five minutes
+MAX_BACKOFF_STALLS: Final = 30  # maximum backoff in multiples of `stall_s`: five minutes
 
 _log = structlog.get_logger("cluster.snapshot")
 
@@ -42,21 +42,21 @@ class _Transfer:
 
 @dataclass(slots=True)
 class _Backoff:
-    """The pause before the next transfer to one voter, after it did not take the last one."""
+    """The delay before retrying a stalled transfer."""
 
     length_s: float
     until_mono_s: float
 
 
 class SnapshotSender:
-    """All transfers of one leader. The log stays for them from `pin` on.
+    """A leader's snapshot transfers.
 
     Attributes:
-        altered: why the newest copy could not be made, in words for a person, if bytes of the tables have changed.
+        altered: the error message if the latest copy revealed corruption.
     """
 
     def __init__(self, source: Path, clock: Clock, executor: Executor, bounds: Bounds) -> None:
-        """Begin without transfers; remove a copy that an earlier process has left."""
+        """Delete any snapshot left by the previous process."""
         self._source: Final = source
         self._target: Final = source.with_name(OUTGOING)
         self._now_s, self._executor, self._bounds = clock.mono_s, executor, bounds
@@ -85,14 +85,14 @@ class SnapshotSender:
     def lead(
         self, lagging: Collection[str], matched: Mapping[str, int], saved: int, last: int, *, may_copy: bool
     ) -> None:
-        """Begin, update and end transfers, after the commit of a leader's tick and before `pieces`.
+        """Start, update and finish transfers. Call it after a leader's tick commits and before `pieces`.
 
         Args:
-            lagging: linked voters whose next entry is compacted away.
-            matched: up to where each linked voter's log equals this one.
-            saved: an index that checkpoint.db has in its file, so that a copy has it too.
-            last: end of the log.
-            may_copy: whether the disk has room for a copy.
+            lagging: connected voters that need a snapshot.
+            matched: each connected voter's match index.
+            saved: an index already saved in checkpoint.db, which any new copy will include.
+            last: the log's last index.
+            may_copy: the disk has space for a copy.
         """
         self._collect()
         for name, transfer in list(self._transfers.items()):
@@ -121,16 +121,16 @@ class SnapshotSender:
         return self._not_before_mono_s if rest is None else max(self._not_before_mono_s, rest.until_mono_s)
 
     def _back_off(self, name: str) -> None:
-        """Pause before the next transfer to a voter, for longer each time; meanwhile it does not pin the log."""
+        """Delay the next transfer with exponential backoff. Meanwhile the voter does not pin the log."""
         before, least_s = self._backoffs.get(name), self._bounds.stall_s
         length_s = least_s if before is None else min(2 * before.length_s, MAX_BACKOFF_STALLS * least_s)
         self._backoffs[name] = _Backoff(length_s, self._now_s() + length_s)
-        _log.warning("snapshot not taken", voter=name, next_try_s=length_s)
+        _log.warning("snapshot transfer stalled", voter=name, next_try_s=length_s)
 
     def _caught_up(self, transfer: _Transfer, matched: int, last: int, *, lagging: bool) -> bool:
-        """Update a transfer; return whether it ends, because the voter has caught up or needs another copy.
+        """Update a transfer; return True if the voter has caught up or needs a new snapshot.
 
-        Until the copy is installed only its pieces count as progress: the log of a voter in doubt grows all the while.
+        Before installation, only chunks count as progress, because the log of a voter in doubt keeps growing.
         """
         if not lagging and transfer.goal is None:
             transfer.goal = last
@@ -140,7 +140,7 @@ class SnapshotSender:
         return transfer.goal is not None and (lagging or matched >= transfer.goal)
 
     def pieces(self, post: Callable[[str, Piece], None]) -> None:
-        """Post the pieces that fit into each voter's window."""
+        """Queue the chunks that fit in each voter's window."""
         if self._copy is None:
             return
         try:
@@ -164,13 +164,13 @@ class SnapshotSender:
         ):
             content = os.pread(descriptor, min(size, copy.total - transfer.sent), transfer.sent)
             if not content:
-                raise OSError(f"{copy.path} has become shorter")
+                raise OSError(f"{copy.path} was truncated")
             crc = zlib.crc32(content)
             post(name, Piece(copy.index, copy.term, copy.digest, copy.total, transfer.sent, crc, content))
             transfer.sent += len(content)
 
     def kept(self, name: str, kept: PieceKept) -> None:
-        """Take the acknowledgement of a piece."""
+        """Record a chunk acknowledgement."""
         transfer, copy = self._transfers.get(name), self._copy
         if transfer is None or copy is None or kept.digest != copy.digest:
             return
@@ -178,19 +178,19 @@ class SnapshotSender:
             transfer.kept, transfer.moved_mono_s = kept.offset, self._now_s()
 
     def drop(self, name: str) -> None:
-        """End the transfer to a voter whose link ended; over a new link it begins anew."""
+        """Abort the transfer to a disconnected voter. It restarts on the next link."""
         self._transfers.pop(name, None)
         self._backoffs.pop(name, None)
 
     def stop(self) -> None:
-        """End every transfer: this voter does not lead."""
+        """Abort all transfers after losing leadership."""
         self._collect()
         self._transfers.clear()
         self._backoffs.clear()
         self._discard()
 
     def _collect(self) -> None:
-        """Take the finished copy."""
+        """Collect the result of the background copy, if it has finished."""
         if self._job is None or not self._job.done():
             return
         job, self._job, self.altered = self._job, None, None
@@ -203,11 +203,11 @@ class SnapshotSender:
             self._failed(error)
         else:
             self._pin = self._copy.index
-            _log.info("snapshot made", index=self._copy.index, bytes=self._copy.total)
+            _log.info("snapshot created", index=self._copy.index, bytes=self._copy.total)
 
     def _failed(self, error: Exception) -> None:
         """Log a copy that failed, and try again later: a full disk must not stop a leader."""
-        _log.warning("no snapshot", error=str(error))
+        _log.warning("snapshot failed", error=str(error))
         self._transfers.clear()
         self._discard()
         self._not_before_mono_s = self._now_s() + self._bounds.stall_s

@@ -1,1 +1,1 @@
-"""The files of a voter: raft.db, checkpoint.db and the mark beside them."""
+"""A voter's files: raft.db, checkpoint.db, the high-water mark and the page checksums."""

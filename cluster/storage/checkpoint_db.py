@@ -1,13 +1,13 @@
 """checkpoint.db: the state machine's tables, the applied index and the running digest.
 
-The log holds every applied entry on disk, so this file may be behind: a start applies again what it lacks. What is applied
-stands in one long transaction, where this process reads it. `commit()` ends that now and then, without an fsync
-(`synchronous=NORMAL`; a crash leaves a prefix of the commits). The log is compacted only up to `durable_index`, so a
-missing file can be made again only from a log that still starts at 1, as `cluster/storage/checkpoint_db_file.py` does.
+This file may lag the log, because startup replays missing entries. Entries are applied in one long transaction, which
+also serves reads. `commit()` closes it periodically without an fsync (`synchronous=NORMAL`; a crash leaves a prefix of
+the commits). The log is compacted only up to `durable_index`. A missing file can be rebuilt only from a log that still
+starts at 1.
 
-The leader applies a queued command on trial before it appends it, and does not apply it again (`Trial`). Every voter must
-apply a committed command, and again at each start, so one that makes apply raise would stop all voters for good: the
-leader refuses it before it is in any log. A command that passes waits behind a savepoint until the cluster has committed it.
+Every voter applies each committed command, and again after a restart, so a command that raises would stop the cluster
+permanently. The leader therefore applies each command as a `Trial` and rejects failures before they reach any log. The
+effects of a command that passes wait behind a savepoint until Raft commits it; it is not applied twice.
 """
 
 import hashlib
@@ -42,8 +42,8 @@ from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION, VOID
 from fencepost.cluster.storage.contents import ContentsReading
 from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unusable
 
-DIGEST_EVERY: Final = 256  # entries between two digests that every voter keeps, so that voters under load share indices
-DIGESTS_KEPT: Final = 64  # of those, by each voter
+DIGEST_EVERY: Final = 256  # all voters keep digests at these multiples, so they have indices to compare
+DIGESTS_KEPT: Final = 64
 
 IndexedDigest = tuple[int, bytes]  # an applied index, and the running digest there
 
@@ -53,23 +53,19 @@ T = TypeVar("T")
 
 
 class PackedResult(NamedTuple):
-    """The result of a command: for its caller, and packed for the digest."""
+    """A command's result, and its msgpack encoding for the digest."""
 
     result: object
     packed: msgspec.Raw
 
 
 def packed_result(result: object) -> PackedResult:
-    """Pack a result.
-
-    Raises:
-        TypeError: no digest can hold it.
-    """
+    """Encode a result for the digest; raise `TypeError` if it cannot be encoded."""
     return PackedResult(result, msgspec.Raw(_packed.encode(result)))
 
 
 class Trial:
-    """One batch, applied on trial behind a savepoint that the checkpoint ends; its length is what is not committed yet."""
+    """A batch applied speculatively behind a savepoint. Its length counts the commands not yet committed."""
 
     def __init__(self, db: sqlite3.Connection, machine: StateMachine) -> None:
         self._db, self._machine = db, machine
@@ -79,15 +75,15 @@ class Trial:
         return len(self._passed)
 
     def fault(self, command: bytes) -> str | None:
-        """Apply one command after those that passed; return None, or the error that it caused.
+        """Apply the next command speculatively; return its error, or None if it passed.
 
-        A no-op, a version or a disk always passes: voters act on it once it is committed.
+        No-op, version and configuration entries always pass, because they are applied only after commit.
 
         Args:
-            command: as it will stand in the log, its kind first.
+            command: as stored in the log, including the type byte.
 
         Raises:
-            sqlite3.Error: the database itself failed and ended the transaction; the command did not cause it.
+            sqlite3.Error: the database itself failed and aborted the transaction.
         """
         result = None
         if command[:1] == REGULAR:
@@ -95,7 +91,7 @@ class Trial:
             try:
                 result = packed_result(self._machine.apply(self._db, command[len(REGULAR) :]))
                 self._machine.flush(self._db)
-            except (FailStop, Exception) as error:  # noqa: BLE001 - whatever it is, it must not meet every voter's apply
+            except (FailStop, Exception) as error:  # noqa: BLE001 - any error would stop every voter
                 self._db.execute("ROLLBACK TO command")
                 self._db.execute("RELEASE command")
                 self._machine.forget()
@@ -105,51 +101,45 @@ class Trial:
         return None
 
     def take(self, command: bytes) -> PackedResult | None:
-        """Return the result of the next command that passed, now that it is committed; None if it is still to be applied.
+        """Pop the trial result of a newly committed command; None if it still has to be applied.
 
         Raises:
-            FailStop: another command is committed in its place.
+            FailStop: a different command was committed at this position.
         """
         passed, result = self._passed.popleft()
         if passed != command:
-            raise FailStop("what is committed is not what was tried")
+            raise FailStop("the committed command differs from the one applied in the trial")
         return result
 
 
 class CheckpointStore:
-    """The state that the committed commands give, up to `applied_index`.
+    """The state produced by the committed commands up to `applied_index`.
 
     Attributes:
-        path: of the file.
-        applied_index: the last entry applied, in the file or not.
-        applied_term: the term of that entry.
-        digest: sha256 over all applied entries and their results; equal on all voters at equal index.
-        durable_index: up to where this file is certainly on disk: the applied index at this process's last complete WAL
-            checkpoint.
-        cluster_version: the highest version of commands that every voter can apply.
-        configuration: every voter's disks, as of the applied index.
-        unsaved_bytes: of the commands that are applied and not in the file.
-        kept_digests: (index, digest) at the newest multiples of `DIGEST_EVERY`, oldest first.
-        pausing: whether the next trial waits, since somebody needs the tables without one.
-        reading: of what the file holds as of the newest entry that asked for it; None = there is none, or it was stopped.
-        altered: whether bytes of the file have changed on the disk; then `discard()` follows, and nothing else.
-        believed: whether the file had no sums to check it by.
+        applied_index: the last entry applied, even if not yet saved to the file.
+        digest: SHA-256 over all applied entries and their results; equal on all voters at the same index.
+        durable_index: the applied index at this process's last complete WAL checkpoint.
+        cluster_version: the highest command version that every voter can apply.
+        configuration: disk assignments as of the applied index.
+        unsaved_bytes: size of the commands applied since the last `commit()`.
+        kept_digests: (index, digest) at the latest multiples of `DIGEST_EVERY`, oldest first.
+        pausing: the next trial must wait, because a reader or maintenance needs the committed state.
+        reading: the contents scan started by the latest comparison entry, unless it was stopped.
+        altered: the file is corrupt; the only valid next call is `discard()`.
+        believed: the file had no checksums, so it was not verified.
     """
 
     _trial: Trial | None
 
     def __init__(self, path: Path, identity: Identity, machine: StateMachine, log_start: int = INITIAL_INDEX) -> None:
-        """Open the file, or make it where there is none and the log can fill it.
+        """Open the file, or create it if it is missing and the log can rebuild it.
 
         Args:
-            path: the file.
-            identity: of the disk.
-            machine: applies commands.
-            log_start: the log's first index; entries up to there cannot be applied again.
+            log_start: the log's first index; entries up to there cannot be replayed.
 
         Raises:
-            Unfit: the file cannot be used, belongs to another cluster, was written by another version, or is missing or
-                older than the log's start.
+            Unfit: the file is unusable, belongs to another cluster or version, or is missing or older than the log's
+                start.
         """
         self._machine, self.path, self._identity = machine, path, identity
         self._log_start = log_start
@@ -161,7 +151,7 @@ class CheckpointStore:
         self.kept_digests: deque[IndexedDigest] = deque(maxlen=DIGESTS_KEPT)
         self._noting = Lock()
         if log_start > INITIAL_INDEX and not path.is_file() and not is_put_aside(path):
-            raise self._too_old("it is missing")
+            raise self._too_old("the file is missing")
         self._open()
 
     def _open(self, void_at: tuple[int, int] | None = None) -> None:
@@ -175,22 +165,22 @@ class CheckpointStore:
             self._db.close()
             raise
         self.durable_index = INITIAL_INDEX
-        self.kept_digests.clear()  # of a state that is not the one in this file
+        self.kept_digests.clear()  # they describe the previous file
 
     def _connect(self) -> sqlite3.Connection:
         return open_writer(self.path, "NORMAL", create=self._log_start == INITIAL_INDEX or is_put_aside(self.path))
 
     def _too_old(self, what: str) -> Unfit:
         return Unfit(
-            f"{self.path}: {what}, and the log in raft.db before entry {self._log_start} is compacted away, so it"
-            f" cannot be made again; {REPLACE_DISK}"
+            f"{self.path}: {what} and cannot be rebuilt, because raft.db is compacted up to entry"
+            f" {self._log_start}; {REPLACE_DISK}"
         )
 
     def _load(self, void_at: tuple[int, int] | None) -> None:
         try:
             if not checkpoint_db_schema.is_made(self._db):
                 if self._log_start > INITIAL_INDEX and not is_put_aside(self.path):
-                    raise self._too_old("it is empty")
+                    raise self._too_old("the file is empty")
                 self._create(void_at)
             row = checkpoint_db_schema.read(self.path, self._db, self._identity)
         except UNREADABLE as error:
@@ -198,15 +188,15 @@ class CheckpointStore:
         self.cluster_version, self.applied_index, self.applied_term, self.digest = row
         if self.cluster_version > self._machine.version:
             raise Unfit(
-                f"{self.path}: the cluster has gone on to version {self.cluster_version}, this program knows"
-                f" {self._machine.version}; start a later version of it"
+                f"{self.path}: the cluster version is {self.cluster_version}, but this release supports only"
+                f" {self._machine.version}; start a newer release"
             )
         if self.applied_index < self._log_start:
             if not is_put_aside(self.path):
-                raise self._too_old(f"it ends at entry {self.applied_index}")
-            self.altered = True  # a crash has cut `discard` short
+                raise self._too_old(f"the file stops at entry {self.applied_index}")
+            self.altered = True  # a crash interrupted `discard`
         elif not self.altered:
-            with must_succeed("bringing the tables of checkpoint.db up to this program"):
+            with must_succeed("upgrading the schema of checkpoint.db"):
                 self._db.execute("BEGIN IMMEDIATE")
                 self._machine.complete(self._db)
                 self._db.execute("COMMIT")
@@ -224,34 +214,31 @@ class CheckpointStore:
         self._sums.note()
 
     def discard(self, void_at: tuple[int, int] | None) -> None:
-        """Begin anew with empty tables, since bytes of the file have changed.
+        """Replace a corrupt file with empty tables.
 
         Args:
-            void_at: index and term of the log's first entry, if a leader's copy is to fill them; None: the log does.
+            void_at: index and term of the log's first entry if a snapshot must fill the tables; None to replay the log.
 
         Raises:
             FailStop: the disk failed.
         """
         self._db.close()
-        with must_succeed("putting checkpoint.db aside"):
+        with must_succeed("moving the corrupt checkpoint.db aside"):
             put_aside(self.path, is_needed=void_at is not None)
             self._open(void_at)
 
     @property
     def void(self) -> bool:
-        """Whether the tables are not there: bytes of their file had changed on the disk, and the log cannot fill others."""
+        """Whether the tables are an empty placeholder for a corrupt file, awaiting a snapshot."""
         return self.digest == VOID
 
     def apply(self, entry: Entry) -> object:
-        """Apply the next committed entry, inside the transaction that `commit()` ends.
+        """Apply the next committed entry in the open transaction and return the state machine's result.
 
-        An entry that passed its trial is applied already. The caller applies all of a batch before the next `commit()`.
-
-        Returns:
-            The machine's result.
+        An entry that passed its trial is not applied again. Apply a whole batch before calling `commit()`.
 
         Raises:
-            FailStop: the entry is not the next one, or the machine raised, which it promised not to.
+            FailStop: the entry is out of order, or the state machine raised.
         """
         if entry.index != self.applied_index + 1:
             raise FailStop(f"entry {entry.index} cannot be applied after {self.applied_index}")
@@ -266,7 +253,7 @@ class CheckpointStore:
         if entry.command == COMPARE and not self._trial:
             self.stop_reading()
             self.commit()
-            with suppress(Unfit, sqlite3.Error):  # the next such entry tries again
+            with suppress(Unfit, sqlite3.Error):  # the next comparison entry retries
                 self.reading = ContentsReading(self.path, entry.index)
         return result
 
@@ -301,19 +288,19 @@ class CheckpointStore:
     def _raise_to(self, version: int) -> int:
         if version > self._machine.version:
             raise FailStop(
-                f"the cluster goes on to version {version}, this program knows {self._machine.version}; start a later one"
+                f"cluster version {version} is required, but this release supports only {self._machine.version}; upgrade it"
             )
         self.cluster_version = max(self.cluster_version, version)
         self._db.execute("UPDATE cluster_applied SET cluster_version = ?", (self.cluster_version,))
         return self.cluster_version
 
     def commit(self) -> None:
-        """Commit what was applied since the last commit to the file, the applied index and digest with it; not in a trial.
+        """Save the applied changes, index and digest to the file. Not allowed during a trial.
 
         Raises:
             FailStop: the commit failed.
         """
-        assert not self._trial, "what is on trial may be taken back"
+        assert not self._trial, "a trial may still be rolled back"
         if not self._begun:
             return
         self.write()
@@ -328,11 +315,7 @@ class CheckpointStore:
             self._sums.note()
 
     def write(self) -> None:
-        """Have everything that is applied in the tables: the machine holds rows back.
-
-        Raises:
-            FailStop: writing failed.
-        """
+        """Flush the state machine's cached rows to the tables; raise `FailStop` on failure."""
         if self._held_back:
             with must_succeed("writing checkpoint.db"):
                 self._machine.flush(self._db)
@@ -350,15 +333,15 @@ class CheckpointStore:
 
     @contextmanager
     def trial(self) -> Iterator[Trial]:
-        """Begin the trial of a batch; the commands that pass stay on trial until `apply()` has taken them all.
+        """Start the trial of a batch. It stays open until `apply()` has consumed every command that passed.
 
-        Until then nothing can be read or committed; `take_back()` undoes them.
+        Reads and commits are not allowed meanwhile. `take_back()` undoes the trial.
         """
         self._begin()
         self.write()
         self._db.execute("SAVEPOINT trial")
         self._trial = Trial(self._db, self._machine)
-        yield self._trial  # an error that escapes ends the process: there is no need to tidy up
+        yield self._trial  # an error here terminates the process, so no cleanup is needed
         if not self._trial:
             self._end_trial()
 
@@ -375,20 +358,20 @@ class CheckpointStore:
     def take_back(self) -> None:
         """Undo the trial: its entries may never be committed; if they are, this voter applies them again."""
         if self._trial:
-            with must_succeed("taking back a trial"):
+            with must_succeed("rolling back a trial"):
                 self._db.execute("ROLLBACK TO trial")
                 self._machine.forget()
                 self._end_trial()
 
     def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query on the tables, in one snapshot; not in a trial.
+        """Run a read-only query on a consistent view of the tables. Not allowed during a trial.
 
         Raises:
-            FailStop: the query has changed something, or the disk failed, which may have ended the open transaction.
+            FailStop: the query modified a table, or a disk error may have aborted the open transaction.
         """
-        assert not self._trial, "what is on trial may be taken back"
+        assert not self._trial, "a trial may still be rolled back"
         try:
-            self._begin()  # so that nothing reaches the file that a query should change
+            self._begin()  # keeps an accidental write out of the file
             changes = self._db.total_changes
             result = query(self._db)
             changed = self._db.total_changes != changes
@@ -399,12 +382,12 @@ class CheckpointStore:
         return result
 
     def at_rest(self) -> bool:
-        """Whether no trial is open; if one is, a tick without one follows it."""
+        """Return True if no trial is open; otherwise reserve a trial-free tick after the current trial."""
         self.pausing = self.tried > 0
         return not self.pausing
 
     def reusable_bytes(self) -> int:
-        """Return how much the file can take before it grows."""
+        """Return the total size of the file's free pages."""
         (pages,), (size,) = (self._db.execute(f"PRAGMA {name}").fetchone() for name in ("freelist_count", "page_size"))
         return int(pages) * int(size)
 
@@ -429,26 +412,26 @@ class CheckpointStore:
         return emptied
 
     def copy_wal(self) -> None:
-        """Copy the bulk of the WAL into the file, on connections of its own. For a thread.
+        """Copy most of the WAL into the file. Uses separate connections, so it can run in a thread.
 
         Raises:
             sqlite3.Error, OSError: the disk failed.
         """
         with closing(open_reader(self.path)) as reader:
-            with self._noting:  # nothing behind this reader is copied: its sums may not be noted yet
+            with self._noting:  # this reader holds back later frames, whose checksums may not be recorded yet
                 reader.execute("BEGIN")
                 reader.execute("SELECT 1 FROM cluster_applied").fetchone()
             self._sums.sync()
             wal.backfill(self.path)
 
     def stop_reading(self) -> None:
-        """End a reading of the contents, which holds the WAL. Idempotent."""
+        """Stop the contents scan, which pins the WAL. Idempotent."""
         if self.reading is not None:
             self.reading.stop()
             self.reading = None
 
     def give_way(self) -> None:
-        """Close the file and remove its empty WAL, so that a snapshot can take its name; `reopen()` follows."""
+        """Close the file and remove its empty WAL, so that a snapshot can replace it. Call `reopen()` next."""
         self.close()
         with must_succeed("removing the WAL of checkpoint.db"):
             remove_wal(self.path)
@@ -456,8 +439,8 @@ class CheckpointStore:
             fsync.sync_folder(self.path.parent)
 
     def reopen(self) -> None:
-        """Open the snapshot that has taken the file's name."""
-        with must_succeed("opening checkpoint.db again"):
+        """Open the snapshot that replaced the file."""
+        with must_succeed("reopening checkpoint.db"):
             self._open()
         self.durable_index = self.applied_index
 
@@ -468,7 +451,5 @@ class CheckpointStore:
             self._sums.note()
             self._sums.sync()
         except OSError:
-            self._sums.path.unlink(
-                missing_ok=True
-            )  # better none than some that lack what SQLite copies as it closes the file
+            self._sums.path.unlink(missing_ok=True)  # stale checksums would miss the pages that SQLite copies on close
         self._db.close()

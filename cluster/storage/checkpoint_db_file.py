@@ -1,7 +1,7 @@
-"""The file of checkpoint.db at a start: its WAL copied, and believed only if its bytes are as they were written.
+"""Startup verification of checkpoint.db against its page checksums.
 
-A file with changed bytes gives way to an empty one, which is *void*: its voter waits for a leader's copy, and the changed
-file is kept until that has come. A lone voter fills the empty one from its log, if that still starts at 1.
+A corrupt file is replaced by an empty, *void* one and kept until the leader's snapshot arrives. A single voter rebuilds
+from its log instead, if that still starts at 1.
 """
 
 import sqlite3
@@ -21,12 +21,11 @@ CHANGED: Final = "checkpoint.db.changed"
 
 @dataclass(frozen=True, slots=True)
 class Look:
-    """What a start finds.
+    """The result of verifying checkpoint.db.
 
     Attributes:
-        sums: of the file's pages.
-        altered: bytes have changed since they were written.
-        believed: there were no sums to check the file by: it is new, or somebody has removed them.
+        altered: the file does not match its checksums.
+        believed: there were no checksums, because the file is new or an operator removed them.
     """
 
     sums: PageSums
@@ -35,12 +34,12 @@ class Look:
 
 
 def look(path: Path, identity: Identity, connect: Callable[[], sqlite3.Connection]) -> Look:
-    """Copy the WAL of a file into it, and see whether it is as it was written; `connect` makes it if it is missing.
+    """Checkpoint the WAL and verify every page. `connect` creates the file if it is missing.
 
-    Blocks: for as long as reading the whole file takes, a second for each GiB at least.
+    Blocks: while reading the whole file, at least a second per GiB.
 
     Raises:
-        Unfit: it cannot be read, or is not for this voter.
+        Unfit: the file is unreadable or belongs to another cluster.
     """
     if not path.is_file():
         remove_wal(path)
@@ -61,12 +60,12 @@ def look(path: Path, identity: Identity, connect: Callable[[], sqlite3.Connectio
 
 
 def is_put_aside(path: Path) -> bool:
-    """Whether a file with changed bytes has given way, and no leader's copy has come yet."""
+    """Whether a corrupt file was moved aside and no snapshot has replaced it yet."""
     return path.with_name(CHANGED).exists()
 
 
 def put_aside(path: Path, *, is_needed: bool) -> None:
-    """Let a file with changed bytes, which nobody has open, give way; `is_needed` = nothing else here holds its rows.
+    """Rename a closed, corrupt file if it `is_needed` as the only local copy of its rows; otherwise delete it.
 
     Raises:
         OSError: the disk failed.
@@ -80,9 +79,9 @@ def put_aside(path: Path, *, is_needed: bool) -> None:
 
 
 def remove_wal(path: Path) -> None:
-    """Remove the WAL and the sums of a file that gives way to another one; the caller syncs the folder.
+    """Remove the WAL and checksums of a file that is being replaced. The caller syncs the directory.
 
-    SQLite would replay the WAL into the new file.
+    SQLite would otherwise replay the WAL into the new file.
     """
     for name in (f"{path.name}-wal", f"{path.name}-shm", f"{path.stem}.sums"):
         path.with_name(name).unlink(missing_ok=True)

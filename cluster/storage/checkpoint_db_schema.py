@@ -12,10 +12,10 @@ from fencepost.cluster.storage.sqlite import UNREADABLE, unchanged, unusable
 
 FORMAT: Final = 9
 FILE_NAME: Final = "checkpoint.db"
-BASE_VERSION: Final = 1  # of every new cluster
+BASE_VERSION: Final = 1  # every new cluster starts here
 _NO_DIGEST: Final = bytes(32)
 VOID: Final = b"\xff" * 32
-"""The digest of tables that are not there: their voter applies nothing before it has a leader's."""
+"""The digest of placeholder tables. Their voter applies no entries until it installs a snapshot."""
 
 _SCHEMA: Final = """
 CREATE TABLE cluster_applied (
@@ -28,12 +28,7 @@ CREATE TABLE cluster_applied (
 def create(
     db: sqlite3.Connection, identity: Identity, *, version: int = BASE_VERSION, index: int = INITIAL_INDEX
 ) -> None:
-    """Create the tables of a new cluster, inside the caller's transaction.
-
-    Args:
-        version: of the cluster.
-        index: of the entry that its logs begin with.
-    """
+    """Create the cluster tables in the caller's transaction, for a log that starts at `index`."""
     db.execute(_SCHEMA)
     db.execute(configuration.SCHEMA)
     row = (FORMAT, version, identity.cluster_id, identity.generation, index, _NO_DIGEST)
@@ -41,9 +36,9 @@ def create(
 
 
 def create_anew(db: sqlite3.Connection, identity: Identity, version: int) -> None:
-    """Make a new cluster's checkpoint of a database that holds the state machine's tables, in a transaction of its own.
+    """Turn a database of state machine tables into a new cluster's checkpoint, in one transaction.
 
-    What another cluster, or an earlier genesis, has kept there of its own is dropped.
+    Any previous cluster's metadata is dropped.
     """
     db.execute("BEGIN IMMEDIATE")
     for table in ("cluster_applied", "cluster_disk"):
@@ -53,7 +48,7 @@ def create_anew(db: sqlite3.Connection, identity: Identity, version: int) -> Non
 
 
 def make_void(db: sqlite3.Connection, index: int, term: int) -> None:
-    """Say of tables that were just created that they lack everything up to an entry, inside the same transaction."""
+    """Mark newly created tables as a placeholder for the state at `index`, in the same transaction."""
     db.execute("UPDATE cluster_applied SET applied_index = ?, applied_term = ?, digest = ?", (index, term, VOID))
 
 
@@ -63,21 +58,21 @@ def is_made(db: sqlite3.Connection) -> bool:
 
 
 def read(path: Path, db: sqlite3.Connection, identity: Identity) -> tuple[int, int, int, bytes]:
-    """Return cluster version, applied index, its term and the digest there.
+    """Return the cluster version, applied index, applied term and digest.
 
     Raises:
-        Unfit: the file is of another version of this program, cluster or generation.
+        Unfit: the file has another format, cluster or generation.
     """
     row = db.execute(
         "SELECT format, cluster_id, generation, cluster_version, applied_index, applied_term, digest"
         " FROM cluster_applied"
     ).fetchone()
     if row is None or row[0] != FORMAT:
-        raise Unfit(f"{path}: written by another version of this program; start that version, or move the file away")
+        raise Unfit(f"{path}: written by another version of Fencepost; start that version, or move the file away")
     if row[1:3] != (identity.cluster_id, identity.generation):
         raise Unfit(
-            f"{path}: it belongs to another cluster or restore generation than {identity.name}'s disk: this folder mixes two"
-            " voters. Remove all of it, and copy it again or repeat the restore (docs/how-to/disaster-recovery.md)"
+            f"{path}: belongs to another cluster or restore generation than {identity.name}'s disk. The directory mixes two"
+            " voters' files: delete it, then copy it again or repeat the restore (docs/how-to/disaster-recovery.md)"
         )
     return int(row[3]), int(row[4]), int(row[5]), bytes(row[6])
 

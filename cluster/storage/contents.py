@@ -1,10 +1,10 @@
-"""What checkpoint.db holds on its disk, as one digest: read from the file, a slice at a time, as of one entry.
+"""An incremental digest of all rows in checkpoint.db, as of one log entry.
 
-Voters that have applied the same entries hold the same rows, though not the same pages. So the rows are what is hashed, in
-the order of their keys (NULL counts as an empty text). SQLite puts them together, which leaves the interpreter free for the loop meanwhile.
+Voters that applied the same entries have the same rows but not the same pages, so rows are hashed, in key order (NULL
+counts as an empty string). SQLite concatenates them, which releases the GIL for the event loop.
 
-During an upgrade some files have been given tables and columns of a later version, which stay empty until all voters run it.
-So an empty table leaves no trace here, and neither do columns without a value at the end of a row.
+During an upgrade, some voters have new tables and columns that stay empty until all are upgraded. Empty tables and
+trailing empty columns therefore do not affect the digest.
 """
 
 # ruff: noqa: S608 -- names of tables and columns come from the file's own schema; values are always bound
@@ -17,25 +17,22 @@ from typing import Final
 
 from fencepost.cluster.storage.sqlite import open_reader
 
-ROWS_AT_ONCE: Final = 250  # bounds what stands in memory: a row may hold 64 KiB
+ROWS_AT_ONCE: Final = 250  # bounds memory use: a row can be 64 KiB
 SLICE_BYTES: Final = 1 << 21
-"""Of rows as text, in one slice: some 20 ms of a core."""
+"""Row text hashed per slice; about 20 ms of CPU time."""
 
 
 class ContentsReading:
-    """One reading of the whole file, in a snapshot that begins now; its writer goes on meanwhile.
-
-    Until it ends, the WAL of the file cannot be emptied.
+    """Hashes a read snapshot of the file without blocking its writer. It pins the WAL until stopped.
 
     Attributes:
-        index: the last entry applied in what is read.
+        index: the applied index of the snapshot.
     """
 
     def __init__(self, path: Path, index: int) -> None:
-        """Begin to read what the file holds now."""
         self.index: Final = index
         self._db = open_reader(path, any_thread=True)
-        self._db.text_factory = bytes  # a changed byte may be no UTF-8
+        self._db.text_factory = bytes  # corrupt text may be invalid UTF-8
         self._db.execute("BEGIN")
         self._db.execute("SELECT 1 FROM cluster_applied").fetchone()  # the snapshot begins with the first read
         self._sum = hashlib.blake2b(digest_size=32)
@@ -43,7 +40,7 @@ class ContentsReading:
         self._stopped, self._busy = False, Lock()
 
     def read_on(self) -> tuple[int, bytes] | None:
-        """Read the next slice, in any thread; return the index and the digest once all is read.
+        """Hash the next slice, from any thread; return the index and digest when finished.
 
         Raises:
             sqlite3.Error: the file cannot be read.
@@ -63,7 +60,7 @@ class ContentsReading:
                 self._close()
 
     def stop(self) -> None:
-        """Let go of the file, after the slice under way. Idempotent."""
+        """Close the file once the current slice finishes. Idempotent."""
         self._stopped = True
         self._close()
 
@@ -78,7 +75,7 @@ class ContentsReading:
             yield from self._rows_of(name.decode())
 
     def _rows_of(self, table: str) -> Iterator[bytes]:
-        """Yield the rows of a table as text, some at a time."""
+        """Yield a table's rows as text, in batches."""
         found = self._db.execute("SELECT name, type, pk FROM pragma_table_info(?)", (table,)).fetchall()
         columns = [(f'"{name.decode()}"', kind == b"BLOB", rank) for name, kind, rank in found]
         keys = ", ".join(name for name, _, rank in sorted(columns, key=lambda each: each[2]) if rank)

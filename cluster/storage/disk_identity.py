@@ -1,4 +1,4 @@
-"""A disk's identity: written once when the disk is made, and compared at every start before any file is opened for writing."""
+"""Creates, identifies and locks a data directory. The identity is checked before any file is opened for writing."""
 
 import fcntl
 import os
@@ -17,16 +17,16 @@ from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_write
 LOCK_NAME: Final = "lock"
 RETIRED_RAFT: Final = "raft.db.retired"  # in the old folder that `fencepost migrate` keeps
 GROWN: Final = "grown"
-"""In a lone voter's folder: it has become a larger cluster, whose parts stand in there until each is in its place."""
+"""Marks a single voter that `fencepost grow` converted; stages the new voters' files until they are moved."""
 
 
 @dataclass(frozen=True, slots=True)
 class Tables:
-    """What a cluster begins with, if its genesis is no empty one.
+    """The initial state of a restored or grown cluster.
 
     Attributes:
-        path: a database with the state machine's tables, which nothing writes meanwhile.
-        version: the cluster version that they need.
+        path: a database with the state machine's tables. It must have no writer.
+        version: the cluster version that the tables require.
     """
 
     path: Path
@@ -34,26 +34,25 @@ class Tables:
 
 
 def create_disk(data_dir: Path, identity: Identity, tables: Tables | None = None) -> None:
-    """Write a voter's folder at genesis: raft.db with its identity, term 0 and one entry, which is no command.
+    """Create a voter's data directory, with raft.db holding its identity, term 0 and a no-op entry.
 
-    The file gets its name only once it, its high-water mark and any checkpoint.db are whole and on disk.
+    raft.db is renamed into place only after it, the high-water mark and any checkpoint.db are durable.
 
     Args:
-        data_dir: created if it is missing; must be empty.
-        identity: names this voter among its members, with the same disk.
-        tables: become its checkpoint.db; all voters of the genesis get the same ones. The log then begins behind its
-            initial entry, so that no start ever makes empty tables in their place.
+        data_dir: must be missing or empty.
+        tables: the initial checkpoint.db, the same for all voters. The log then starts after the initial entry, so that
+            startup can never rebuild empty tables instead.
 
     Raises:
-        Unfit: the folder is not empty or cannot be written, or the identity contradicts itself.
+        Unfit: the directory is not empty or not writable, or the identity is inconsistent.
     """
     if identity.members.get(identity.name) != identity.disk_id:
-        raise Unfit(f"{identity.name} is not among the members with its own disk identity; run `fencepost init` again")
+        raise Unfit(f"the member list lacks {identity.name} or its disk ID; run `fencepost init` again")
     path = data_dir / raft_db_schema.FILE_NAME
     try:
         data_dir.mkdir(parents=True, exist_ok=True)
         if any(data_dir.iterdir()):
-            raise Unfit(f"{data_dir}: the folder is not empty; name a new one")
+            raise Unfit(f"{data_dir}: the directory is not empty; specify a new one")
         if tables is not None:
             _copy_tables(tables, data_dir / checkpoint_db_schema.FILE_NAME, identity)
         fresh = path.with_name(path.name + ".new")
@@ -79,12 +78,11 @@ def _copy_tables(tables: Tables, target: Path, identity: Identity) -> None:
 def replacement_identity(
     *, cluster_id: str, name: str, disk_id: str, members: Collection[str], generation: int = 1
 ) -> Identity:
-    """Return the identity of a disk that is to replace a voter's lost one, and so is younger than the genesis.
+    """Return the identity of a disk that replaces a lost one.
 
     Args:
-        name: the voter, one of the members.
-        disk_id: drawn for this disk and never used before.
-        members: all voters' names; this disk learns the identities of their disks from them.
+        disk_id: a new random ID.
+        members: all voter names. Their disk IDs are learned through replication.
     """
     disks = {member: disk_id if member == name else "" for member in members}
     return Identity(cluster_id=cluster_id, generation=generation, name=name, disk_id=disk_id, members=disks)
@@ -97,15 +95,11 @@ def migration_draft(data_dir: Path) -> Path:
 
 
 def require_disk(data_dir: Path) -> None:
-    """Check that this folder holds a voter's disk which may start.
-
-    Raises:
-        Unfit: there is none, or its voter has grown into a larger cluster.
-    """
+    """Raise `Unfit` unless the directory holds a voter that is allowed to start."""
     if (data_dir / GROWN).exists():
         raise Unfit(
-            f"{data_dir}: this voter has grown into a cluster of three and never starts again; start the new voters, or"
-            " repeat `fencepost grow` if it was cut off"
+            f"{data_dir}: this voter has grown into a cluster of three and cannot start again; start the new voters, or"
+            " rerun `fencepost grow` if it was interrupted"
         )
     if not (data_dir / raft_db_schema.FILE_NAME).is_file():
         if (data_dir / RETIRED_RAFT).exists():
@@ -113,16 +107,16 @@ def require_disk(data_dir: Path) -> None:
         if migration_draft(data_dir).exists():
             raise Unfit(f"{data_dir}: a migration was interrupted; run `fencepost migrate DIR` again")
         raise Unfit(
-            f"{data_dir}: no raft.db here, so this is no voter's folder; a new cluster gets its folders from `fencepost init`."
+            f"{data_dir}: not a voter's data directory (no raft.db). For a new cluster, run `fencepost init`."
             f" If this voter has lost its disk, use `fencepost voter prepare`; if a majority has, {RESTORE}"
         )
 
 
 def read_identity(data_dir: Path) -> Identity:
-    """Return the identity of the disk in this folder, without a change to it.
+    """Read the disk identity without modifying the directory.
 
     Raises:
-        Unfit: there is no voter's disk here, or it cannot be read, or its format is newer than this program's.
+        Unfit: raft.db is missing, unreadable or in an unsupported format.
     """
     require_disk(data_dir)
     path = data_dir / raft_db_schema.FILE_NAME
@@ -136,7 +130,7 @@ def read_identity(data_dir: Path) -> Identity:
                 )
             if found != raft_db_schema.FORMAT:
                 raise Unfit(
-                    f"{path}: format {found}, this program knows {raft_db_schema.FORMAT}; start the version that wrote it"
+                    f"{path}: format {found}, but this release supports {raft_db_schema.FORMAT}; start the version that wrote it"
                 )
             return raft_db_schema.read_identity(path, db)
     except UNREADABLE as error:
@@ -144,11 +138,7 @@ def read_identity(data_dir: Path) -> Identity:
 
 
 def check_identity(identity: Identity, data_dir: Path, *, name: str, cluster_id: str, members: Collection[str]) -> None:
-    """Compare a disk's identity with the configuration file.
-
-    Raises:
-        Unfit: they differ; the line says where.
-    """
+    """Raise `Unfit` if the disk identity differs from the configuration."""
     for what, on_disk, configured in (
         ("cluster", identity.cluster_id, cluster_id),
         ("voter", identity.name, name),
@@ -156,7 +146,7 @@ def check_identity(identity: Identity, data_dir: Path, *, name: str, cluster_id:
     ):
         if on_disk != configured:
             raise Unfit(
-                f"{data_dir}: its {what} is {on_disk}, the configuration says {configured}; correct one of them"
+                f"{data_dir}: {what} mismatch: {on_disk} on disk, {configured} in the configuration; correct one of them"
             )
 
 
@@ -182,7 +172,7 @@ class FolderLock:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:
             os.close(descriptor)
-            raise Unfit(f"{data_dir}: another process uses this folder; stop it first") from error
+            raise Unfit(f"{data_dir}: another process is using this directory; stop it first") from error
         return cls(descriptor)
 
     def release(self) -> None:

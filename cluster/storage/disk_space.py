@@ -1,7 +1,7 @@
-"""Whether the disk has room for the writes of one tick, checked before the tick begins any.
+"""Checks for free disk space before each tick.
 
-A write that fails half-way ends the process (`FailStop`), so a voter must notice a full disk earlier. Below the reserve it
-writes nothing at all, and so promises nothing.
+A failed write terminates the process (`FailStop`), so a full disk must be detected in advance. Below the reserve, the
+voter neither writes nor acknowledges anything.
 """
 
 import os
@@ -9,21 +9,20 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-FreeBytes = Callable[[], int]  # bytes that this process may still write where its stores lie
+FreeBytes = Callable[[], int]  # space available to this process in the data directory
 
 RESERVE_BYTES: Final = 32 << 20
-"""More than one tick writes: 4 MiB of proposals or a window of 4 MiB from a leader, and as much applied, each once in
-a WAL and once more when SQLite moves it into the file."""
-RECOVERY_BYTES: Final = 8 << 20  # on top of the reserve before the voter writes again, so that it does not flap
+"""Exceeds one tick's writes: 4 MiB of entries and 4 MiB of applied changes, each written to a WAL and its file."""
+RECOVERY_BYTES: Final = 8 << 20  # hysteresis: extra space required before writing resumes
 LOW_BYTES: Final = RESERVE_BYTES + (16 << 20)
-"""Below this the disk is nearly full. What lies between is for changes that end work or make room."""
+"""The low-space threshold. The space down to the reserve is kept for changes that stop work or free space."""
 
 _MIB: Final = 1 << 20
 
 
 def free_bytes_of(folder: Path) -> FreeBytes:
-    """Return the port for the file system that holds a folder."""
-    path = os.fspath(folder)  # once, since every tick asks
+    """Return a function that reports the free space of a directory's file system."""
+    path = os.fspath(folder)  # converted once, because this runs in every tick
 
     def free() -> int:
         found = os.statvfs(path)
@@ -33,47 +32,42 @@ def free_bytes_of(folder: Path) -> FreeBytes:
 
 
 def boundless() -> int:
-    """Return the free bytes of a disk that never fills, for tests and tools that have no interest in it."""
+    """Always report enough free space, for tests and tools."""
     return 2 * (RESERVE_BYTES + RECOVERY_BYTES)
 
 
 class DiskSpace:
-    """The free space, as of the last look at the disk.
+    """Free disk space as of the last check.
 
     Attributes:
-        full: whether the voter must not write until a later look finds space.
-        low: whether the disk is full or nearly so. What its tables have free within their file counts as space here.
+        full: the voter must not write.
+        low: the disk is full or nearly full. Free pages in checkpoint.db count as free space.
     """
 
     def __init__(self, free_bytes: FreeBytes, reusable_bytes: FreeBytes = lambda: 0) -> None:
-        """Take the first look.
-
-        Args:
-            free_bytes: what the file system has free.
-            reusable_bytes: what the tables have free within their file, which never shrinks.
-        """
+        """Run the first check. `reusable_bytes` reports the free pages in checkpoint.db, which never shrinks."""
         self._free_bytes, self._reusable_bytes = free_bytes, reusable_bytes
         self.full = self.low = False
         self.look()
 
     def look(self) -> None:
-        """Look again, once in each tick, before it writes."""
+        """Measure free space. Call it at the start of each tick."""
         self._free = self._free_bytes()
         self.full = self._free < RESERVE_BYTES + (RECOVERY_BYTES if self.full else 0)
         enough = LOW_BYTES + (RECOVERY_BYTES // 2 if self.low else 0)
         self.low = self._free < enough and (self.full or self._free + self._reusable_bytes() < enough)
 
     def has(self, needed_bytes: int) -> bool:
-        """Whether other work may write so much and leave the reserve to the ticks."""
+        """Whether background work can write this much without using the reserve."""
         return not self.full and self._free >= RESERVE_BYTES + needed_bytes
 
     @property
     def trouble(self) -> str | None:
-        """Why this voter is not ready, in words for a person; None while there is room."""
+        """The disk-full message for operators, or None."""
         if not self.full:
             return None
         needed = (RESERVE_BYTES + RECOVERY_BYTES) // _MIB
         return (
-            f"disk full: {self._free // _MIB} MiB are free in the data folder, {needed} MiB are needed; this voter"
-            " neither leads, votes nor follows until there is space, and then goes on by itself"
+            f"disk full: {self._free // _MIB} MiB free in the data directory, {needed} MiB required; this voter"
+            " cannot lead, vote or replicate, and resumes automatically once space is freed"
         )

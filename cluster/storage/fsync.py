@@ -1,16 +1,15 @@
-"""Makes files and folders durable. The caller turns an `OSError` into an error of its own."""
+"""fsync for files and directories. Callers handle `OSError`."""
 
 import os
 from pathlib import Path
 
 
 def sync_file(path: Path) -> None:
-    """Make the bytes of a file durable."""
     _sync(path, os.O_RDWR)
 
 
 def sync_folder(folder: Path) -> None:
-    """Make names in a folder durable."""
+    """Make a directory's entries durable."""
     _sync(folder, os.O_RDONLY)
 
 

@@ -1,11 +1,11 @@
-"""checkpoint.sums: a CRC-32 of every page of checkpoint.db, by which a start notices bytes that have changed on the disk.
+"""checkpoint.sums: a CRC-32 of every page of checkpoint.db, to detect corruption at startup.
 
-SQLite changes checkpoint.db only by copying its WAL into it. So each commit adds the sums of the pages that it has put into
-the WAL, and they are on disk before these pages are copied. Whatever happened, a start must find all pages as they were
-after one and the same commit. SQLite itself checks what still stands in a WAL.
+SQLite modifies checkpoint.db only by copying pages from the WAL. Each commit appends the checksums of its WAL pages,
+and these are synced before the pages are copied. At startup, all pages must therefore match one single commit. SQLite
+verifies the WAL itself.
 
-The file begins with the sums as of a start or of an empty WAL; each later commit is a record of its own. If this file is
-missing or spoilt itself, nobody can tell what changed: then it is made anew from what is there.
+The file has a base record, written at startup or when the WAL is empty, then one record per commit. If it is missing or
+corrupt, checkpoint.db cannot be verified and the checksums are regenerated from it.
 """
 
 import struct
@@ -19,9 +19,9 @@ import structlog
 
 from fencepost.cluster.storage import fsync
 
-PAGE_BYTES: Final = 4096  # what SQLite chooses by itself
+PAGE_BYTES: Final = 4096  # SQLite's default
 _LOCK_PAGE: Final = (1 << 30) // PAGE_BYTES  # SQLite never writes the page at 1 GiB
-_AT_ONCE: Final = 256  # pages read in one go
+_AT_ONCE: Final = 256  # pages per read
 
 _WAL_HEADER: Final = 32
 _FRAME_HEADER: Final = 24
@@ -31,20 +31,20 @@ _MAGIC: Final = b"FPS1"
 _RECORD: Final = struct.Struct("<II")  # how many numbers follow, and their CRC-32
 
 Sums: TypeAlias = "array[int]"
-"""Of pages, by their place in the file. In the record of a commit each has its place before it, and all have `_ORIGIN`."""
-_ORIGIN: Final = 3  # numbers: the salt of the WAL, and where the commit ends in it, in frames
+"""Checksums indexed by page. A commit record instead has an `_ORIGIN` header, then (page, checksum) pairs."""
+_ORIGIN: Final = 3  # header integers: the WAL salt (two), and the commit's last frame
 
 _log = structlog.get_logger("cluster.sums")
 
 
 class PageSums:
-    """The sums of one database.
+    """The page checksums of one database.
 
-    Nothing here opens the database while SQLite has it open: closing it would end SQLite's locks.
+    Never opens the database while SQLite has it open, because closing the descriptor would release SQLite's locks.
     """
 
     def __init__(self, path: Path) -> None:
-        """Take the path of the database, which nobody has open; go on behind the last commit that was noted."""
+        """Resume after the last recorded commit. The database at `path` must be closed."""
         self._db, self._wal = path, path.with_name(f"{path.name}-wal")
         self.path = path.with_suffix(".sums")
         self._newest: Sums = array("I")
@@ -53,9 +53,9 @@ class PageSums:
         self._salt, self._frames = (newest[0][:2].tobytes(), newest[0][2]) if newest else (b"", 0)
 
     def check(self) -> bool:
-        """Read the whole file, which nobody has open and whose WAL is copied; return whether it is as it was written.
+        """Return whether all pages are intact, and if so write a new base record.
 
-        Blocks: for a second for each GiB, and as long as the disk takes.
+        The database must be closed and its WAL checkpointed. Takes about a second of CPU time per GiB.
 
         Raises:
             OSError: a file cannot be read or written.
@@ -68,7 +68,7 @@ class PageSums:
         return True
 
     def go_on(self) -> None:
-        """Take the sums as they were noted, since the WAL cannot be copied now and the file cannot be checked.
+        """Load the recorded checksums without verifying them, for when the WAL cannot be checkpointed.
 
         Raises:
             OSError: a file cannot be read or written.
@@ -77,22 +77,18 @@ class PageSums:
         self._newest = first
         for commit in commits:
             self._take(commit)
-        if not first:  # there will be sums again after the next start
+        if not first:  # the next startup regenerates them
             self.path.unlink(missing_ok=True)
 
     def agree(self) -> bool:
-        """Return the same as `check`, and change nothing.
-
-        Raises:
-            OSError: a file cannot be read.
-        """
+        """Return whether all pages are intact, without writing. Raises `OSError` if a file is unreadable."""
         return self._agree(array("I", _pages(self._db)))
 
     def agree_with(self, copy: Path) -> bool:
-        """Return whether a copy that SQLite has made of the live database is as that was written; change nothing.
+        """Return whether a SQLite backup of the live database matches the checksums, without writing.
 
-        The caller still reads the state that he copied, so that its sums are kept. Its writer may not have noted them yet:
-        they are in the WAL then. SQLite writes the first page of a copy anew.
+        The caller must keep its read transaction open, so that the checksums of that state are retained. Any not yet
+        recorded are taken from the WAL. The first page is skipped, because a backup rewrites it.
 
         Raises:
             OSError: a file cannot be read.
@@ -106,11 +102,7 @@ class PageSums:
         return not kept or _as_after_a_commit(found, *kept)
 
     def note(self) -> None:
-        """Add the sums of what the WAL has got since the last call.
-
-        Raises:
-            OSError: a file cannot be read or written.
-        """
+        """Record the checksums of commits added to the WAL since the last call. May raise `OSError`."""
         records = []
         for commit in self._commits():
             self._take(commit)
@@ -128,37 +120,29 @@ class PageSums:
         self._noted += len(places)
 
     def sync(self) -> None:
-        """Make durable what was noted; from any thread, and before a WAL is copied.
-
-        Raises:
-            OSError: the disk failed.
-        """
+        """Sync the recorded checksums, from any thread. Required before copying the WAL; may raise `OSError`."""
         if self._unsynced:
             self._unsynced = False
             fsync.sync_file(self.path)
 
     def emptied(self) -> None:
-        """Note that the WAL is empty, so that the file has the newest version of each page; earlier sums may go.
-
-        Raises:
-            OSError: the disk failed.
-        """
+        """Compact the checksum file if it has grown. The WAL must be empty; may raise `OSError`."""
         if self._noted > len(self._newest) and self.path.exists():
             self._begin_anew()
 
     def _begin_anew(self) -> None:
-        self.path.write_bytes(_MAGIC + _record(self._newest))  # half of it is spoilt, and accuses nobody
+        self.path.write_bytes(_MAGIC + _record(self._newest))  # a torn write reads as no checksums
         fsync.sync_file(self.path)
         self._noted, self._unsynced = 0, False
         self._salt = b""
 
     def _commits(self) -> Iterator[Sums]:
-        """Yield the record of each transaction that the WAL has got since the last call."""
+        """Yield a record for each transaction added to the WAL since the last call."""
         if not self._wal.exists():
             return
         with self._wal.open("rb") as wal:
             salt = wal.read(_WAL_HEADER)[16:24]
-            if salt != self._salt:  # SQLite has begun it anew
+            if salt != self._salt:  # SQLite restarted the WAL
                 self._salt, self._frames = salt, 0
             wal.seek(_WAL_HEADER + self._frames * _FRAME_BYTES)
             sums: Sums = array("I")
@@ -167,15 +151,15 @@ class PageSums:
                 if not page:  # a power loss may leave zeros, which SQLite reads as the end
                     return
                 sums.extend((page - 1, zlib.crc32(frame[_FRAME_HEADER:])))
-                if pages:  # the last one of a transaction tells how long the file is then
-                    if max(sums[::2]) >= pages:  # nor does SQLite believe what is no longer as it was written
+                if pages:  # a commit frame holds the database size
+                    if max(sums[::2]) >= pages:  # corrupt; SQLite ignores it too
                         return
                     self._frames += len(sums) // 2
                     yield array("I", salt) + array("I", [self._frames]) + sums
                     sums = array("I")
 
     def _kept(self) -> Sequence[Sums]:
-        """Return the sums that the file begins with, and the record of each commit since; nothing if it is missing or spoilt."""
+        """Read the base record and the commit records; empty if the file is missing or corrupt."""
         if not self.path.exists():
             return ()
         content, place, records = self.path.read_bytes(), len(_MAGIC), list[Sums]()
@@ -183,13 +167,13 @@ class PageSums:
             head = content[place : place + _RECORD.size].ljust(_RECORD.size)
             count, checksum = _RECORD.unpack(head)
             body = content[place + _RECORD.size : place + _RECORD.size + 4 * count]
-            least = _ORIGIN + 2 if records else 1  # what a power loss leaves may be zeros, whose sum is 0
+            least = _ORIGIN + 2 if records else 1  # power loss can leave zeros, whose checksum is 0
             if count < least or len(body) != 4 * count or zlib.crc32(body) != checksum:
                 break
             records.append(array("I", body))
             place += _RECORD.size + len(body)
         if place != len(content) or not content.startswith(_MAGIC):
-            _log.warning("checkpoint.sums is spoilt, so checkpoint.db is believed as it is")
+            _log.warning("checkpoint.sums is corrupt; using checkpoint.db without verification")
             return ()
         return records
 
@@ -207,7 +191,7 @@ def _record(numbers: Sums) -> bytes:
 
 
 def _as_after_a_commit(found: Sums, first: Sums, *commits: Sums, but: int = _LOCK_PAGE) -> bool:
-    """Return whether all pages but one are as they were at first, or after one of the commits."""
+    """Return whether all pages except `but` match the base record or the state after one of the commits."""
     lengths = sorted((len(found), len(first)))
     odd = {place for place, (now, then) in enumerate(zip(found, first, strict=False)) if now != then}
     odd.update(range(*lengths))

@@ -1,12 +1,10 @@
-"""raft.db: one voter's log, term, vote and commit index, and its identity.
+"""raft.db: one voter's log, term, vote, commit index and identity.
 
-Memory leads the disk until `sync()`, and the replica syncs before it sends acknowledgements, votes and terms. The whole
-retained log is in memory too. Its first row is the start of the log: the last compacted entry, whose index and term Raft
-still needs. Each transaction that changes log, term or vote is counted, and the high-water mark keeps the count
-(`cluster/storage/high_water_mark.py`).
+Changes stay in memory until `sync()`, which the replica calls before sending acknowledgements, votes or terms. The
+whole retained log is cached. Its first row is the last compacted entry, whose index and term Raft still needs.
+Transactions that change the log, term or vote are counted in the high-water mark.
 
-Before a snapshot becomes checkpoint.db, raft.db notes it; a start that finds the note finishes the installation or drops
-the note.
+A snapshot installation is recorded here first, so that startup can complete or discard an interrupted one.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -28,28 +26,23 @@ _SET_STATE: Final = "UPDATE raft_state SET term = ?, voted_for = ?, commit_index
 
 
 class LogStore:
-    """The log, and the term and vote that Raft must never forget.
+    """Raft's persistent state: log, term and vote.
 
     Attributes:
-        entries: oldest first, without a gap; the first one is the start of the log.
-        configuring: the retained entries that name another disk for a voter, oldest first.
-        floor: how far this file had come before it went back, or None. Its voter has no voting rights until a leader has
-            brought it past the floor.
-        altered: indices of entries whose bytes have changed on the disk; `settle_pair` drops them before anybody reads them.
-        doubt: why checkpoint.db holds what nobody committed, in words for a person; None while nothing says so.
+        entries: contiguous, oldest first.
+        configuring: the retained configuration entries, oldest first.
+        floor: the log position before a rollback, if any. The voter has no voting rights until it is past it again.
+        altered: indices of corrupt entries. `settle_pair` drops them before they can be read.
+        doubt: why checkpoint.db is considered corrupt, or None.
     """
 
     def __init__(self, path: Path, open_mark: Callable[[Path], MarkFile] = MarkFile) -> None:
-        """Read the whole file and its high-water mark, and sync what an earlier process left unsynced.
+        """Load the file and its high-water mark, and sync any writes left by the previous process.
 
-        Neither file changes before `settle()`.
-
-        Args:
-            path: the file.
-            open_mark: opens the file of the mark.
+        Neither file is modified before `settle()`.
 
         Raises:
-            Unfit: a file cannot be read or synced, or its content cannot be a log.
+            Unfit: a file cannot be read or synced, or the log is invalid.
         """
         wal.sync_leftover(path)
         self._db = open_writer(path, "NORMAL")  # a commit reaches the WAL, `flush` makes it durable
@@ -67,7 +60,7 @@ class LogStore:
         mark, syncs = self._mark.newest, self._syncs
         if mark.syncs == syncs and mark.last_index != self.last_index:
             self.close()
-            raise Unfit(f"{path}: the log has lost its end; {REPLACE_DISK}")
+            raise Unfit(f"{path}: the end of the log is missing; {REPLACE_DISK}")
         state = rollback.state_at_start(mark, syncs=syncs, term=term, voted_for=voted_for, name=identity.name)
         self.term, self.voted_for, self.floor = state.term, state.voted_for, state.floor
         self.configuring = [entry for entry in self.entries if entry.command[:1] == CONFIGURE]
@@ -77,11 +70,11 @@ class LogStore:
         self._unsynced = self._claims_unsynced = rollback.went_back(mark, syncs)
 
     def leave_out_altered(self, applied_index: int, applied_term: int) -> None:
-        """Drop, in memory, the entries that have changed on disk; `settle()` follows.
+        """Drop corrupt entries from memory. Call `settle()` next.
 
-        What checkpoint.db has applied is not needed any more: the caller starts the log there. Of what it has not, all is
-        dropped from the first altered entry on. This voter may have acknowledged that, so it has no voting rights until a
-        leader has given it all of it again.
+        Applied entries are no longer needed; the caller starts the log after them. The log is truncated at the first
+        corrupt unapplied entry. The voter may have acknowledged those entries, so it loses its voting rights until a
+        leader has resent them.
         """
         if applied_index in self.altered:
             self.entries[self._place(applied_index)] = Entry(NO_OP, applied_index, applied_term)
@@ -93,9 +86,9 @@ class LogStore:
             self.truncate_from(lost)
 
     def settle(self) -> None:
-        """Bring the mark up to date; if the file has gone back, store the floor, and the term and vote that follow from it.
+        """Update the mark at startup. After a rollback, also persist the floor and the resulting term and vote.
 
-        Blocks: for one fsync, or three where the file has gone back.
+        Blocks: for one fsync, or three after a rollback.
 
         Raises:
             FailStop: the disk failed.
@@ -108,10 +101,10 @@ class LogStore:
             self._mark.put(replace(mark, floor=self.floor), durably=True)
         self._syncs = max(
             mark.syncs, self._syncs
-        )  # only now: until the floor is on disk, a start must find the loss again
+        )  # until the floor is durable, a restart must detect the rollback again
         self.sync()
 
-    # ---- reading: all of it is in memory, so none of it blocks
+    # ---- reads, served from memory
 
     @property
     def first_index(self) -> int:
@@ -120,27 +113,25 @@ class LogStore:
 
     @property
     def last_index(self) -> int:
-        """Index of the last entry."""
         return self.entries[-1].index
 
     @property
     def last_term(self) -> int:
-        """Term of the last entry."""
         return self.entries[-1].term
 
     @property
     def claims_unsynced(self) -> bool:
-        """Whether the term or the vote in memory is not on disk yet: then nothing at all may leave."""
+        """Whether the term or vote is unsynced, in which case no message may be sent."""
         return self._claims_unsynced
 
     @property
     def entitled(self) -> bool:
-        """Whether this file gives its voter voting rights: it does unless it has gone back."""
+        """False from a rollback until the voter has caught up."""
         return self.floor is None
 
     @property
     def trouble(self) -> str | None:
-        """What this file has lost, in words for a person; None if it has lost nothing."""
+        """The rollback message for operators, or None."""
         return None if self.floor is None else rollback.trouble(self.floor, alone=self._alone)
 
     def entry(self, index: int) -> Entry:
@@ -148,17 +139,17 @@ class LogStore:
         return self.entries[self._place(index)]
 
     def after(self, index: int, limit: int) -> Sequence[Entry]:
-        """Return the entries behind an index that the log holds, at most `limit`."""
+        """Return at most `limit` entries after `index`."""
         place = self._place(index) + 1
         return self.entries[place : place + limit]
 
     def _place(self, index: int) -> int:
         place = index - self.first_index
-        if place < 0:  # a negative place would silently count from the end
-            raise FailStop(f"entry {index} is asked for, the log starts at {self.first_index}")
+        if place < 0:  # a negative offset would silently count from the end
+            raise FailStop(f"entry {index} was requested, but the log starts at {self.first_index}")
         return place
 
-    # ---- changing, in memory until `sync()`
+    # ---- changes, kept in memory until `sync()`
 
     def append(self, command: bytes, index: int, term: int) -> None:
         """Add one entry at the end, in memory until `sync()`.
@@ -199,11 +190,10 @@ class LogStore:
             self.append(entry.command, entry.index, entry.term)
 
     def note_matched(self, leader_term: int, matched: int, committed: int) -> None:
-        """Note that a leader's log equals this one up to an index; past the floor, that ends the loss.
+        """Clear the rollback floor if the log now matches the leader's past it.
 
         Args:
-            leader_term: of the leader.
-            matched: the index.
+            matched: the index up to which the logs match.
             committed: the leader's commit index, as sent over the current link.
         """
         if self.floor is None or matched < self.first_index:
@@ -227,17 +217,17 @@ class LogStore:
             self._unsynced = self._claims_unsynced = True
 
     def set_doubt(self, why: str | None) -> None:
-        """Set why checkpoint.db is not to be believed, in memory until `sync()`; None = it is another one now."""
+        """Record why checkpoint.db is considered corrupt, or None once it is replaced. Durable after `sync()`."""
         if why != self.doubt:
             self.doubt, self._unsynced = why, True
 
     def set_commit(self, index: int) -> None:
-        """Set the commit index; it reaches the disk with the next sync.
+        """Set the commit index; it is saved by the next sync.
 
-        If it commits an entry that names a disk, this tick syncs it: that disk may vote from then on.
+        Committing a configuration entry forces a sync in this tick, because the new disk may vote from then on.
 
         Raises:
-            FailStop: it goes back or beyond the log.
+            FailStop: the index decreases or is beyond the log.
         """
         if not self.commit_index <= index <= self.last_index:
             raise FailStop(f"commit index {self.commit_index} cannot become {index} in a log of {self.last_index}")
@@ -253,20 +243,20 @@ class LogStore:
             FailStop: that entry is not committed and synced.
         """
         if index > min(self.commit_index, self.synced_index):
-            raise FailStop(f"compacting to {index}, committed is {self.commit_index}, synced {self.synced_index}")
+            raise FailStop(f"cannot compact to {index}: committed {self.commit_index}, synced {self.synced_index}")
         if index > self.first_index:
             del self.entries[: self._place(index)]
             self._compacted = True
 
-    # ---- installing a snapshot, durable at once
+    # ---- snapshot installation, synced immediately
 
     def start_at(self, index: int, term: int) -> None:
-        """Start the log at a checkpoint's last entry, on disk at once; keep the entries behind it if the log holds that entry.
+        """Durably restart the log at a checkpoint's last entry, keeping later entries if that entry matches.
 
         Blocks: for one fsync.
 
         Raises:
-            FailStop: the checkpoint is older than the log's start, contradicts what is committed, or the write failed.
+            FailStop: the checkpoint predates the log or contradicts a committed entry, or the write failed.
         """
         holds = self.first_index <= index <= self.last_index and self.entry(index).term == term
         if index < self.first_index or term > self.term or (not holds and index <= self.commit_index):
@@ -285,15 +275,15 @@ class LogStore:
         self.synced_index = self.last_index
 
     def note_install(self, index: int, term: int) -> None:
-        """Note on disk that checkpoint.db is about to become a snapshot of this index.
+        """Durably record the intent to install a snapshot.
 
         Blocks: for one fsync.
 
         Raises:
-            FailStop: the write failed, or memory was ahead of the disk.
+            FailStop: the write failed, or there are unsynced changes.
         """
         if self._unsynced:
-            raise FailStop("a snapshot is installed over what is not synced")
+            raise FailStop("cannot install a snapshot while the log is not synced")
         with must_succeed("writing raft.db"):
             self._db.execute("BEGIN IMMEDIATE")
             self._db.execute("INSERT OR REPLACE INTO installing VALUES (1, ?, ?)", (index, term))
@@ -307,12 +297,12 @@ class LogStore:
         return None if row is None else (int(row[0]), int(row[1]))
 
     def forget_install(self) -> None:
-        """Drop the note: checkpoint.db is still the old one."""
+        """Discard the intent of an installation that never replaced checkpoint.db."""
         with must_succeed("writing raft.db"):
             self._db.execute("DELETE FROM installing")
         self.flush()
 
-    # ---- the disk
+    # ---- persistence
 
     def finish_wal(self) -> None:
         """Empty the WAL, as far as no reader holds it back. Between ticks only."""
@@ -320,23 +310,17 @@ class LogStore:
             wal.finish(self._db)
 
     def sync(self) -> None:
-        """Bring the disk up to memory.
-
-        Blocks: for one fsync, when there is anything to write.
+        """Write and sync all pending changes, with at most one WAL fsync.
 
         Raises:
-            FailStop: the write failed; memory is ahead of the disk and this process must end.
+            FailStop: the write failed, so memory is ahead of the disk.
         """
         if self.write():
             self.flush()
             self.flushed()
 
     def write(self) -> bool:
-        """Write what memory has and the file lacks; return whether a flush is due for it.
-
-        Raises:
-            FailStop: as `sync`.
-        """
+        """Write pending changes; return whether `flush` is needed. Raises `FailStop` on failure."""
         if not self._unsynced:
             return False
         with must_succeed("writing raft.db"):
@@ -352,26 +336,26 @@ class LogStore:
         return True
 
     def flush(self) -> None:
-        """Make durable what was written, then write the mark. From any thread, while no other method runs.
+        """Sync the WAL, then write the mark. May run in any thread while no other method runs.
 
-        Blocks: for one fsync, or two where a term, a vote or the floor changed.
+        Blocks: for one fsync, or two if the term, vote or floor changed.
 
         Raises:
-            FailStop: as `sync`; it is never tried again.
+            FailStop: the sync failed; it must never be retried.
         """
         with must_succeed("flushing raft.db"):
             self._wal_flush()
         self._put_mark(durably=self._claims_unsynced or self.floor != self._mark.newest.floor)
 
     def flushed(self) -> None:
-        """Note that memory, unchanged since `write`, is durable now."""
+        """Mark the in-memory state as durable. It must not have changed since `write`."""
         self.synced_index, self.synced_term = self.last_index, self.term
         self._cut_from = None
         self._compacted = False
         self._unsynced = self._claims_unsynced = False
 
     def _commit(self) -> None:
-        """End a transaction that changes log, term or vote."""
+        """Commit and count a transaction that changes the log, term or vote."""
         self._syncs += 1
         row = (self.term, self.voted_for, self.commit_index, self._syncs, self.doubt)
         self._db.execute(_SET_STATE, (*row, state_sum(row)))

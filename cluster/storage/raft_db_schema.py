@@ -1,7 +1,4 @@
-"""The tables of raft.db: how they are created, and how they are checked when a voter starts.
-
-Every entry carries a sum, and so do term and vote: bytes that changed on the disk are not taken for what was written.
-"""
+"""Creates the tables of raft.db and validates them at startup. Entries, term and vote have checksums."""
 
 import sqlite3
 import zlib
@@ -35,27 +32,25 @@ _MADE: Final = frozenset(statement.strip().encode() for statement in _SCHEMA.spl
 
 Row = tuple[bytes, int, int]  # command, index, term
 State = tuple[int, str | None, int, int, str | None]
-"""Term, vote, commit index, how many transactions have changed log, term or vote, and why the tables are in doubt."""
+"""Term, vote, commit index, transaction count, and why the tables are in doubt."""
 
 
 def entry_sum(index: int, term: int, command: bytes) -> int:
-    """Return what is stored beside an entry: the CRC-32 of all of it."""
     return zlib.crc32(command, zlib.crc32(b"%d/%d" % (index, term)))
 
 
 def state_sum(state: State) -> int:
-    """Return what is stored beside term and vote."""
     return zlib.crc32(repr(state).encode())
 
 
 def seal_of(identity: Identity) -> str:
-    """Return what the mark of a disk is sealed with: it fits no disk whose identity has changed."""
+    """Return the checksum seed that ties a high-water mark to this disk identity."""
     members = sorted(identity.members.items())
     return repr((identity.cluster_id, identity.generation, identity.name, identity.disk_id, members))
 
 
 def create(path: Path, identity: Identity, first_index: int = INITIAL_INDEX) -> None:
-    """Create a new disk's mark, and then its raft.db with its identity, term 0 and the entry that its log begins with.
+    """Create a new disk's mark, then its raft.db with the identity, term 0 and the first entry.
 
     Raises:
         Unfit: the file cannot be written.
@@ -94,36 +89,36 @@ def read_identity(path: Path, db: sqlite3.Connection) -> Identity:
     cluster_id, generation, name, disk_id = row or (None,) * 4
     texts = (cluster_id, name, disk_id, *members, *members.values())
     if not (isinstance(generation, int) and all(isinstance(each, str) for each in texts)):
-        raise Unfit(f"{path}: it does not say whose it is; {REPLACE_DISK}")
+        raise Unfit(f"{path}: the disk identity is missing or corrupt; {REPLACE_DISK}")
     return Identity(cluster_id, generation, name, disk_id, members)
 
 
 def read_raft_state(path: Path, db: sqlite3.Connection) -> State:
-    """Return what stands beside the log.
+    """Verify the schema and return the stored term, vote and counters.
 
     Raises:
-        Unfit: the file cannot be read, or holds none that is as it was written.
+        Unfit: the file is unreadable or corrupt.
     """
     try:
         made = {sql for (sql,) in db.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema WHERE sql IS NOT NULL")}
         if made != _MADE or db.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
-            raise Unfit(f"{path}: its tables are damaged; {REPLACE_DISK}")  # else a later write would end this voter
+            raise Unfit(f"{path}: its tables are damaged; {REPLACE_DISK}")  # a later write would crash the voter
         row = db.execute("SELECT term, voted_for, commit_index, syncs, doubt, sum FROM raft_state").fetchone()
     except UNREADABLE as error:
         raise unusable(path, error) from error
     if row is None:
-        raise Unfit(f"{path}: it holds no term; {REPLACE_DISK}")
+        raise Unfit(f"{path}: the term is missing; {REPLACE_DISK}")
     state: State = row[:-1]
     if row[-1] != state_sum(state):
-        raise Unfit(f"{path}: its term and vote have changed on this disk since they were written; {REPLACE_DISK}")
+        raise Unfit(f"{path}: the term and vote are corrupt (checksum mismatch); {REPLACE_DISK}")
     return state
 
 
 def read_log(path: Path, db: sqlite3.Connection, term: int, commit_index: int) -> tuple[list[Row], frozenset[int]]:
-    """Return the log, whose first row is its start, and the indices of entries that are not as they were written.
+    """Return the log rows and the indices of corrupt entries.
 
     Raises:
-        Unfit: the file cannot be read, or its log does not fit that term and commit index.
+        Unfit: the file is unreadable, or the log is inconsistent with the term and commit index.
     """
     try:
         found = db.execute("SELECT command, idx, term, sum FROM log ORDER BY idx").fetchall()
@@ -134,18 +129,18 @@ def read_log(path: Path, db: sqlite3.Connection, term: int, commit_index: int) -
     _, first, previous = rows[0] if rows else (b"", 0, 0)
     of_genesis = first == INITIAL_INDEX or (first == TABLES_INDEX and previous == 0)  # only its entry has term 0
     if not rows or (of_genesis != (previous == 0) and first not in altered):
-        raise Unfit(f"{path}: the log has lost its start; {REPLACE_DISK}")
+        raise Unfit(f"{path}: the start of the log is missing; {REPLACE_DISK}")
     for position, (_, index, entry_term) in enumerate(rows, start=first):
         if index != position or (entry_term < previous and index not in altered):
             raise Unfit(f"{path}: the log is damaged at entry {position}; {REPLACE_DISK}")
         previous = previous if index in altered else entry_term
     if previous > term or not first <= commit_index < first + len(rows):
-        raise Unfit(f"{path}: its term or commit index does not fit its log; {REPLACE_DISK}")
+        raise Unfit(f"{path}: the term or commit index is inconsistent with the log; {REPLACE_DISK}")
     return rows, altered
 
 
 def _is_sound(command: bytes, index: int, term: int, kept: int) -> bool:
-    """Whether an entry is as it was written; a changed byte may have changed the kind of a value, too."""
+    """Whether an entry matches its checksum. Corruption can also change a value's type."""
     try:
         return entry_sum(index, term, command) == kept
     except TypeError:

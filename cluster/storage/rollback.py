@@ -1,21 +1,20 @@
-"""A raft.db that has gone back: what its voter may still rely on, and when it regains its voting rights. Pure decisions.
+"""Pure rules for a rolled-back raft.db: the state to start from, and when voting rights return.
 
-The high-water mark tells how far raft.db had come. A raft.db that holds less has lost transactions that it had synced: the
-disk lied about its cache, an operator put an older copy back, or the WAL was cut or has rotted. Its voter may have
-acknowledged entries and given votes that it no longer knows.
+A raft.db that is behind its high-water mark has lost synced transactions, through a dishonest write cache, a restored
+old copy or a damaged WAL. Its voter may have lost acknowledged entries and votes.
 
-- *Votes.* The voter takes the mark's term, and counts as having voted for itself in it. So it never votes twice in a term,
-  and follows no leader of an earlier one.
-- *Entries.* The voter has no voting rights until a leader L of a term T, not before the mark's, has matched its log up to
-  an index m. The entry at m must be of T, m must be at or behind L's commit index, and (T, m) must be at or past the mark.
-  Then the voter holds every entry that was committed with its help. Entries committed before T stand in L's log before the
-  first entry of T: no voter without voting rights elected a leader, so every leader holds what is committed (Raft, 5.4.3).
-  Entries that L committed with this voter's help, L had counted before it sent this batch, since a leader counts nothing
-  over a new link that was acknowledged over an older one (`cluster/raft/progress.py`).
+- *Votes.* The voter adopts the mark's term and counts as having voted for itself. It therefore never votes twice in a
+  term or follows a leader of an earlier one.
+- *Entries.* The voter has no voting rights until a leader L of a term T, at least the mark's, has matched its log up to
+  an index m. The entry at m must have term T, m must be at least L's commit index, and (T, m) must be at least the
+  mark. The voter then has every entry that it helped commit. Entries committed before T precede the first entry of T in
+  L's log: voters without voting rights elect no leader, so every leader has all committed entries (Raft, 5.4.3).
+  Entries that L committed with this voter's help were counted before L sent this batch, because a leader discards
+  acknowledgements from older links (`cluster/raft/progress.py`).
 
-The mark's index alone would not do, since the mark may have missed the last entries, though never a term or a vote. The
-entry at the mark's index need not be *committed* either: if this voter led, no other voter may hold its last entries, and an
-idle cluster would never commit that far.
+The mark's index alone is not enough, because the mark can miss the last entries (though never a term or vote). Nor can
+the entry at that index be required to *commit*: if this voter was the leader, no other voter may have its last entries,
+and an idle cluster would never commit that far.
 """
 
 from dataclasses import dataclass
@@ -23,11 +22,11 @@ from typing import NamedTuple
 
 
 class Floor(NamedTuple):
-    """How far raft.db had come before it went back; ordered as Raft orders the ends of logs.
+    """The position of raft.db before a rollback, ordered like Raft log positions.
 
     Attributes:
-        term: the term then; the lost entries are of this term or earlier ones.
-        last_index: the last index then, as far as the mark knows.
+        term: the current term at that time; no lost entry has a later one.
+        last_index: the last index recorded in the mark.
     """
 
     term: int
@@ -36,13 +35,11 @@ class Floor(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Mark:
-    """The state of raft.db when the mark was written.
+    """The state of raft.db when the high-water mark was written.
 
     Attributes:
-        syncs: how many transactions had changed log, term or vote.
-        term: the current term.
-        last_index: index of the last entry.
-        floor: of an earlier loss that no leader has made good yet, or None.
+        syncs: the number of transactions that changed the log, term or vote.
+        floor: set while an earlier rollback is unrepaired.
     """
 
     syncs: int
@@ -53,13 +50,7 @@ class Mark:
 
 @dataclass(frozen=True, slots=True)
 class StartState:
-    """What a voter starts from.
-
-    Attributes:
-        term: the current term.
-        voted_for: the voter that has its vote in that term, or None.
-        floor: the voter has no voting rights before a leader has brought it past this, or None.
-    """
+    """A voter's term, vote and rollback floor at startup."""
 
     term: int
     voted_for: str | None
@@ -67,19 +58,14 @@ class StartState:
 
 
 def went_back(mark: Mark, syncs: int) -> bool:
-    """Whether a raft.db of so many transactions lacks some that the mark has counted."""
+    """Whether raft.db has fewer transactions (`syncs`) than the mark recorded."""
     return syncs < mark.syncs
 
 
 def state_at_start(mark: Mark, *, syncs: int, term: int, voted_for: str | None, name: str) -> StartState:
-    """Return what a voter starts from.
+    """Combine the newest mark with the transaction count, term and vote in raft.db.
 
-    Args:
-        mark: the newest one.
-        syncs: the transactions of raft.db.
-        term: the term in raft.db.
-        voted_for: the vote in raft.db.
-        name: this voter; if its vote may be lost, it counts as having voted for itself.
+    If the vote may have been lost, the voter `name` counts as having voted for itself.
     """
     if not went_back(mark, syncs):
         return StartState(term, voted_for, mark.floor)
@@ -91,28 +77,27 @@ def state_at_start(mark: Mark, *, syncs: int, term: int, voted_for: str | None, 
 
 
 def made_good(floor: Floor, *, leader_term: int, matched: int, matched_term: int, committed: int) -> bool:
-    """Whether a leader has brought this voter past the floor.
+    """Whether a leader has brought this voter past its rollback floor.
 
     Args:
-        floor: of the loss.
-        leader_term: the current term, which is not before the floor's.
+        leader_term: the current term, at least the floor's.
         matched: the log equals the leader's up to this index.
-        matched_term: term of the entry there.
+        matched_term: the term of that entry.
         committed: the leader's commit index, as sent over the current link.
     """
     return matched_term == leader_term and matched >= committed and (matched_term, matched) >= floor
 
 
 def trouble(floor: Floor, *, alone: bool) -> str:
-    """Return why such a voter is not ready, in words for a person; `alone` = there is no other voter."""
+    """Describe a rollback and its fix for operators. `alone` means a single-voter cluster."""
     way = (
-        "there is no other voter to give it that again, so it decides nothing any more; take a backup of what it still has,"
+        "no other voter has a copy, so scheduling has stopped; take a backup of the remaining data"
         " and restore it (docs/how-to/disaster-recovery.md)"
         if alone
-        else "this voter follows, and has no voting rights until a leader has given it all of that again; if no leader"
-        " comes though all other voters run, replace this voter's disk"
+        else "this voter has no voting rights until a leader has resent them; if no leader"
+        " is elected although all other voters are running, replace this voter's disk"
     )
     return (
-        f"raft.db went back to an earlier state: it had come to entry {floor.last_index} in term {floor.term}, and lacks some"
-        f" of what it acknowledged; {way}"
+        f"raft.db was rolled back: it had reached entry {floor.last_index} in term {floor.term}, and has lost"
+        f" acknowledged writes; {way}"
     )

@@ -1,4 +1,4 @@
-"""How this package opens a SQLite file: WAL, no implicit transactions, durability said by the caller."""
+"""Opens SQLite files in WAL mode, with explicit transactions and durability."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -10,21 +10,19 @@ from fencepost.cluster.errors import REPLACE_DISK, Unfit
 
 Durability = Literal["FULL", "NORMAL"]
 UNREADABLE = (sqlite3.Error, UnicodeDecodeError)
-"""What a file with changed bytes may raise: Python cannot always decode the text of SQLite's own error."""
-CACHE_KIB = 16_384  # of changed pages until their commit; what does not fit is written more than once
+"""Errors from a corrupt file. Python cannot always decode SQLite's error message."""
+CACHE_KIB = 16_384  # dirty pages beyond this are written more than once per commit
 BUSY_MS = 2_000  # for an operator with the sqlite3 shell; no other program writes these files
 
 
 def open_writer(path: Path, durability: Durability, *, create: bool = False) -> sqlite3.Connection:
-    """Open a file to write.
+    """Open a database for writing.
 
     Args:
-        path: the file; its folder exists.
-        durability: FULL = a COMMIT returns when the disk has it; NORMAL = when the next WAL checkpoint has it.
-        create: make the file where there is none.
+        durability: FULL syncs each commit; NORMAL syncs at the next WAL checkpoint.
 
     Raises:
-        Unfit: the file cannot be opened, is not a database, or cannot be written.
+        Unfit: the file cannot be opened, is not a database, or is not writable.
     """
     try:
         db = sqlite3.connect(_uri(path, "rwc" if create else "rw"), uri=True, isolation_level=None)
@@ -33,10 +31,10 @@ def open_writer(path: Path, durability: Durability, *, create: bool = False) -> 
             db.execute("PRAGMA journal_mode = WAL")
             db.execute(f"PRAGMA synchronous = {durability}")
             db.execute(f"PRAGMA cache_size = -{CACHE_KIB}")
-            db.execute("PRAGMA temp_store = MEMORY")  # else each savepoint writes what it may restore into a file
-            db.execute("PRAGMA wal_autocheckpoint = 0")  # `cluster/raft/maintenance.py` says when, mostly off the loop
+            db.execute("PRAGMA temp_store = MEMORY")  # otherwise each savepoint writes a journal file
+            db.execute("PRAGMA wal_autocheckpoint = 0")  # scheduled by `cluster/raft/maintenance.py` instead
             db.execute("BEGIN IMMEDIATE")
-            db.execute("PRAGMA user_version = 0")  # the transaction alone begins on a file that nobody may write, too
+            db.execute("PRAGMA user_version = 0")  # BEGIN alone succeeds on a read-only file
             db.execute("ROLLBACK")
         except UNREADABLE:
             db.close()
@@ -47,9 +45,7 @@ def open_writer(path: Path, durability: Durability, *, create: bool = False) -> 
 
 
 def open_reader(path: Path, *, any_thread: bool = False) -> sqlite3.Connection:
-    """Open a file to read what its writer has committed; it cannot change anything.
-
-    `any_thread`: the caller sees to it that no two threads use it at once.
+    """Open a read-only connection. With `any_thread`, the caller must serialize its use.
 
     Raises:
         Unfit: the file cannot be opened.
@@ -62,11 +58,11 @@ def open_reader(path: Path, *, any_thread: bool = False) -> sqlite3.Connection:
 
 @contextmanager
 def unchanged(path: Path) -> Iterator[sqlite3.Connection]:
-    """Open a file for reading without changing a byte of it or its folder; the caller holds the folder's lock.
+    """Open a database without modifying it or its directory. The caller holds the directory lock.
 
-    After a clean end there is no WAL, and the file is whole by itself. After a crash an ordinary connection would create an
-    index beside the WAL, and copy the WAL into the file when it closes. A read-only connection without SQLite's own locks
-    keeps the index in memory and copies nothing. It may only remove a WAL that holds no whole transaction.
+    After a clean shutdown there is no WAL. After a crash, an ordinary connection would create a WAL index file and
+    checkpoint on close. A read-only connection without SQLite's locks keeps the index in memory and copies nothing. At
+    most, it removes a WAL that has no complete transaction.
 
     Raises:
         Unfit: the file cannot be opened.
@@ -84,13 +80,11 @@ def unchanged(path: Path) -> Iterator[sqlite3.Connection]:
 
 
 def unusable(path: Path, error: Exception) -> Unfit:
-    """Return the one line for a file that SQLite or the system refuses."""
+    """Convert a SQLite or OS error into a one-line startup error with a fix."""
     fault = " ".join(str(error).split())  # SQLite may quote a statement of several lines
     if isinstance(error, UNREADABLE) and not isinstance(error, sqlite3.OperationalError):
-        return Unfit(
-            f"{path}: {fault}; if it is this voter's file, its bytes have changed on this disk: {REPLACE_DISK}"
-        )
-    return Unfit(f"{path}: {fault}; check that it is a file of this voter, readable and writable, on a disk with space")
+        return Unfit(f"{path}: {fault}; if the file belongs to this voter, it is corrupt: {REPLACE_DISK}")
+    return Unfit(f"{path}: {fault}; check the file's path and permissions, and the free disk space")
 
 
 def _uri(path: Path, mode: str) -> str:

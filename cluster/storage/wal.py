@@ -1,7 +1,7 @@
-"""WAL checkpoints: a thread copies the bulk, the loop the short rest.
+"""WAL checkpoints: a thread copies most frames, and the event loop copies the rest.
 
-SQLite's automatic checkpoint would run inside a commit of the loop. Passive checkpoints alone would let the WAL grow for
-ever beside a busy writer, since SQLite restarts a WAL only once it has copied all of it.
+SQLite's automatic checkpoint would block the loop inside a commit. With passive checkpoints alone, a busy writer's WAL
+would grow forever, because SQLite restarts a WAL only after copying all of it.
 """
 
 import os
@@ -17,21 +17,21 @@ _NOT_NOW = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE
 def size(path: Path) -> int:
     """Return the size of a file's WAL, in bytes."""
     try:
-        return os.stat(f"{path}-wal").st_size  # noqa: PTH116 - hot: looked at in every tick, no Path for each
+        return os.stat(f"{path}-wal").st_size  # noqa: PTH116 - runs in every tick, so avoid building a Path
     except FileNotFoundError:
         return 0
 
 
 def sync_leftover(path: Path) -> None:
-    """Make durable what an earlier process wrote to the WAL of a file; call it before the file is opened.
+    """Sync a WAL left by the previous process, without modifying it. Call this before opening the database.
 
-    A process killed between a commit's write and its sync leaves a transaction that SQLite reads and never syncs, and a
-    power loss still takes it. No byte changes.
+    A process killed between write and sync leaves a transaction that SQLite reads but never syncs, so a power loss
+    could still undo it.
 
     Blocks: for two fsyncs, if there is a WAL.
 
     Raises:
-        Unfit: the WAL or its folder cannot be synced.
+        Unfit: the WAL or its directory cannot be synced.
     """
     leftover = path.with_name(path.name + "-wal")
     try:
@@ -43,12 +43,12 @@ def sync_leftover(path: Path) -> None:
 
 
 def backfill(path: Path) -> None:
-    """Copy the WAL into the file, as far as readers allow, on a connection of its own. For a thread.
+    """Run a passive WAL checkpoint on a separate connection, for use in a thread.
 
-    It never waits for a lock, and neither writers nor readers wait for it.
+    It neither waits for locks nor blocks readers and writers.
 
     Raises:
-        sqlite3.Error: the disk failed; a full disk or a lock of others only postpones.
+        sqlite3.Error: the disk failed. A full disk or a lock only postpones the checkpoint.
     """
     db = sqlite3.connect(f"{path.absolute().as_uri()}?mode=rw", uri=True, isolation_level=None)
     try:

@@ -14,9 +14,9 @@ from typing import Final
 from fencepost.cluster.ports import Clock
 
 SLOW_S: Final = 0.0015
-"""From this mean on, a thread flushes, and the loop serves other tasks meanwhile. Passing a flush on costs some 0.1 ms."""
+"""Above this mean duration, syncs move to a thread to free the loop. The handoff costs about 0.1 ms."""
 FAST_S: Final = 0.0008  # below this mean, the loop flushes again
-WEIGHT: Final = 0.1  # of the newest flush in the moving mean
+WEIGHT: Final = 0.1  # weight of the latest sync in the moving average
 
 
 class WalFlush:
@@ -48,7 +48,6 @@ class Flusher:
     """Runs flushes one at a time, in the loop or in a thread, whichever delays the loop less."""
 
     def __init__(self, clock: Clock) -> None:
-        """Begin in the loop."""
         self._now_s = clock.mono_s
         self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="flush")
         self._mean_s = 0.0
@@ -77,5 +76,5 @@ class Flusher:
         return self._now_s() - began_s
 
     async def close(self) -> None:
-        """Wait for a flush under way. Idempotent."""
+        """Wait for any flush in progress. Idempotent."""
         await asyncio.to_thread(self._executor.shutdown)

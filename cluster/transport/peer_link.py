@@ -1,4 +1,4 @@
-"""One authenticated connection between two voters: frames in order, a bounded queue, one goodbye."""
+"""An authenticated, ordered connection between two voters, with a bounded send queue."""
 
 import asyncio
 import contextlib
@@ -17,33 +17,24 @@ UNACKNOWLEDGED_MS: Final = 5_000
 _CLOSE_CODE: Final = 4000  # of the range that RFC 6455 leaves to applications
 _MAX_REASON_BYTES: Final = 120
 
-BROKEN: Final = (OSError, aiohttp.ClientError)  # what a socket raises once its connection is gone
+BROKEN: Final = (OSError, aiohttp.ClientError)  # raised once the connection is lost
 
 Socket = aiohttp.ClientWebSocketResponse | web.WebSocketResponse
 
 
 class PeerLink:
-    """A `ports.Link` over a WebSocket whose two ends have greeted each other.
+    """A `ports.Link` over a WebSocket that has completed the hello exchange.
 
-    Frames leave in the order of `send`. The link ends once, for one reason, and delivers nothing after that.
+    Frames are sent in order. The link closes once, with one reason, and delivers nothing afterwards.
 
     Attributes:
-        peer: name of the voter at the other end.
-        disk_id: identity of its disk, as its hello said.
-        session: identity of this connection, the same at both ends, never used again.
-        life: identity of the process at the other end.
-        heard_s: when it last sent anything, on the loop's clock.
+        session: a unique connection ID, the same at both ends.
+        life: the ID of the peer's process.
+        heard_s: loop time of the last received frame.
     """
 
     def __init__(self, socket: Socket, *, hello: messages.Hello, session: str, queue_bytes: int) -> None:
-        """Take over a greeted socket.
-
-        Args:
-            socket: the WebSocket; closed by the time `run` returns.
-            hello: of the voter at the other end.
-            session: identity of this connection.
-            queue_bytes: bound of the queue; the link ends when more waits to be sent.
-        """
+        """Take ownership of `socket`, given the peer's `hello`. Queueing more than `queue_bytes` closes the link."""
         self._socket = socket
         self.peer, self.disk_id, self.session = hello.name, hello.disk_id, session
         self.life, self.heard_s = hello.life, asyncio.get_running_loop().time()
@@ -56,26 +47,25 @@ class PeerLink:
         self._ended_here = False
 
     def send(self, frame: bytes) -> None:
-        """Queue one frame; never blocks and never raises. A frame that does not fit ends the link."""
+        """Queue a frame without blocking or raising. Overflow closes the link."""
         if self._ended.is_set():
             return
         if self._queued_bytes + len(frame) > self._queue_bytes:
-            self.close(f"overflow: more than {self._queue_bytes} bytes wait to be sent")
+            self.close(f"send queue overflow: more than {self._queue_bytes} bytes")
             return
         self._queue.append(frame)
         self._queued_bytes += len(frame)
         self._ready.set()
 
     def close(self, why: str) -> None:
-        """End the link with a goodbye; queued frames are lost. Idempotent."""
+        """Close the link and send the reason to the peer. Queued frames are lost. Idempotent."""
         self._ended_here = self._ended_here or not self._ended.is_set()
         self._end(why)
 
     async def run(self, received: Callable[["PeerLink", bytes], None]) -> str:
-        """Carry frames both ways until the link ends; return why it did.
+        """Exchange frames until either side closes or the heartbeat times out; return the reason.
 
-        Blocks until `close`, the peer's goodbye, a silent peer (the socket's heartbeat) or cancellation, and then for
-        at most `GOODBYE_S`.
+        Closing the socket takes at most `GOODBYE_S` more.
 
         Args:
             received: called with each frame in order; must not block.
@@ -128,13 +118,13 @@ class PeerLink:
 
 
 def why_ended(message: aiohttp.WSMessage) -> str:
-    """Return in words why a connection ends, from a message that is no frame."""
+    """Describe the disconnect that a non-binary WebSocket message implies."""
     if message.type is aiohttp.WSMsgType.CLOSE:
         return f"the peer closed: {message.extra or f'code {message.data}'}"
     if message.type is aiohttp.WSMsgType.TEXT:
-        return "the peer sent text where only frames are spoken"
+        return "the peer sent text instead of a binary frame"
     if isinstance(message.data, aiohttp.WebSocketError):
-        return f"the peer broke the protocol of the socket (code {int(message.data.code)})"
+        return f"WebSocket protocol error (code {int(message.data.code)})"
     return "the connection broke"
 
 

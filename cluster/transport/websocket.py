@@ -1,11 +1,11 @@
-"""Raft links over WebSocket: dialling, greeting, and the one current link of each pair of voters.
+"""Maintains one WebSocket link between each pair of voters.
 
-The voter whose name sorts later dials the earlier one. The dialer's first frame is its hello. The listener answers with its
-own, or with a goodbye that says why it refuses.
+The voter whose name sorts later dials and sends its hello. The listener responds with its own, or with a goodbye that
+explains the rejection.
 
-When a link ends, each side also probes the other's address with a fresh connection, and tells its voter if the kernel there
-refuses it: only that proves that no process listens (`refused`). Silence, a reset or a timeout may come from the network,
-and a proxy accepts connections for a voter that is gone; then Raft's election timeout decides.
+When a link closes, each side probes the other's address. Only a refused TCP connection shows that no process is
+listening and triggers a fast failover. Silence, resets and timeouts may be network faults, and a proxy accepts
+connections for a dead voter; those cases wait for the election timeout.
 """
 
 import asyncio
@@ -33,16 +33,13 @@ _PORTS: Final = {"http": 80, "https": 443}
 PATH: Final = "/cluster/raft"
 MAX_MESSAGE_BYTES: Final = messages.MAX_FRAME_BYTES + 1  # aiohttp refuses what *reaches* its limit
 _CLOSE_WAIT_S: Final = 0.5
-REDIAL_PAUSES_S: Final = (0.0, 0.01, 0.03, 0.1)  # before each look at the address of a link that ended
+REDIAL_PAUSES_S: Final = (0.0, 0.01, 0.03, 0.1)  # delay before each probe of a disconnected peer
 
 _log = structlog.get_logger("cluster.websocket")
 
 
 async def refused(url: str, within_s: float) -> bool:
-    """Dial the host of a base URL afresh and hang up; return whether each of its addresses refused.
-
-    Blocks: for at most `within_s` seconds.
-    """
+    """Probe a URL's host for at most `within_s`; return whether all its addresses refused the connection."""
     parts = urlsplit(url)
     port = parts.port or _PORTS[parts.scheme]
     loop = asyncio.get_running_loop()
@@ -77,41 +74,40 @@ class Voter(Protocol):
         ...
 
     def objection(self, hello: messages.Hello) -> str | None:
-        """Return why this voter refuses a link with the sender of a hello, in words for both logs; None if it accepts."""
+        """Return why the sender of a hello is rejected, or None."""
         ...
 
     def connected(self, link: Link) -> None:
-        """Note a new link, before its first frame."""
+        """Register a new link, before its first frame."""
         ...
 
     def received(self, link: Link, frame: bytes) -> None:
-        """Take one frame, in order."""
+        """Handle the next frame."""
         ...
 
     def disconnected(self, link: Link) -> None:
-        """Note that a link has ended, after its last frame; called once for each connected link."""
+        """Remove a closed link. Called once, after its last frame."""
         ...
 
     def refused(self, peer: str) -> None:
-        """Note that an unlinked peer's address refused a fresh connection."""
+        """Report that a disconnected peer refused a new TCP connection."""
         ...
 
     def turned_away(self, peer: str, why: str) -> None:
-        """Note that a peer refuses to link with this voter."""
+        """Report that a peer rejected this voter's handshake."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class LinkTiming:
-    """Lengths of time and bounds of a link.
+    """Link timeouts and limits.
 
     Attributes:
-        handshake_s: time limit to connect and greet, seconds.
-        heartbeat_s: silence after which the link pings the peer, seconds; the peer has half as long to answer.
-        redial_min_s: pause before the first redial, seconds; doubles at each failure.
-        redial_max_s: longest pause between redials, seconds.
-        twin_s: a link that was silent for so long gives way to another process of its voter.
-        queue_bytes: bound of a link's queue.
+        handshake_s: timeout for connecting and exchanging hellos.
+        heartbeat_s: idle time before a ping. The peer has half as long to respond.
+        redial_min_s: initial reconnect backoff, which doubles up to `redial_max_s`.
+        twin_s: idle time after which another process with the same disk may replace a link.
+        queue_bytes: send queue limit.
     """
 
     handshake_s: float = 2.0
@@ -123,7 +119,7 @@ class LinkTiming:
 
 
 class Refused(Exception):
-    """One end refuses the link; the text says why, and `here` whether it is this end."""
+    """The handshake was rejected, by this side if `here` is set."""
 
     def __init__(self, why: str, *, here: bool, peer: str = "?") -> None:
         super().__init__(why)
@@ -145,15 +141,13 @@ class PeerLinks:
         timing: LinkTiming | None = None,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Keep the addresses; `run` dials them.
+        """Configure the links; `run` connects them.
 
         Args:
-            node: the voter behind the links.
-            urls: base URL of each voter's cluster listener by name; this voter's own may be among them.
-            token: the cluster bearer; assign the attribute of that name to dial with another one from then on.
-            randomness: for nonces and for the jitter between redials.
-            timing: lengths of time and bounds, or None for the defaults.
-            tls: the context in which https addresses are dialled; then a peer's certificate has to name the peer.
+            urls: base URL of each voter's cluster listener; may include this voter's.
+            token: the cluster bearer token. Assign the attribute to rotate it.
+            randomness: for nonces and reconnect jitter.
+            tls: the context for https URLs. A peer's certificate must match its name.
         """
         self._node = node
         self._urls = dict(urls)
@@ -198,7 +192,7 @@ class PeerLinks:
             await self._turn_away(socket, refused)
             return
         except BROKEN:  # TimeoutError is one
-            await self._turn_away(socket, Refused("no hello came", here=True))
+            await self._turn_away(socket, Refused("no hello received", here=True))
             return
         await self._serve(link)
 
@@ -250,37 +244,37 @@ class PeerLinks:
                 linked = True
                 await self._serve(link)
         except TimeoutError:
-            self._note(peer, f"no answer within {self._timing.handshake_s:g} s")
+            self._note(peer, f"no response within {self._timing.handshake_s:g} s")
         except aiohttp.WSServerHandshakeError as error:
-            hint = "; is it the same cluster credential?" if error.status in {401, 403} else ""
-            self._note(peer, f"its listener answered HTTP {error.status}{hint}")
+            hint = "; check that both use the same cluster credential" if error.status in {401, 403} else ""
+            self._note(peer, f"its listener returned HTTP {error.status}{hint}")
         except BROKEN as error:
             self._note(peer, words_for(error) or f"cannot connect ({type(error).__name__})")
         return linked
 
     async def _greet_listener(self, socket: Socket, peer: str) -> PeerLink:
-        """Greet as the dialer."""
+        """Exchange hellos on an outgoing connection; raise `Refused` if either side rejects the other."""
         nonce = self._nonce()
         await socket.send_bytes(self._node.hello(nonce, self._life))
         hello = await _hello_from(socket, peer)
         why = self._node.objection(hello) or self._twin(hello)
         if why is None and hello.name != peer:
-            why = f"{hello.name} answers at the address of {peer}"
+            why = f"found {hello.name} at the address of {peer}"
         if why is not None:
             raise Refused(why, here=True, peer=peer)
         return self._link(socket, hello, messages.session_of(nonce, hello.nonce))
 
     async def _greet_dialer(self, socket: Socket) -> PeerLink:
-        """Greet as the listener."""
+        """Exchange hellos on an incoming connection; raise `Refused` if either side rejects the other."""
         hello = await _hello_from(socket, "?")
         own, why = self._node.identity, self._node.objection(hello) or self._twin(hello)
         certified = socket.get_extra_info("peercert")
         if why is None and certified is not None and holder_of(certified) != ("voter", hello.name):
-            why = f"the certificate of {' '.join(holder_of(certified))} came with the hello of {hello.name}"
+            why = f"{hello.name} presented the certificate of {' '.join(holder_of(certified))}"
         if why is None and hello.name < own.name:
             why = f"{hello.name} must wait to be dialled by {own.name}, whose name sorts later"
         if why is None and not self._open:
-            why = f"{own.name} is not taking links now"
+            why = f"{own.name} is not accepting connections"
         if why is not None:
             raise Refused(why, here=True, peer=hello.name)
         nonce = self._nonce()
@@ -288,9 +282,9 @@ class PeerLinks:
         return self._link(socket, hello, messages.session_of(hello.nonce, nonce))
 
     def _twin(self, hello: messages.Hello) -> str | None:
-        """Return why a second process on a linked voter's disk is refused; None if the hello comes from no such one.
+        """Return a rejection if another process with the same disk ID is connected, otherwise None.
 
-        A voter that starts again after a power loss waits until its old link has been silent for a while.
+        After a power loss, this delays the restarted voter until its old link has been idle for `twin_s`.
         """
         linked = self._links.get(hello.name)
         if linked is None or linked.disk_id != hello.disk_id or linked.life == hello.life:
@@ -298,8 +292,8 @@ class PeerLinks:
         if asyncio.get_running_loop().time() - linked.heard_s > self._timing.twin_s:
             return None
         return (
-            f"another process runs from the disk of {hello.name}, and is linked: one of the two folders is a copy; stop"
-            " that one, and remove its folder"
+            f"another process is connected with the disk ID of {hello.name}, so one data directory is a copy; stop"
+            " the copy and delete its directory"
         )
 
     def _link(self, socket: Socket, hello: messages.Hello, session: str) -> PeerLink:
@@ -309,7 +303,7 @@ class PeerLinks:
         """Make this the current link of its pair, and carry its frames until it ends."""
         older = self._links.get(link.peer)
         if older is not None:
-            older.close("a newer connection took its place")
+            older.close("replaced by a newer connection")
             self._leave(older)
         self._links[link.peer] = link
         self._last_words.pop(link.peer, None)
@@ -336,7 +330,7 @@ class PeerLinks:
 
     def _note(self, peer: str, why: str) -> None:
         """Log why there is no link, once until the reason changes: peers redial several times a second."""
-        peer = peer if peer in self._urls else "?"  # so that strangers cannot fill the memory
+        peer = peer if peer in self._urls else "?"  # untrusted names must not grow the dictionary
         if self._last_words.get(peer) != why:
             self._last_words[peer] = why
             _log.warning("no link", peer=peer, why=why)
@@ -346,11 +340,7 @@ class PeerLinks:
 
 
 async def _hello_from(socket: Socket, peer: str) -> messages.Hello:
-    """Return the peer's first frame.
-
-    Raises:
-        Refused: the frame is no hello; if it is a goodbye, with the peer's reason.
-    """
+    """Receive the peer's hello. Any other frame raises `Refused`, with the peer's reason if it sent one."""
     message = await socket.receive()
     if message.type is not aiohttp.WSMsgType.BINARY:
         raise Refused(why_ended(message), here=False, peer=peer)

@@ -1,1 +1,1 @@
-"""Who may speak with whom: certificates of a cluster's own authority, and what they are good for."""
+"""Mutual TLS with the cluster's own certificate authority (CA)."""

@@ -1,7 +1,6 @@
-"""A cluster's own certificate authority: it issues certificates that name one voter or one worker each.
+"""The cluster's certificate authority (CA), which issues one certificate per voter or worker.
 
-Everything here is a function of what is passed in, but for fresh keys and serial numbers, which come from the system.
-Certificates, keys and requests are PEM, as bytes.
+Functions are pure, except that keys and serial numbers are random. Certificates, keys and requests are PEM bytes.
 """
 
 from collections.abc import Iterable, Sequence
@@ -25,27 +24,27 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 Role = Literal["voter", "worker"]
 
 LIFE: Final = timedelta(days=365)
-"""Of a certificate. It is renewed from a third of that on, so whoever is off for eight months still has a valid one."""
+"""Certificate lifetime. Renewal starts after a third of it, so a host can be off for eight months."""
 AUTHORITY_LIFE: Final = timedelta(days=20 * 365)
 BACKDATED: Final = timedelta(days=1)
-"""How long before its issue a certificate is valid: other hosts' clocks may be behind."""
+"""Certificates are valid this long before issue, because other hosts' clocks may be behind."""
 
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 class Unusable(ValueError):
-    """A certificate, key or request is not what it must be. The text says what is wrong, and never quotes it."""
+    """A certificate, key or signing request is invalid. The message never quotes it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Certificate:
-    """What a certificate says.
+    """A certificate's subject and validity period.
 
     Attributes:
-        name: whom it names: a voter, a worker, or the cluster of an authority.
-        role: "voter" or "worker"; "authority" for that of the authority itself; "" in one that is not ours.
-        begins_ms: first instant of its validity, milliseconds since the epoch.
-        ends_ms: last instant of its validity, milliseconds since the epoch.
+        name: the voter or worker; for a CA, the cluster ID.
+        role: "voter", "worker" or "authority"; empty in a foreign certificate.
+        begins_ms: start of validity, Unix time.
+        ends_ms: expiry, Unix time.
     """
 
     name: str
@@ -55,49 +54,49 @@ class Certificate:
 
     @property
     def ends(self) -> str:
-        """The day on which it ends, UTC, for people."""
+        """The expiry date in UTC, for display."""
         return f"{_at(self.ends_ms):%Y-%m-%d}"
 
 
 def certificates_in(pem: bytes) -> tuple[Certificate, ...]:
-    """Return what each certificate of a PEM text says, at least one; a key beside them is passed over.
+    """Parse all certificates in PEM data, ignoring any key.
 
     Raises:
-        Unusable: there is none, or one cannot be read.
+        Unusable: there is no certificate, or one is invalid.
     """
     return tuple(_said_by(each) for each in _loaded(pem))
 
 
 def new_request() -> tuple[bytes, bytes]:
-    """Return a fresh key, and a request for a certificate for it. Who is named in it is for the authority to say."""
+    """Generate a private key and a signing request. The subject is empty, because the CA chooses it."""
     key = ec.generate_private_key(ec.SECP256R1())
     request = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
     return _key_pem(key), request.public_bytes(Encoding.PEM)
 
 
 class Authority:
-    """Issues certificates. Whoever holds its key can speak as any voter; its repr shows none of it."""
+    """Issues certificates. Its key can impersonate any voter, so its repr omits it."""
 
     def __init__(self, certificates: bytes, key: bytes) -> None:
-        """Take the authority's key, and the certificates that the cluster trusts, of which one is for that key.
+        """Load the CA's key and find its certificate among the trusted `certificates`.
 
         Raises:
-            Unusable: one of them cannot be read, or no certificate is for the key.
+            Unusable: either is invalid, or no certificate matches the key.
         """
         try:
             loaded = load_pem_private_key(key, password=None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
-            raise Unusable("the authority's key is no PEM key without a password") from None
+            raise Unusable("the CA key is not an unencrypted PEM key") from None
         if not isinstance(loaded, ec.EllipticCurvePrivateKey):
-            raise Unusable("the authority's key is of another kind than EC")
+            raise Unusable("the CA key is not an EC key")
         own = next((each for each in _loaded(certificates) if each.public_key() == loaded.public_key()), None)
         if own is None:
-            raise Unusable("the authority's key fits none of its certificates")
+            raise Unusable("the CA key does not match any CA certificate")
         self._key, self._own = loaded, own
 
     @classmethod
     def create(cls, cluster_id: str, *, now_ms: int) -> tuple[bytes, bytes]:
-        """Return the certificate and the key of a new cluster's authority."""
+        """Generate the certificate and key of a new cluster's CA."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = _subject(cluster_id, "authority")
         made = (
@@ -110,7 +109,7 @@ class Authority:
 
     @property
     def ends_ms(self) -> int:
-        """When its own certificate ends, and all that it issued with it, milliseconds since the epoch."""
+        """Unix time at which the CA certificate expires, and with it all issued certificates."""
         return _ms(self._own.not_valid_after_utc)
 
     def issue(
@@ -123,25 +122,21 @@ class Authority:
         now_ms: int,
         life: timedelta = LIFE,
     ) -> bytes:
-        """Return a certificate for the key of a request.
-
-        Nothing but the key is taken from the request.
+        """Issue a certificate for a signing request's key; the request's other fields are ignored.
 
         Args:
-            request: a certificate signing request with an EC key on P-256.
-            name: of the voter or worker that it names.
-            role: a voter's serves and calls, a worker's only calls.
-            hosts: IP addresses and host names under which a voter is called, beside its own name.
-            now_ms: milliseconds since the epoch.
-            life: how long it is valid from now on; never longer than the authority's own certificate.
+            request: must have an EC P-256 key.
+            role: voters get server and client use, workers only client use.
+            hosts: a voter's IP addresses and host names, in addition to `name`.
+            life: the lifetime, capped at the CA's expiry.
 
         Raises:
-            Unusable: the request is none, or the authority's own certificate has ended.
+            Unusable: the request is invalid, or the CA certificate has expired.
         """
         now = _at(now_ms)
         ends = min(now + life, self._own.not_valid_after_utc)
         if ends <= now:
-            raise Unusable(f"the authority's own certificate ended on {ends:%Y-%m-%d}")
+            raise Unusable(f"the CA certificate expired on {ends:%Y-%m-%d}; see docs/how-to/tls.md to replace it")
         builder = (
             _builder(_subject(name, role), self._own.subject, _requested_key(request), now, ends - now)
             .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
@@ -186,9 +181,9 @@ def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
         loaded = x509.load_pem_x509_csr(request)
         key, is_signed = loaded.public_key(), loaded.is_signature_valid
     except (ValueError, UnsupportedAlgorithm, InvalidSignature):
-        raise Unusable("the request is no PEM certificate signing request") from None
+        raise Unusable("invalid PEM certificate signing request") from None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise Unusable("the request is for another key than EC on P-256")
+        raise Unusable("the request must use an EC P-256 key")
     if not is_signed:
         raise Unusable("the request is not signed with its own key")
     return key

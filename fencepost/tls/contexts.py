@@ -1,4 +1,4 @@
-"""The contexts in which one process speaks TLS: all with the same certificate, which may change at any time."""
+"""A process's TLS contexts. They share one certificate, which can be replaced at any time."""
 
 import os
 import ssl
@@ -8,38 +8,34 @@ from fencepost.tls.authority import Unusable
 
 
 class Contexts:
-    """TLS 1.3 with one certificate and the authorities that are trusted.
+    """TLS 1.3 contexts for each kind of connection.
 
     Attributes:
-        calling: for those who dial; demands the certificate of whoever was meant.
-        for_voters: for a listener; whoever shows no certificate is turned away while both shake hands.
-        for_workers: for a listener; certificates are checked if they are shown, and the listener demands them.
-        for_anybody: for a listener; asks for no certificate.
+        calling: for clients; verifies the server's certificate and name.
+        for_voters: for a listener that requires a client certificate in the handshake.
+        for_workers: verifies optional client certificates; the listener then decides who needs one.
+        for_anybody: for a listener that requests no client certificate.
     """
 
     def __init__(self, trusted: bytes) -> None:
-        """Trust the authorities of a PEM text; `present` gives the contexts what they show.
-
-        Raises:
-            Unusable: the text holds no readable certificate.
-        """
+        """Trust the CAs in PEM data, or raise `Unusable` if it has none. `present` sets our own certificate."""
         self.calling = _context(ssl.PROTOCOL_TLS_CLIENT, trusted, ssl.CERT_REQUIRED)
         self.for_voters = _context(ssl.PROTOCOL_TLS_SERVER, trusted, ssl.CERT_REQUIRED)
         self.for_workers = _context(ssl.PROTOCOL_TLS_SERVER, trusted, ssl.CERT_OPTIONAL)
         self.for_anybody = _context(ssl.PROTOCOL_TLS_SERVER, trusted, ssl.CERT_NONE)
 
     def present(self, certificate: bytes, key: bytes) -> None:
-        """Show a certificate on each connection from now on; those that are open go on as they are.
+        """Use a certificate for new connections. Open connections are unaffected.
 
         Raises:
-            Unusable: the two do not belong together, or cannot be read; the contexts are as they were.
+            Unusable: the certificate or key is invalid, or they do not match. The contexts are unchanged.
         """
-        # OpenSSL takes a key from a file alone: this one is in memory, and nobody else's.
+        # OpenSSL loads keys only from files, so use a private in-memory one.
         file = linux.memfd_create("certificate")
         try:
             with open(file, "wb", closefd=False) as written:
                 written.write(certificate + key)
-            trial = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # a context that fails on the key has lost the one before
+            trial = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # a failed load destroys a context's previous key
             for each in (trial, self.calling, self.for_voters, self.for_workers, self.for_anybody):
                 each.load_cert_chain(f"/proc/self/fd/{file}")
         except ssl.SSLError as fault:
@@ -52,9 +48,9 @@ def _context(purpose: int, trusted: bytes, verify: ssl.VerifyMode) -> ssl.SSLCon
     made = ssl.SSLContext(purpose)
     made.minimum_version = ssl.TLSVersion.TLSv1_3
     made.verify_mode = verify
-    made.set_ecdh_curve("prime256v1")  # the caller chooses otherwise, perhaps one that costs a voter ten times as much
+    made.set_ecdh_curve("prime256v1")  # otherwise a client could choose a group that costs ten times as much
     if purpose == ssl.PROTOCOL_TLS_SERVER:
-        made.num_tickets = 0  # nobody here comes back with one, and each would be written for nothing
+        made.num_tickets = 0  # our clients never resume sessions
     try:
         made.load_verify_locations(cadata=trusted.decode("ascii"))
     except (ssl.SSLError, ValueError):

@@ -1,4 +1,4 @@
-"""The certificate that one process shows, renewed long before it ends and without a restart."""
+"""Renews a process's certificate well before expiry, without a restart."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -9,27 +9,27 @@ from fencepost.tls.authority import BACKDATED, Certificate, Unusable, certificat
 from fencepost.tls.contexts import Contexts
 
 LOOK_S: Final = 10.0
-"""How often it is looked whether a renewal is due: a clock that was wrong at the start may be set right at any time."""
+"""Renewal check interval. It is short because a wrong clock may be corrected at any time."""
 APART_S: Final = 3_600.0
-"""How long one is kept that is not valid yet by this host's clock: the next one would be no better."""
+"""Retry delay if a new certificate is already due by this host's clock, since the next would be no better."""
 OLD: Final = 3
-"""A certificate is renewed once one part in so many of its life has passed."""
+"""A certificate is renewed after its lifetime divided by this."""
 
 _log = get_logger("fencepost.tls")
 
 
 class NotIssued(Exception):
-    """Nobody issued a certificate; the text says why."""
+    """No certificate could be obtained."""
 
 
 def is_due(certificate: Certificate, now_ms: int) -> bool:
-    """Return whether a certificate should be renewed: it grows old, or this host's clock was ahead when it was issued."""
+    """Whether a certificate needs renewal: a third of its lifetime has passed, or it is not valid yet."""
     issued_ms = certificate.begins_ms + int(BACKDATED.total_seconds() * 1_000)
     return not certificate.begins_ms <= now_ms < issued_ms + (certificate.ends_ms - issued_ms) // OLD
 
 
 class Renewal:
-    """Has the contexts of a process show a valid certificate."""
+    """Keeps a valid certificate in a process's TLS contexts."""
 
     def __init__(
         self,
@@ -39,13 +39,12 @@ class Renewal:
         now_ms: Callable[[], int],
         keep: Callable[[bytes], None] = lambda _: None,
     ) -> None:
-        """Wire it; nothing is shown before `show` or `renew`.
+        """Start without a certificate; call `show` or `renew` to install one.
 
         Args:
-            contexts: show what it gets.
-            issue: returns a certificate for a request, or raises NotIssued.
-            now_ms: this host's wall clock, milliseconds since the epoch.
-            keep: gets each new certificate with its key, for the next start.
+            issue: signs a request, or raises `NotIssued`.
+            now_ms: this host's wall clock.
+            keep: saves each new certificate and key for the next start.
         """
         self._contexts, self._issue, self._now_ms, self._keep = contexts, issue, now_ms, keep
         self._shown: Certificate | None = None
@@ -53,26 +52,17 @@ class Renewal:
 
     @property
     def shown(self) -> Certificate | None:
-        """The certificate that new connections show."""
+        """The certificate used for new connections."""
         return self._shown
 
     def show(self, certificate: bytes, key: bytes) -> None:
-        """Show a certificate from now on.
-
-        Raises:
-            Unusable: the two cannot be used together; what was shown stays.
-        """
+        """Install a certificate and key. On `Unusable`, the previous ones remain."""
         found = certificates_in(certificate)[0]
         self._contexts.present(certificate, key)
         self._shown = found
 
     async def renew(self) -> None:
-        """Show a new certificate with a new key.
-
-        Raises:
-            NotIssued: nobody issued one; what was shown stays.
-            Unusable: what was issued cannot be used; the same.
-        """
+        """Obtain, install and save a certificate for a new key. On `NotIssued` or `Unusable`, the old one remains."""
         key, request = new_request()
         certificate = await self._issue(request)
         self.show(certificate, key)
@@ -99,7 +89,9 @@ class Renewal:
         self._why = ""
         if is_apart:
             todo = "compare `date` on this host and on a voter's"
-            _log.warning("certificate renewed, by a clock that is a day off this one", todo=todo, **_told(self._shown))
+            _log.warning(
+                "certificate renewed, but the issuer's clock is at least a day off", todo=todo, **_told(self._shown)
+            )
         else:
             _log.info("certificate renewed", **_told(self._shown))
 
@@ -108,7 +100,7 @@ class Renewal:
             self._why = why
             has_ended = self._shown is not None and self._shown.ends_ms < self._now_ms()
             todo = (
-                {"todo": "it has ended: set the clock right, or see docs/how-to/tls.md for a new one"}
+                {"todo": "the certificate has expired: correct the clock, or see docs/how-to/tls.md for a new one"}
                 if has_ended
                 else {}
             )

@@ -1,4 +1,4 @@
-"""The authority on a voter's host, and the certificate that the voter issues to itself and never writes down."""
+"""A voter's copy of the CA, and its self-issued certificate, which is kept only in memory."""
 
 from collections.abc import Callable, Sequence
 
@@ -8,25 +8,18 @@ from fencepost.tls.renewal import Renewal
 
 
 class VoterTls:
-    """How one voter speaks TLS.
-
-    Attributes:
-        contexts: in which it dials and listens.
-        renewal: shows its certificate and keeps it fresh.
-    """
+    """A voter's TLS contexts and certificate renewal. Also issues workers' certificates."""
 
     def __init__(self, ca: bytes, key: bytes, *, name: str, hosts: Sequence[str], now_ms: Callable[[], int]) -> None:
-        """Take the authority; `renewal.renew` issues the first certificate.
+        """Load the CA; `renewal.renew` issues the first certificate.
 
         Args:
-            ca: the certificates that the cluster trusts.
-            key: that of the authority.
-            name: of this voter.
-            hosts: where others call it.
-            now_ms: this host's wall clock, milliseconds since the epoch.
+            ca: the trusted CA certificates.
+            key: the CA's private key.
+            hosts: the addresses and host names under which this voter is reached.
 
         Raises:
-            Unusable: the authority's certificate or key cannot be used.
+            Unusable: the CA certificate or key is invalid.
         """
         self._authority = Authority(ca, key)
         self._name, self._hosts, self._now_ms = name, tuple(hosts), now_ms
@@ -34,15 +27,11 @@ class VoterTls:
         self.renewal = Renewal(self.contexts, self._issue_to_itself, now_ms=now_ms)
 
     def issue_to_worker(self, name: str, request: bytes) -> bytes:
-        """Return a worker's certificate.
-
-        Raises:
-            Unusable: its request is none, or the authority's own certificate has ended.
-        """
+        """Sign a worker's request; raise `Unusable` if it is invalid or the CA has expired."""
         return self._authority.issue(request, name=name, role="worker", now_ms=self._now_ms())
 
     def ends_ms(self) -> dict[str, int]:
-        """Return when the certificates of the authority and of this voter end, milliseconds since the epoch."""
+        """Return the expiry times of the CA's and this voter's certificates, by name."""
         shown = self.renewal.shown
         own = {} if shown is None else {self._name: shown.ends_ms}
         return {"authority": self._authority.ends_ms, **own}

@@ -1,4 +1,4 @@
-"""The certificate that a worker was given, which it has the voters renew."""
+"""A worker's certificate file, renewed by the voters."""
 
 import os
 import tempfile
@@ -20,17 +20,15 @@ def renewal_of(
     issue: Callable[[bytes], Awaitable[bytes]],
     now_ms: Callable[[], int],
 ) -> Renewal:
-    """Show a worker's certificate, and return what renews it.
+    """Install a worker's certificate and return its `Renewal`.
 
     Args:
-        path: the file of the certificate and its key, which a renewed one replaces.
-        content: what it holds.
-        contexts: show it.
-        issue: asks a voter, or raises NotIssued.
-        now_ms: this host's wall clock, milliseconds since the epoch.
+        path: the certificate and key file, overwritten on renewal.
+        content: that file's current contents.
+        issue: asks a voter to sign a request, or raises `NotIssued`.
 
     Raises:
-        Unusable: the file holds no certificate with its key.
+        Unusable: the file lacks a matching certificate and key.
     """
     renewal = Renewal(contexts, issue, now_ms=now_ms, keep=partial(keep, path))
     renewal.show(content, b"")
@@ -38,9 +36,9 @@ def renewal_of(
 
 
 def keep(path: Path, content: bytes) -> None:
-    """Replace a certificate with its key, whole or not at all; where that cannot be, the new one lives as long as we do."""
+    """Atomically replace the certificate file. On failure, log it; the certificate then lasts until exit."""
     try:
-        file, draft = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # for its owner alone
+        file, draft = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # mode 0600
         try:
             with os.fdopen(file, "wb") as written:
                 written.write(content)
@@ -51,5 +49,5 @@ def keep(path: Path, content: bytes) -> None:
             Path(draft).unlink(missing_ok=True)
             raise
     except OSError as fault:
-        todo = "the next start begins with the old one: let this process write there, or renew the file yourself"
+        todo = "a restart will use the old certificate: make the directory writable, or renew the file manually"
         _log.warning("certificate not written", file=str(path), why=fault.strerror, todo=todo)

@@ -1,1 +1,1 @@
-"""How one voter owns the checkpoint and drives it, a turn at a time."""
+"""Acquires ownership of the checkpoint and runs the scheduling loop."""

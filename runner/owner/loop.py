@@ -1,7 +1,7 @@
-"""The owner's loop: callers enqueue operations, each turn proposes one compare-and-set, each caller gets its result.
+"""The owner's loop: callers queue operations, and each turn proposes one compare-and-set.
 
-While the loop drives, nothing else in this voter proposes. A turn reads the checkpoint at the revision that its command
-expects. If another command comes between, the whole command is void.
+While it runs, it is this voter's only proposer. A turn reads the checkpoint at the revision that its command expects;
+if another command intervenes, the whole command is rejected.
 """
 
 import asyncio
@@ -23,16 +23,16 @@ from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, pla
 from fencepost.runner.ports import Memory, Node
 from fencepost.runner.settings import Timing
 
-# After these the voter cannot go on under this epoch; after the others (queue or store full) the next look tries again.
+# These terminate the epoch. After other errors, such as a full queue or disk, the next turn retries.
 _ENDS_TENURE: Final = frozenset({Why.NOT_LEADER, Why.CLOSED})
 _ADDING: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note})
-"""Strangers cause a Note, as often as they like."""
+"""Rejected while disk space is low. Includes `Note`, which unauthenticated callers can cause at will."""
 
 _log = structlog.get_logger("runner.loop")
 
 
 class Loop:
-    """The owner's loop; idle, and refusing everything, while this voter does not own the checkpoint."""
+    """The owner's loop. It is idle and rejects all operations while this voter is not the owner."""
 
     def __init__(
         self,
@@ -45,16 +45,13 @@ class Loop:
         timing: Timing,
         wake_in: Callable[[float | None], None],
     ) -> None:
-        """Wire the loop.
+        """Create an idle loop.
 
         Args:
-            node: where commands become durable.
-            memory: of the node's state machine.
-            clock: this voter's clocks.
-            name: this voter's name, the actor of its commands.
-            voters: how many voters the cluster has.
-            timing: the owner's deadlines.
-            wake_in: called after each turn with the seconds until the next planned instant; None if that is not known.
+            memory: the state machine's row cache.
+            name: this voter, recorded as the actor of its commands.
+            voters: the cluster size.
+            wake_in: called after each turn with the seconds until the next scheduled work, or None if unknown.
         """
         self._node = node
         self._memory = memory
@@ -73,55 +70,54 @@ class Loop:
 
     @property
     def owned(self) -> OwnedEpoch | None:
-        """Return the epoch under which this voter drives, or None."""
+        """The current epoch's state, or None if this voter is not the owner."""
         owned = self._owned
         return owned if owned is not None and not owned.ended else None
 
     @property
     def steps(self) -> int:
-        """Return a number that grows with each turn and with each command of one."""
+        """A progress counter for the watchdog, incremented by each turn and command."""
         return self._steps
 
     @property
     def turning(self) -> bool:
-        """Return whether a turn is under way."""
+        """Whether a turn is in progress."""
         return self._turning
 
     def look(self) -> None:
-        """Ask for a turn: an instant was reached, a worker polled, or an operation waits."""
+        """Request a turn, for example when an occurrence is due or a worker has polled."""
         self._wake.set()
 
     def begin(self) -> None:
-        """Remember the clocks: at a takeover they tell whether somebody has set them since this process began."""
+        """Record the clocks at startup, so that a takeover can detect a step since then."""
         self._began_ms, self._began_mono_s = self._clock.wall_ms(), self._clock.mono_s()
 
     def takeover_now_ms(self, committed_ms: int) -> int:
-        """Return the now of a first command: what the clocks say, unless they are far behind the checkpoint."""
+        """Return the timestamp for the acquiring command: the median clock, unless it is implausible."""
         return self._look(None, committed_ms).now_ms
 
     def wind_down(self) -> None:
-        """Begin no more runs, claims or edits; reports, permits and cancellations go on."""
+        """Stop creating runs, claiming and accepting edits. Reports, permits and cancellations continue."""
         if self._owned is not None:
-            self._owned.winding_down, self._owned.waited_for = True, None  # what was claimed last is not in it yet
-            self._queue.close_ordinary(NotApplied(Why.CLOSED, "this voter is stopping and none could follow it"))
+            self._owned.winding_down, self._owned.waited_for = True, None  # the last count misses the latest claims
+            self._queue.close_ordinary(NotApplied(Why.CLOSED, "this voter is shutting down and no other can take over"))
             self._wake.set()
 
     def end(self) -> None:
-        """End the epoch once the turn under way is over."""
+        """Give up the epoch after the current turn."""
         if self._owned is not None:
             self._owned.end()
             self._wake.set()
 
     async def submit(self, batch: Sequence[Op]) -> tuple[OpResult, ...]:
-        """Enqueue the operations of one caller and wait for their results, in order.
+        """Queue one caller's operations and return their results in order, usually after one Raft round trip.
 
-        Blocks: until they were proposed and answered; a turn takes a round of the cluster. Cancelled before its turn,
-        nothing was proposed; in its turn, the outcome is unknown.
+        If cancelled while queued, they are never proposed. If cancelled during their turn, the outcome is unknown.
 
         Raises:
-            NotApplied: of at least one; this voter does not own, has too much waiting, the disks have no room for new work,
-                or its command changed nothing.
-            OutcomeUnknown: of at least one; what became of it will show only in the checkpoint.
+            NotApplied: at least one was not applied: this voter is not the owner, the queue is full, disk space is low,
+                or the command was rejected.
+            OutcomeUnknown: at least one may or may not be applied; only the checkpoint will show.
         """
         if any(map(_adds, batch)) and not has_room(self._node.status()):
             raise NotApplied(Why.STORE_LOW, "the disks of the voters are nearly full")
@@ -130,12 +126,12 @@ class Loop:
         return await outcomes(entries)
 
     async def drive(self, owned: OwnedEpoch) -> None:
-        """Turn until the epoch ends.
+        """Run turns until the epoch is over.
 
         Raises:
-            Overtaken: a command of this owner was stale or conflicting.
-            NotApplied: the node no longer leads or is closed.
-            OutcomeUnknown: leadership ended with a command pending.
+            Overtaken: a command was stale or conflicting.
+            NotApplied: the node lost leadership or is closed.
+            OutcomeUnknown: leadership was lost with a command pending.
         """
         self._owned = owned
         self._queue.open()
@@ -146,7 +142,7 @@ class Loop:
                 self._wake.clear()
                 if await self._turn(owned):
                     self._wake.set()
-                await asyncio.sleep(0)  # a turn that proposed nothing has not let anything else run
+                await asyncio.sleep(0)  # a turn without a proposal has not yielded
         finally:
             self._owned = None
             owned.end()
@@ -154,7 +150,7 @@ class Loop:
             self._wake_in(None)
 
     async def _turn(self, owned: OwnedEpoch) -> bool:
-        """Propose what there is, once; returns whether another turn may have something to do."""
+        """Plan and commit one batch; return whether another turn should follow immediately."""
         self._advance()
         self._turning = True
         entries = unproposed = self._queue.drain(min(owned.most, MAX_DRAINED), MAX_OP_BYTES)
@@ -170,7 +166,7 @@ class Loop:
                 raise
             _log.warning("command not applied", why=str(why), callers=len(entries))
         finally:
-            # Whatever ended the turn, cancellation too: what was not proposed is not done, the rest is unknown.
+            # Even on cancellation: requeue unproposed operations, and report other unanswered ones as unknown.
             self._queue.put_back(unproposed)
             waiting = {id(entry) for entry in unproposed}
             answer_all((entry for entry in entries if id(entry) not in waiting), _unknown())
@@ -182,7 +178,7 @@ class Loop:
         return could_commit and (again or len(self._queue) > 0 or not owned.fire_times.complete)
 
     async def _plan(self, owned: OwnedEpoch, entries: Sequence[QueuedOp]) -> TurnBatch:
-        """Look at the clocks, read the checkpoint, and decide."""
+        """Sample the clocks, read the checkpoint and choose this turn's operations."""
         reckoning = self._reckon(owned)
         if owned.cluster_version != self._node.cluster_version:
             # Revisit every schedule: the new version may store more about it.
@@ -208,12 +204,12 @@ class Loop:
         return plan_turn(entries, view, owned, now, self._timing)
 
     def _has_room(self, status: Status) -> bool:
-        """Return whether new work may begin, and log when that changes."""
+        """Return whether there is disk space for new work, and log when that changes."""
         had, self._had_room = self._had_room, has_room(status)
         if self._had_room is not had:
             short = [each.name for each in status.voters if each.low]
             _log.warning(
-                "disks have room again" if self._had_room else "disks nearly full: nothing new begins", low=short
+                "disk space recovered" if self._had_room else "disks nearly full: not starting new work", low=short
             )
         return self._had_room
 
@@ -240,7 +236,7 @@ class Loop:
         )
 
     async def _commit(self, owned: OwnedEpoch, found: TurnBatch) -> bool:
-        """Propose the draft; returns whether anything changed."""
+        """Propose a batch and update the epoch's state; return whether any row changed."""
         now_ms = owned.reckoning.now_ms if owned.reckoning else owned.now_ms
         began_mono_s = self._clock.mono_s()
         done = await self._proposer.propose(owned, found.slots, now_ms) if found.slots else []
@@ -258,7 +254,7 @@ class Loop:
 
 
 def _adds(op: Op) -> bool:
-    """Return whether an operation can wait until there is room. All others end work, make room, or say what became of it."""
+    """Whether an operation adds data and can wait for disk space. The rest stop work, free space or record outcomes."""
     return type(op) in _ADDING or (type(op) is SetEnabled and op.enabled)
 
 
@@ -267,7 +263,7 @@ def _unknown() -> OutcomeUnknown:
 
 
 def _log_news(news: News) -> None:
-    """Write one line of what happened; a recovery is no warning."""
+    """Log a notification event: recoveries as info, others as warnings."""
     about = {"run_id": news.run_id, "reason": news.reason, "exit_code": news.exit_code, "http_status": news.http_status}
     told = {name: value for name, value in about.items() if value is not None}
     log = _log.info if news.kind == "recovered" or news.is_over else _log.warning

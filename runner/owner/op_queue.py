@@ -1,4 +1,4 @@
-"""The operations that wait for the owner's next turn: bounded, in order, urgent before ordinary."""
+"""The bounded queue of operations for the owner's next turn. Urgent ones go first; each lane is FIFO."""
 
 import asyncio
 from collections import deque
@@ -25,12 +25,12 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 
 MAX_WAITING: Final = 10_000
 MAX_WAITING_BYTES: Final = 16 << 20
-MAX_OP_BYTES: Final = 2 << 20  # half of what a command may hold; the owner adds little of its own
+MAX_OP_BYTES: Final = 2 << 20  # half the command limit, leaving space for the owner's own operations
 
-# Sets of types, since `isinstance` takes long to say that a Struct is of another class.
+# Sets of types, because a failing `isinstance` on a Struct is slow.
 _ORDINARY: Final[frozenset[type[Op]]] = frozenset({Apply, SetEnabled, Delete, Trigger, Backfill})
 WORKERS_WORDS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
-"""What workers ask and report, several times a run: it concerns one attempt, and is proposed as it came."""
+"""Frequent requests from workers. Each concerns one attempt and is proposed unchanged."""
 _encoder = msgspec.msgpack.Encoder()
 
 Outcome = OpResult | NotApplied | OutcomeUnknown
@@ -38,7 +38,7 @@ Outcome = OpResult | NotApplied | OutcomeUnknown
 
 @dataclass(slots=True, eq=False)
 class QueuedOp:
-    """An operation of a caller, with the future that gets its outcome. Errors are values too, so an abandoned one warns of nothing."""
+    """A caller's operation and its future. Errors are set as results, so an abandoned future logs no warning."""
 
     op: Op
     size: int
@@ -51,7 +51,7 @@ class QueuedOp:
 
 
 class OpQueue:
-    """Two lanes of operations. The queue is closed while this voter does not own the checkpoint: a later owner has its own."""
+    """An urgent and an ordinary lane of operations. Closed while this voter is not the owner."""
 
     def __init__(self) -> None:
         self._open = False
@@ -61,7 +61,6 @@ class OpQueue:
         self._bytes = 0
 
     def __len__(self) -> int:
-        """Return how many operations wait."""
         return len(self._urgent) + len(self._ordinary)
 
     def open(self) -> None:
@@ -69,7 +68,7 @@ class OpQueue:
         self._open, self._ordinary_closed = True, None
 
     def close(self, why: NotApplied) -> None:
-        """Accept no more operations; the callers of those that wait are told that they were not proposed."""
+        """Stop accepting operations, and fail all queued ones with `why`."""
         self._open = False
         for entry in (*self._urgent, *self._ordinary):
             entry.answer(why)
@@ -78,7 +77,7 @@ class OpQueue:
         self._bytes = 0
 
     def close_ordinary(self, why: NotApplied) -> None:
-        """Accept no ordinary operations until `open`; the callers of those that wait get this answer."""
+        """Fail queued and new ordinary operations with `why`, until `open`."""
         self._ordinary_closed = why
         for entry in self._ordinary:
             entry.answer(why)
@@ -86,10 +85,10 @@ class OpQueue:
         self._ordinary.clear()
 
     def put(self, ops: Sequence[Op]) -> list[QueuedOp]:
-        """Queue the ops of one caller, all or none.
+        """Queue all of one caller's operations, or none.
 
         Raises:
-            NotApplied: this voter does not drive, the queue is full, or an op is larger than a command may be.
+            NotApplied: this voter is not the owner, the queue is full, or an operation is too large.
         """
         if not self._open:
             raise NotApplied(Why.NOT_LEADER, "this voter does not own the checkpoint")
@@ -98,11 +97,11 @@ class OpQueue:
         try:
             sizes = [len(_encoder.encode(op)) for op in ops]
         except OverflowError as fault:
-            raise NotApplied(Why.TOO_LARGE, "a number in one operation is larger than a command can hold") from fault
+            raise NotApplied(Why.TOO_LARGE, "an integer in one operation is out of range") from fault
         if any(size > MAX_OP_BYTES for size in sizes):
             raise NotApplied(Why.TOO_LARGE, f"one operation is over {MAX_OP_BYTES} bytes")
         if len(self) + len(ops) > MAX_WAITING or self._bytes + sum(sizes) > MAX_WAITING_BYTES:
-            raise NotApplied(Why.QUEUE_FULL, "the owner has too much waiting")
+            raise NotApplied(Why.QUEUE_FULL, "the owner's queue is full")
         loop = asyncio.get_running_loop()
         entries = [QueuedOp(op, size, loop.create_future()) for op, size in zip(ops, sizes, strict=True)]
         for entry in entries:
@@ -111,7 +110,7 @@ class OpQueue:
         return entries
 
     def drain(self, max_ops: int, max_bytes: int) -> list[QueuedOp]:
-        """Take what fits, urgent first, each lane in order. An operation whose caller has cancelled is dropped."""
+        """Dequeue operations up to the limits, urgent first, dropping cancelled ones."""
         taken: list[QueuedOp] = []
         room = max_bytes
         for lane in (self._urgent, self._ordinary):
@@ -140,14 +139,13 @@ def answer_all(entries: Iterable[QueuedOp], outcome: Outcome) -> None:
 
 
 async def outcomes(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
-    """Wait for all entries of one caller.
+    """Wait for the results of one caller's operations. The loop resolves every queued operation.
 
-    Blocks: until the loop answered each; the loop answers everything it took or closes. A cancelled caller's entries
-    that were not proposed yet never are; for those that were, the outcome is unknown to it.
+    On cancellation, queued operations are withdrawn, and proposed ones have an unknown outcome.
 
     Raises:
-        OutcomeUnknown: of at least one.
-        NotApplied: of at least one, and no outcome is unknown; others of the list may be done, each is idempotent.
+        OutcomeUnknown: for at least one operation.
+        NotApplied: for at least one, with none unknown. Others may have been applied; all are idempotent.
     """
     try:
         answers = [await entry.outcome for entry in entries]

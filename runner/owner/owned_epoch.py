@@ -1,4 +1,4 @@
-"""What an owner keeps in memory during one epoch. Each takeover starts with an empty one, so nothing old is believed."""
+"""The owner's in-memory state. Each epoch starts empty, so stale state cannot affect a decision."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -39,20 +39,19 @@ from fencepost.worker.protocol.slots import Kind
 
 WATCH_EVERY_S: Final = 0.2
 WATCHED_A_SECOND: Final = 5_000
-"""So many open attempts are looked at in a second at most, or thousands that only wait would keep the owner busy."""
+"""Maximum deadline checks per second, so that thousands of idle attempts do not keep the owner busy."""
 FORGET_EVERY_S: Final = 3_600.0
 
-_SCHEDULE: Final = "schedule:"  # how a result names a schedule's row that it changed
+_SCHEDULE: Final = "schedule:"  # prefix of schedule rows in a result's `changed` list
 
 _log = structlog.get_logger("runner.loop")
 
 
-# A voter that applies a command neither hears nor sends until it is done. If that takes longer than the others wait for
-# their leader, they elect another one, and it gets the same command again: a command that is too large is never done.
+# Applying a command blocks heartbeats. One that outlasts the election timeout would depose each leader in turn.
 LEAST_OPS: Final = 64
-"""So many are always taken; a command of fewer says nothing about their pace, only how long a round takes."""
+"""Minimum batch limit. Smaller batches measure round-trip time rather than cost per operation."""
 BEARABLE_S: Final = 0.1
-"""What a command may take: less than a quarter of the shortest patience with a leader (`fencepost.cluster.ports.Timing.raft_min_s`)."""
+"""Target duration of a command: under a quarter of the minimum election timeout."""
 
 
 class Overtaken(Exception):
@@ -61,29 +60,26 @@ class Overtaken(Exception):
 
 @dataclass(slots=True, eq=False)
 class OwnedEpoch:
-    """The owner's memory, from its acquisition until it is overtaken or steps down.
+    """The owner's in-memory state from acquisition until it loses ownership.
 
     Attributes:
-        epoch: what the acquisition committed.
-        revision: of the last command of this owner; the next one expects it.
-        now_ms: the checkpoint's now after that command.
-        served: the owner's served time, from which silence and waiting are counted.
-        retention: what of the past is to be forgotten, as far as known yet.
-        fire_times: next planned instant of each enabled schedule, as far as known yet.
-        quarantine: own operations that cannot be applied.
-        most: how many operations of callers the next command may hold, and how many of the owner's own.
+        revision: the result of this owner's last command, which the next one expects.
+        now_ms: the checkpoint's time after that command.
+        served: time during which this owner could commit; timeouts are measured in it.
+        fire_times: the next occurrence of each enabled schedule, as far as computed.
+        quarantine: the owner's own operations that are temporarily suppressed.
+        most: the next command's limit, applied separately to callers' operations and the owner's.
         cluster_version: as of the current turn.
-        untold: runs of which this owner has not heard yet whether they go on; kept for its first seconds.
-        walks: where the next looks at what is claimable go on.
-        sent_after: likewise for deliveries.
-        troubles: what is wrong with the cluster itself, and since when.
-        last_claims: by namespace, how many claims there had been when it got its last one.
-        watch_at_mono_s: when deadlines are next looked at, on this voter's monotonic clock.
-        forget_at_s: served time at which old operation keys are next dropped.
-        winding_down: this voter is stopping: nothing more is begun, what runs is observed.
-        waited_for: while it winds down: attempts that were open in the newest view and may still end; None before it.
-        moves: leadership is to go to another voter: the workers fell silent, perhaps only to this one.
-        ended: nothing more is proposed under this epoch.
+        untold: runs whose workers have not yet reported to this owner; used only just after takeover.
+        walks: cursors of the scans for claimable runs.
+        sent_after: the same for deliveries.
+        last_claims: the sequence number of each namespace's latest claim.
+        watch_at_mono_s: when to check attempt deadlines next.
+        forget_at_s: served time at which to prune old idempotency keys.
+        winding_down: this voter is shutting down and starts no new work.
+        waited_for: during shutdown, the open attempts that can still finish; None until counted.
+        moves: leadership should be transferred, because this voter may be cut off from the workers.
+        ended: no more commands may be proposed in this epoch.
     """
 
     epoch: int
@@ -113,18 +109,18 @@ class OwnedEpoch:
 
     @property
     def may_forget(self) -> bool:
-        """Whether anything is old enough to be forgotten: while the clocks are not believed, nothing is."""
+        """Whether pruning is allowed. It is not during shutdown or while the clocks are untrusted."""
         return self.reckoning is not None and not self.reckoning.stepped and not self.winding_down
 
     @property
     def retention_after(self) -> str | None:
-        """After which schedule this turn looks for what may be forgotten; None for no look."""
+        """The cursor for this turn's retention scan; None if no scan is due."""
         return self.retention.wanted(self.served.served_s) if self.may_forget else None
 
     def next_turn_in_s(self, *, could_commit: bool) -> float | None:
-        """Return in how many seconds the next instant is planned, or there is more to forget; None for no telling.
+        """Return the seconds until the next occurrence or pruning, or None to wait for the next pulse.
 
-        An instant already reached and still there waits for a pulse, and so does forgetting that cannot be committed.
+        Overdue occurrences and pruning that cannot commit wait for the pulse too.
         """
         waits_s = [self.retention.wait_s(self.served.served_s) if self.may_forget and could_commit else None]
         next_look_ms = self.fire_times.next_look_ms
@@ -134,11 +130,10 @@ class OwnedEpoch:
         return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
 
     def watches_now(self, mono_s: float, *, drained: bool) -> bool:
-        """Tell whether this turn looks at deadlines: they are of seconds, so some looks a second will do.
+        """Return whether this turn should check attempt deadlines, and schedule the next check.
 
         Args:
-            mono_s: this voter's monotonic clock.
-            drained: no caller waits, so that silence may be held against a worker; if not, the next turn looks too.
+            drained: the queue is empty, so a worker's silence is real. Otherwise the next turn checks again.
         """
         due = mono_s >= self.watch_at_mono_s
         if due and drained:
@@ -146,14 +141,12 @@ class OwnedEpoch:
         return due
 
     def committed(self, op: Op, answer: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
-        """Let a committed operation take effect on what is held in memory.
+        """Update in-memory state and wake polls after an operation has committed.
 
         Args:
-            op: the operation.
-            answer: its result.
-            fire_times: when each schedule that was planned in the same command fires next.
+            fire_times: the next occurrence of each schedule planned in the same command.
         """
-        if answer.detail.get("cancelled"):  # by overlap: a worker has something to stop
+        if answer.detail.get("cancelled"):  # by the overlap policy, so a worker must stop a run
             self.workers.wake_all()
         if type(op) in WORKERS_WORDS:
             return
@@ -179,7 +172,7 @@ class OwnedEpoch:
                 pass
 
     def claimed(self, namespaces: Iterable[str]) -> None:
-        """Record which namespaces had their turn, in order."""
+        """Move these namespaces, in order, to the back of the claim rotation."""
         for namespace in namespaces:
             self.last_claims[namespace] = max(self.last_claims.values(), default=0) + 1
 
@@ -190,12 +183,12 @@ class OwnedEpoch:
 
 
 def next_batch_size(most: int, held: int, took_s: float) -> int:
-    """Return how many the next command may hold.
+    """Scale the batch limit so that a command takes about `BEARABLE_S`.
 
     Args:
-        most: how many the last one might hold.
-        held: how many operations it held in all.
-        took_s: how long it took to propose it, until its results were there.
+        most: the current limit.
+        held: the number of operations in the last command.
+        took_s: that command's time from proposal to result.
     """
     if held < LEAST_OPS:
         return most

@@ -1,4 +1,4 @@
-"""From leadership to ownership and back: barrier, read, acquire, only then drive (docs/design/architecture.md, Ownership)."""
+"""Turns Raft leadership into ownership: barrier, read, acquire, then run the loop (docs/design/architecture.md)."""
 
 import asyncio
 import math
@@ -22,18 +22,17 @@ from fencepost.runner.workers.registry import ServedTime
 
 RETRY_S: Final = 0.05
 DRAIN_LOOK_S: Final = 0.1
-TRANSFER_S: Final = 2.0  # for another voter to take over from one that stops; it takes milliseconds when all is well
-# The guard counts its own wakes within `stalled_s`: a stall of the whole process is not the loop's, and Raft sees it.
+TRANSFER_S: Final = 2.0  # leadership transfer timeout; a transfer normally takes milliseconds
+# The watchdog counts its own wake-ups, so it ignores a stall of the whole process, which Raft detects.
 GUARD_CHECKS: Final = 4
 
 _log = structlog.get_logger("runner.ownership")
 
 
 class Ownership:
-    """Acquires the checkpoint whenever this voter leads, and lets the loop drive until that ends."""
+    """Acquires the checkpoint whenever this voter leads, and runs the loop while it is the owner."""
 
     def __init__(self, *, node: Node, loop: Loop, clock: Clock, name: str, timing: Timing) -> None:
-        """Wire it; nothing happens before `run`."""
         self._node = node
         self._loop = loop
         self._clock = clock
@@ -46,11 +45,7 @@ class Ownership:
         self._standing = True
 
     async def run(self) -> None:
-        """Work until cancelled.
-
-        Raises:
-            NotApplied: (in a group) the node was closed underneath.
-        """
+        """Run until cancelled. Raises `NotApplied`, in an exception group, if the node is closed first."""
         self._loop.begin()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._follow())
@@ -58,12 +53,12 @@ class Ownership:
             group.create_task(self._guard())
 
     async def stand_down(self, why: str) -> None:
-        """Stop driving for good: the turn under way finishes, then another voter is given leadership.
+        """Give up ownership permanently: finish the current turn, then transfer leadership. Idempotent.
 
-        If none could own once this voter is gone, nothing more is begun here, and reports, permits and cancellations
-        go on until what runs has been observed to its end.
+        If no other voter can take over, first drain: start no new work, but process reports, permits and cancellations
+        until running attempts finish.
 
-        Blocks: for one turn and `TRANSFER_S` at most, before that for `drain_s` at most. Idempotent.
+        Blocks: for at most `drain_s`, one turn and `TRANSFER_S`.
         """
         was_standing, self._standing = self._standing, False
         self._elected.clear()
@@ -76,7 +71,7 @@ class Ownership:
             _log.info("stood down", why=why, leader=leader)
 
     async def _drain(self) -> None:
-        """Wait while open work can be observed by this voter and no other voter could own."""
+        """Wait up to `drain_s` for open attempts to finish, unless another voter can take over."""
         owned = self._loop.owned
         if owned is None or could_follow(self._node.status()):
             return
@@ -86,14 +81,14 @@ class Ownership:
         while not (owned.ended or owned.waited_for == 0 or could_follow(self._node.status())):
             if owned.waited_for is not None and not is_said:
                 is_said = True
-                _log.info("draining", why="no other voter could own", open=owned.waited_for)
+                _log.info("draining", why="no other voter can take over", open=owned.waited_for)
             if self._clock.mono_s() >= until_mono_s:
                 _log.warning("not drained", open=owned.waited_for, after_s=self._timing.drain_s)
                 return
-            await asyncio.sleep(DRAIN_LOOK_S)  # nothing tells of a link to another voter that comes up
+            await asyncio.sleep(DRAIN_LOOK_S)  # poll, because there is no event for a voter connecting
 
     async def _follow(self) -> NoReturn:
-        """Follow the elections. A result only starts or ends an attempt to own; the epoch is what fences."""
+        """Start or stop acquiring on each leadership change. Leadership is only a hint; the epoch fences."""
         async for news in self._node.leadership():
             term = news.term if news.role == "leader" else None
             if term == self._term:
@@ -111,7 +106,7 @@ class Ownership:
             await self._elected.wait()
             term = self._term
             owned = await self._acquire(term)
-            # No await between this test and `drive` taking the epoch over: news in between would be lost.
+            # No await between this check and `drive`, or a leadership change could be missed.
             if owned is None or self._term != term or not self._standing:
                 continue
             self._idle.clear()
@@ -121,7 +116,7 @@ class Ownership:
                 self._idle.set()
 
     async def _acquire(self, term: int | None) -> OwnedEpoch | None:
-        """Try until acquired, no longer leading in this term, or out of time; then step down."""
+        """Retry acquisition while leading in `term`. On timeout, resign and return None."""
         try:
             async with asyncio.timeout(self._timing.acquire_s):
                 while self._term == term and self._standing:
@@ -135,12 +130,12 @@ class Ownership:
         return None
 
     async def _attempt(self) -> OwnedEpoch:
-        """Acquire once: what the barrier makes visible is what the compare-and-set compares with.
+        """Try once to acquire: barrier, read the head, then compare-and-set against it.
 
         Raises:
-            Overtaken: the checkpoint moved between the read and the commit.
-            NotApplied: from the node.
-            OutcomeUnknown: from the node; the epoch may have grown, so everything starts over from the barrier.
+            Overtaken: the checkpoint changed between the read and the commit.
+            NotApplied: the node rejected the proposal.
+            OutcomeUnknown: the epoch may have advanced, so a retry must start from the barrier.
         """
         await self._node.barrier()
         head: Head = await self._node.read(queries.head)
@@ -162,27 +157,27 @@ class Ownership:
         return OwnedEpoch(result.epoch, result.revision, result.now_ms, served, RetentionScan(self._timing.sweep_s))
 
     async def _drive(self, owned: OwnedEpoch) -> None:
-        """Drive until the epoch ends; then everything starts over from the barrier."""
+        """Run the loop for one epoch, then transfer leadership if the loop asked for it."""
         _log.info("owner", epoch=owned.epoch, revision=owned.revision)
         fault: NotApplied | OutcomeUnknown | Overtaken | None = None
         try:
             await self._loop.drive(owned)
         except (NotApplied, OutcomeUnknown, Overtaken) as ended:
             fault = ended
-        why = str(fault) if fault else "the workers fell silent" if owned.moves else "leadership moved"
+        why = str(fault) if fault else "lost contact with most workers" if owned.moves else "leadership moved"
         _log.info("no longer owner", epoch=owned.epoch, why=why)
         if fault is not None:
             await asyncio.sleep(RETRY_S)
         elif owned.moves and self._standing:
             leader = await self._node.transfer(TRANSFER_S)
-            _log.warning("moved leadership, since most workers fell silent at once", leader=leader)
+            _log.warning("transferred leadership after losing contact with most workers", leader=leader)
 
     def _resign(self, why: str) -> None:
         if self._term is not None:
             self._node.resign(why)
 
     async def _guard(self) -> NoReturn:
-        """Step down when one turn of the loop does not end, or when none begins although a pulse has passed."""
+        """Resign if a turn hangs, or if none starts after a pulse."""
         seen, checks = 0, 0
         every_s = self._timing.stalled_s / GUARD_CHECKS
         idle_checks = GUARD_CHECKS + math.ceil(self._timing.pulse_s / every_s)
@@ -195,4 +190,4 @@ class Ownership:
             seen = self._loop.steps
             if checks >= (GUARD_CHECKS if self._loop.turning else idle_checks):
                 checks = 0
-                self._resign(f"the runner's loop has not turned for {self._timing.stalled_s:g} s")
+                self._resign(f"the owner's loop has stalled for {self._timing.stalled_s:g} s")

@@ -1,7 +1,7 @@
-"""How a draft becomes durable: one command, or ever smaller ones while an operation in it cannot be applied.
+"""Commits a batch as one command, bisecting it if an operation cannot be applied.
 
-The leader tries a command before it appends it, and refuses it as a whole. Halving finds the operation that no voter
-could bear; all others are applied, in their order. They would have seen the same rows in one command.
+The leader rejects a whole command if its trial fails. Bisection isolates the offending operation. The others are
+applied in order and see the same rows as they would in one command.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -22,10 +22,10 @@ from fencepost.runner.ports import Node
 from fencepost.runner.settings import Timing
 
 MAX_REFUSED: Final = 100
-"""Refused commands of one turn; what is not proposed by then waits, or is not done."""
+"""Rejected commands per turn, after which the remaining operations are left unproposed."""
 
 CANNOT_BE_APPLIED: Final = "cannot_be_applied"
-_UPGRADING: Final = "the cluster is being upgraded, and not every voter knows this yet: upgrade the others too"
+_UPGRADING: Final = "the cluster is being upgraded, and not all voters support this request yet; upgrade the others too"
 
 _HALVED: Final = frozenset({Why.FAILED_TRIAL, Why.TOO_LARGE})
 
@@ -33,11 +33,11 @@ _log = structlog.get_logger("runner.proposing")
 
 
 class Slot(Struct, frozen=True, gc=False):
-    """An operation and its place in a command.
+    """An operation in a batch.
 
     Attributes:
-        entry: of the caller that waits for its result; None for an own operation.
-        needs: ids of the schedules whose past has to be on record before: it must not be applied otherwise.
+        entry: the waiting caller; None for the owner's own operation.
+        needs: schedules whose due occurrences must be recorded before this operation may be applied.
     """
 
     op: Op
@@ -46,17 +46,10 @@ class Slot(Struct, frozen=True, gc=False):
 
 
 class Proposer:
-    """Proposes for one voter; each caller whose operation was proposed here gets its answer here."""
+    """Proposes batches and delivers each result to its caller."""
 
     def __init__(self, *, node: Node, name: str, timing: Timing, before_each: Callable[[], None]) -> None:
-        """Wire it.
-
-        Args:
-            node: where commands become durable.
-            name: this voter's name, the actor of its commands.
-            timing: how long a command may wait.
-            before_each: called before each command, since many small ones are no sign of being stuck.
-        """
+        """`name` is the commands' actor. `before_each` runs before each command, to show the watchdog progress."""
         self._node = node
         self._name = name
         self._timing = timing
@@ -66,9 +59,9 @@ class Proposer:
         """Commit operations in order and return the results of those that were applied.
 
         Raises:
-            Overtaken: another owner's command came between.
-            NotApplied: the node takes no command now; callers that are not answered yet were not proposed.
-            OutcomeUnknown: of the command just proposed; the callers of later ones are told that theirs were not.
+            Overtaken: another owner's command intervened.
+            NotApplied: the node accepts no commands now; unanswered operations were not proposed.
+            OutcomeUnknown: for the last command. Callers of later operations get `NotApplied`.
         """
         parts, done = [_known(slots, self._node.cluster_version)], list[tuple[Op, OpResult]]()
         refused, unrecorded = 0, set[str]()
@@ -90,7 +83,7 @@ class Proposer:
                         return done
         finally:
             left = [slot for part in parts for slot in part]
-            answer_all(_callers(left), NotApplied(Why.QUEUE_FULL, "the owner did not come to propose this"))
+            answer_all(_callers(left), NotApplied(Why.QUEUE_FULL, "the owner's turn finished before this was proposed"))
         return done
 
     async def _commit(self, owned: OwnedEpoch, slots: Sequence[Slot], now_ms: int) -> list[tuple[Op, OpResult]]:
@@ -117,7 +110,7 @@ class Proposer:
 
 
 def _known(slots: Sequence[Slot], version: int) -> list[Slot]:
-    """Leave out what a voter of the cluster's version could not apply; an own operation waits for the others' upgrade."""
+    """Return the operations that the cluster version supports, and reject callers' unsupported ones."""
     if version == ops.VERSION:
         return list(slots)
     slots = [Slot(downgrade(slot.op, version), slot.entry, slot.needs) for slot in slots]
@@ -128,25 +121,25 @@ def _known(slots: Sequence[Slot], version: int) -> list[Slot]:
 
 
 def _bearable(slots: Sequence[Slot], unrecorded: set[str]) -> list[Slot]:
-    """Leave out the edits of schedules whose past could not be put on record: they would lose it without a trace."""
+    """Reject edits of schedules whose due occurrences could not be recorded, and would be lost; return the rest."""
     held = [slot for slot in slots if slot.needs & unrecorded]
-    answer_all(_callers(held), NotApplied(Why.FAILED_TRIAL, "what is due of the schedule cannot be put on record"))
+    answer_all(_callers(held), NotApplied(Why.FAILED_TRIAL, "the schedule's due occurrences could not be recorded"))
     return [slot for slot in slots if not slot.needs & unrecorded]
 
 
 def _set_aside(slot: Slot, owned: OwnedEpoch, why: NotApplied) -> set[str]:
-    """Tell the culprit's caller, or name an own one; returns the schedule whose past it would have recorded."""
+    """Reject a caller's failing operation or quarantine the owner's; return any schedule left unrecorded."""
     if slot.entry is not None:
         _refuse(slot, why)
         return set()
     subject = subject_of(slot.op)
     if owned.quarantine.put(subject, owned.served.served_s):
-        _log.error("own operation set aside", op=subject[0], of=".".join(subject[1:]), for_s=ASIDE_S, fault=str(why))
+        _log.error("operation quarantined", op=subject[0], of=".".join(subject[1:]), for_s=ASIDE_S, fault=str(why))
     return {slot.op.schedule_id} if isinstance(slot.op, ops.Materialise) else set()
 
 
 def _refuse(slot: Slot, why: NotApplied) -> None:
-    """Tell its caller; a worker's word is answered like the others of its list, which would go unheard for it."""
+    """Fail an operation. A worker gets a denial instead of an error, so the rest of its batch keeps its results."""
     if slot.entry is not None:
         slot.entry.answer(why if isinstance(slot.op, ops.Change) else OpResult("denied", CANNOT_BE_APPLIED))
 
@@ -156,4 +149,4 @@ def _callers(slots: Iterable[Slot]) -> list[QueuedOp]:
 
 
 def _overtaken() -> NotApplied:
-    return NotApplied(Why.NOT_LEADER, "another owner's command came between; nothing of this one was applied")
+    return NotApplied(Why.NOT_LEADER, "another voter became the owner; this command was not applied")

@@ -1,4 +1,4 @@
-"""Own operations that cannot be applied, or not yet: not proposed again for a while."""
+"""Temporarily suppresses the owner's own operations that cannot be applied yet."""
 
 from dataclasses import dataclass, field
 from typing import Final
@@ -24,7 +24,7 @@ Subject = tuple[str, ...]
 
 
 def subject_of(op: Op) -> Subject:
-    """Return what an operation is about, the same however often it is drafted anew: its kind and its row."""
+    """Return an operation's quarantine key: its type and row, which are stable across turns."""
     kind = type(op).__name__
     match op:
         case Materialise() | Prune() | Overdue() | PinZone() | EndPause():
@@ -40,33 +40,33 @@ def subject_of(op: Op) -> Subject:
 
 
 def plan_of(schedule_id: str) -> Subject:
-    """Return the subject of a schedule's plan before it is drafted."""
+    """Return the quarantine key for planning a schedule."""
     return (Materialise.__name__, schedule_id)
 
 
 def prune_of(schedule_id: str) -> Subject:
-    """Return the subject of what is to be forgotten of a schedule: one that cannot be pruned is in no other's way."""
+    """Return the quarantine key for pruning a schedule, so that one failure does not block others."""
     return (Prune.__name__, schedule_id)
 
 
 def claim_of(candidate: Claimable) -> Subject:
-    """Return the subject of a claim before it is drafted: a run that cannot be claimed takes no worker's room."""
+    """Return the quarantine key for a claim, so that an unclaimable run does not occupy a worker's slot."""
     return (ClaimOp.__name__, candidate.run_id, str(candidate.attempt))
 
 
 def claim_after(run_id: str, attempt: int) -> Subject:
-    """Return the subject of the claim that would follow an attempt."""
+    """Return the quarantine key for the claim after `attempt`."""
     return (ClaimOp.__name__, run_id, str(attempt + 1))
 
 
 @dataclass(slots=True, eq=False)
 class Quarantine:
-    """The owner's own operations that are left out for some served time: those that could not be applied, for a minute."""
+    """Operation keys that are suppressed until a deadline in served time."""
 
     _until_s: dict[Subject, float] = field(default_factory=dict)
 
     def put(self, subject: Subject, served_s: float, for_s: float = ASIDE_S) -> bool:
-        """Set aside for so many seconds; False if it was already."""
+        """Quarantine a key for `for_s` seconds; return False if it already is."""
         if self.holds(subject, served_s):
             return False
         self._until_s = {one: until_s for one, until_s in self._until_s.items() if until_s > served_s}
@@ -74,5 +74,5 @@ class Quarantine:
         return True
 
     def holds(self, subject: Subject, served_s: float) -> bool:
-        """Return whether it is still set aside."""
+        """Whether a key is still quarantined."""
         return self._until_s.get(subject, 0.0) > served_s

@@ -1,7 +1,7 @@
-"""What the owner proposes to forget: a few schedules at a time, and little in one command.
+"""Schedules pruning of old history in small batches.
 
-A round looks at every schedule, however long that takes. A schedule with something to forget is counted from then on
-and gets its next turn after a handful of runs. So as many runs go as come.
+A sweep visits every schedule, however long that takes. A schedule that had rows to prune is then revisited after every
+few runs, so pruning keeps pace with new runs.
 """
 
 import sqlite3
@@ -16,23 +16,23 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 
 MAX_LOOKED: Final = 50
-"""Schedules in one look, each with some searches by index."""
+"""Schedules per scan; each costs a few index lookups."""
 MAX_PRUNES: Final = 5
 MAX_ROWS: Final = 100
-"""Rows of runs, attempts and skips that one command forgets, give or take a run: some milliseconds of each voter's."""
+"""Approximate run, attempt and skip rows pruned per command: a few milliseconds on each voter."""
 HANDFUL: Final = 10
-"""Runs after which it is a schedule's turn: one by one they would cost more than twice as much."""
+"""New runs before a schedule is pruned again. Pruning singly would cost more than twice as much."""
 NEXT_LOOK_S: Final = 0.5
 NEXT_PRUNE_S: Final = 0.025
 
 
 @dataclass(frozen=True, slots=True)
 class ScanResult:
-    """What one look found.
+    """One step of the retention sweep.
 
     Attributes:
-        found: schedules that have something to forget.
-        reached: the last schedule looked at; None at the end of the round.
+        found: schedules with rows to prune.
+        reached: the last schedule scanned; None at the end of the sweep.
     """
 
     found: tuple[str, ...]
@@ -41,12 +41,12 @@ class ScanResult:
 
 @dataclass(slots=True)
 class RetentionScan:
-    """How far the round has come in this epoch, and which schedules may forget next; instants in served time.
+    """The sweep cursor and pruning queue of one epoch. Times are served time.
 
     Attributes:
-        pause_s: how long after a round the next one begins.
-        made: of the schedules that had something to forget: how many runs each made since.
-        turns: whose turn it is, the longest waiting first.
+        pause_s: delay between sweeps.
+        made: new runs of each recently pruned schedule.
+        turns: schedules waiting to be pruned, oldest first.
     """
 
     pause_s: float
@@ -57,21 +57,21 @@ class RetentionScan:
     turns: dict[str, None] = field(default_factory=dict)
 
     def __post_init__(self) -> None:
-        """Begin late: a new owner has more urgent work first."""
+        """Delay the first sweep, because a new owner has more urgent work."""
         self.at_s = self.pause_s / 2
 
     def wanted(self, served_s: float) -> str | None:
-        """Return after which schedule to look in this turn of the loop, or None for no look."""
+        """Return the scan cursor, or None if no scan is due."""
         return self.after if served_s >= self.at_s else None
 
     def take(self, look: ScanResult, served_s: float) -> None:
-        """Note what a look found."""
+        """Queue the schedules that a scan found, and advance the cursor."""
         self.turns.update(dict.fromkeys(look.found))
         self.at_s = served_s + (self.pause_s if look.reached is None else NEXT_LOOK_S)
         self.after = look.reached or ""
 
     def committed(self, op: Op, answer: OpResult, served_s: float) -> None:
-        """Let a committed operation take effect on whose turn it is."""
+        """Update the pruning queue after an operation has committed."""
         match op:
             case Materialise():
                 self._grown(op.schedule_id, len(answer.detail.get("runs", ())))
@@ -82,16 +82,15 @@ class RetentionScan:
                 pass
 
     def wait_s(self, served_s: float) -> float | None:
-        """Return in how many seconds there is something to forget; None if no schedule is known to have any."""
+        """Return the seconds until the next pruning; None if the queue is empty."""
         return max(self.prune_at_s - served_s, 0.0) if self.turns else None
 
     def prunes(self, served_s: float, before_ms: int, is_aside: Callable[[str], bool]) -> tuple[Prune, ...]:
-        """Return what to propose now.
+        """Return the `Prune` operations that are due.
 
         Args:
-            served_s: the owner's served time.
-            before_ms: what ended later stays.
-            is_aside: whether what is proposed of a schedule cannot be applied.
+            before_ms: runs that finished later are kept.
+            is_aside: whether pruning a schedule is quarantined.
         """
         if served_s < self.prune_at_s:
             return ()
@@ -99,14 +98,14 @@ class RetentionScan:
         return tuple(Prune(each, before_ms, MAX_ROWS // len(named)) for each in named)
 
     def _grown(self, schedule_id: str, runs: int) -> None:
-        """One that had something to forget soon has more."""
+        """Count a recently pruned schedule's new runs, and requeue it after `HANDFUL`."""
         if schedule_id in self.made:
             self.made[schedule_id] += runs
             if self.made[schedule_id] >= HANDFUL:
                 self.turns[schedule_id] = None
 
     def _pruned(self, schedule_id: str, answer: OpResult) -> None:
-        """A command forgot nothing of a schedule, all that there was, or some of it."""
+        """Dequeue a pruned schedule, or move it to the back if rows remain."""
         del self.turns[schedule_id]
         if answer.detail.get("runs") or answer.detail.get("skips"):
             self.made[schedule_id] = 0
@@ -117,7 +116,7 @@ class RetentionScan:
 
 
 def look(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int) -> ScanResult:
-    """Look at the schedules that come after one, deleted ones too, for what is past their bounds."""
+    """Scan the next schedules after a cursor, including deleted ones, for rows past their retention."""
     rows = list(queries.schedules_after(db, after, MAX_LOOKED))
     pasts = ((row, past_of(db, row, before_ms, now_ms, 1)) for row in rows)
     found = tuple(

@@ -1,18 +1,15 @@
-"""What the owner makes of the other voters. Pure, on this voter's own view: a hint, never a promise."""
+"""Disk space and failover capacity, as pure functions of this voter's status. The results are only hints."""
 
 from fencepost.cluster.ports import Status
 
 
 def has_room(status: Status) -> bool:
-    """Return whether a majority of the voters has disks with room for new work, as far as this one knows.
-
-    Without it the owner begins none. What space there is then belongs to what ends work or makes room.
-    """
+    """Whether a majority of voters has disk space for new work. Otherwise the space is kept for cleanup."""
     return sum(not each.low for each in status.voters) > len(status.voters) // 2
 
 
 def others_able(status: Status) -> int:
-    """Return how many other voters are linked, count in the cluster, and have room for what is appended."""
+    """Count the other voters that are connected, have voting rights and whose disks are not full."""
     return sum(
         each.connected and each.suffrage == "voter" and not each.full
         for each in status.voters
@@ -21,11 +18,11 @@ def others_able(status: Status) -> int:
 
 
 def could_move(status: Status) -> bool:
-    """Return whether another voter could own while this one goes on as a voter."""
+    """Whether another voter could become the owner while this one keeps voting."""
     able = others_able(status)
     return able > 0 and 1 + able > len(status.voters) // 2
 
 
 def could_follow(status: Status) -> bool:
-    """Return whether another voter could own once this one is gone."""
+    """Whether another voter could become the owner without this one."""
     return others_able(status) > len(status.voters) // 2

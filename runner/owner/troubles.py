@@ -1,4 +1,4 @@
-"""What is wrong with the cluster itself: the owner puts it on record once it has lasted, and when it is over. Pure."""
+"""Detects lasting cluster health problems and their recovery, for notifications."""
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
@@ -10,7 +10,7 @@ from fencepost.runner.ids import is_named
 from fencepost.runner.workers.registry import Contact
 
 LASTS_S: Final = 300.0
-"""A trouble that ends sooner is told to nobody."""
+"""Shorter problems cause no notification."""
 LOOK_EVERY_S: Final = 5.0
 
 Trouble = tuple[str, str]
@@ -19,10 +19,10 @@ Trouble = tuple[str, str]
 
 @dataclass(slots=True, eq=False)
 class TroubleWatch:
-    """Since when this owner sees each trouble, in served time.
+    """Tracks how long each health problem has lasted.
 
     Attributes:
-        look_at_s: served time of the next look.
+        look_at_s: served time of the next check.
     """
 
     look_at_s: float = 0.0
@@ -31,7 +31,7 @@ class TroubleWatch:
     def take(
         self, found: Iterable[Trouble], on_record: Collection[Trouble], served_s: float
     ) -> Iterator[ClusterTrouble]:
-        """Take in what a look found; yield what has lasted and is not on record, and what is on record and over."""
+        """Yield operations that record problems lasting `LASTS_S`, and that clear recorded ones no longer found."""
         self.look_at_s = served_s + LOOK_EVERY_S
         self._since_s = {each: self._since_s.get(each, served_s) for each in found}
         for each, since_s in sorted(self._since_s.items()):
@@ -50,15 +50,14 @@ def troubles(
     served_s: float,
     contact_s: float,
 ) -> Iterator[Trouble]:
-    """Yield what is wrong now.
+    """Yield the current problems: unreachable voters, and pools with waiting runs but no available worker.
 
     Args:
-        away: voters that the owner has no link to.
-        waiting: pools in which a run waits.
-        contacts: the newest poll of each worker.
-        drained: workers that are given no more work.
-        served_s: the owner's served time.
-        contact_s: after which silence a worker is lost.
+        away: disconnected voters.
+        waiting: pools with waiting runs.
+        contacts: each worker's latest poll.
+        drained: workers that get no new work.
+        contact_s: the worker contact timeout.
     """
     heard = (each for each in contacts if served_s - each.served_s <= contact_s)
     working = [each for each in heard if not is_named(each.worker, drained) and not each.takes_nothing]

@@ -1,10 +1,11 @@
-"""The owner's `now`: the median of the voters' clocks, and when not to believe it (docs/design/architecture.md, Time). Pure.
+"""Computes the owner's `now` from the median of the voters' clocks (see Time in docs/design/architecture.md).
 
-No single clock decides when work is due. A step of the median, wall advance minus monotonic advance, is believed
-only once the clocks of a majority have agreed for a while; until then `now` runs on by the monotonic clock alone, so
-that reports and cancellations go on with a plausible instant while nothing new is materialised.
-A step far ahead is believed by no machine. What it makes due, ended or old cannot be taken back: `now` never goes back.
-So it takes a person's word, or clocks that are right again.
+No single clock decides when work is due. A step of the median, relative to the monotonic clock, is trusted only after a
+majority has agreed for a while. Until then `now` follows the monotonic clock, so reports and cancellations get
+plausible timestamps, and no runs are created.
+
+A large forward step is never trusted automatically, because `now` never decreases and the resulting launches, expiries
+and pruning cannot be undone. An operator must accept it or correct the clocks.
 """
 
 from collections.abc import Iterable, Sequence
@@ -17,30 +18,30 @@ from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.settings import Timing
 
 LEAP_MS: Final = 3_600_000
-"""Clocks that step further ahead than this are believed only if a person accepts them."""
+"""A larger forward step needs an operator's acceptance."""
 OUTAGE_MS: Final = 7 * 24 * 3_600_000
-"""So long a cluster may have been down before a person must say that it was."""
+"""A longer apparent outage needs an operator's acceptance."""
 
 
 class ClockState(Enum):
-    """What an operator is told of the clocks."""
+    """The clock status shown to operators."""
 
     OK = "ok"
-    STEPPED = "clock_stepped"  # not believed: nothing is materialised
-    BEHIND = "clock_behind"  # believed, but earlier than what is committed: nothing falls due until they reach it
+    STEPPED = "clock_stepped"  # untrusted: no runs are created
+    BEHIND = "clock_behind"  # trusted, but before the committed time: no runs are due until they catch up
 
 
 @dataclass(frozen=True, slots=True)
 class Reckoning:
-    """One look at the clocks; the next look starts from it.
+    """The time derived from one sample of the clocks, and the state for the next sample.
 
     Attributes:
-        now_ms: what a command carries, milliseconds since the epoch, UTC; never before the last committed now.
-        median_ms: what the clocks said, believed or not.
-        mono_s: the monotonic instant of the look, seconds.
-        stepped: the clocks are not believed: nothing is materialised.
-        agreed_since_s: monotonic instant since when a majority agrees and no step was seen; None if it does not.
-        credible_ms: clocks that are later than this are not believed without a person's word.
+        now_ms: the Unix time for commands; never before the last committed one.
+        median_ms: the median clock, trusted or not.
+        mono_s: when the sample was taken.
+        stepped: the clocks are untrusted, so no runs are created.
+        agreed_since_s: monotonic time since which a majority has agreed without a step, or None.
+        credible_ms: the latest time that can be trusted without an operator.
     """
 
     now_ms: int
@@ -52,7 +53,7 @@ class Reckoning:
 
 
 def state_of(reckoning: Reckoning | None, timing: Timing) -> ClockState:
-    """Return what an operator is told; before the first look there is nothing to tell."""
+    """Classify the clocks for operators; OK before the first sample."""
     if reckoning is None:
         return ClockState.OK
     if reckoning.stepped:
@@ -62,18 +63,15 @@ def state_of(reckoning: Reckoning | None, timing: Timing) -> ClockState:
 
 
 def accepted(reckoning: Reckoning) -> Reckoning:
-    """Return the same look, with the clocks believed as they stand, because a person says that the step was meant.
-
-    The next look takes `now` from them; before that nothing is written under another instant than this one.
-    """
+    """Mark the clocks as trusted after an operator accepts a step. `now_ms` changes only at the next sample."""
     return replace(reckoning, stepped=False)
 
 
 def fresh_clocks(own_wall_ms: int, peers: Iterable[PeerClock], *, mono_s: float, seen_s: float) -> tuple[int, ...]:
-    """Return this voter's clock and its peers' as they stand now, sorted.
+    """Return the sorted current wall clocks of this voter and of peers seen within `seen_s`.
 
-    A peer's clock counts if it was seen within the last `seen_s`, advanced by the monotonic time since; the frame's
-    travel time is not added, which can only make it read early.
+    Peer clocks are advanced by the time since their frame arrived. Network delay is ignored, so they can only read
+    early.
     """
     heard = (
         peer.wall_ms + _ms(mono_s - peer.seen_mono_s) for peer in peers if 0 <= mono_s - peer.seen_mono_s <= seen_s
@@ -91,17 +89,15 @@ def look(
     voters: int,
     timing: Timing,
 ) -> Reckoning:
-    """Reckon `now` from sorted clocks.
+    """Compute `now` from the voters' clocks, and detect steps.
 
     Args:
-        before: the previous look of this epoch; None at the takeover.
-        clocks: sorted clocks as `fresh_clocks` returns them, at least one.
-        mono_s: the monotonic clock, seconds.
-        committed_ms: the checkpoint's last committed now; 0 before the first command of a cluster.
-        unset_ms: what this voter's own clock would show if nobody had set it since the process began. At a takeover it
-            tells clocks that stepped from a cluster that was down.
-        voters: how many voters the cluster has; a majority of them must agree to end a step.
-        timing: the limits.
+        before: this epoch's previous result; None at takeover.
+        clocks: the non-empty result of `fresh_clocks`.
+        committed_ms: the checkpoint's time; 0 in a new cluster.
+        unset_ms: this voter's wall clock at startup plus monotonic time since. At takeover, it distinguishes a clock
+            step from an outage.
+        voters: the cluster size. A majority must agree before a step is trusted.
     """
     limit_ms = _ms(timing.clock_step_s)
     median_ms = clocks[(len(clocks) - 1) // 2]
@@ -118,16 +114,16 @@ def look(
     if doubted and steady and median_ms <= credible_ms:
         doubted = False
     now_ms = max(now_ms if doubted else median_ms, committed_ms)
-    if not doubted and median_ms >= now_ms:  # while `now` stands still, time passes all the same
+    if not doubted and median_ms >= now_ms:  # otherwise `now` is frozen, but the limit keeps advancing
         credible_ms = now_ms + LEAP_MS
     return Reckoning(now_ms, median_ms, mono_s, doubted, since_s, credible_ms)
 
 
 def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
-    """Return up to when clocks are believed by a voter that did not look at them before.
+    """Return the latest time that a new owner trusts.
 
-    What was committed last may be old, because the cluster was down. Then this voter's own clock has come as far by itself.
-    A lone voter may have been down for any time: it is somebody's own machine, and no other clock could say more.
+    The committed time may be old after an outage, in which case this voter's clock got there without stepping. A single
+    voter accepts any outage: it may be a personal machine, and has no other clock to consult.
     """
     if committed_ms == 0:
         return LATEST_INSTANT_MS
@@ -138,7 +134,7 @@ def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
 def _agreed_since(
     before: Reckoning | None, clocks: Sequence[int], *, step: bool, voters: int, mono_s: float, limit_ms: int
 ) -> float | None:
-    """Return since when a majority agrees: a step, or a look without agreement, starts the count anew."""
+    """Return since when a majority of clocks has agreed. A step or a disagreement resets it."""
     majority = voters // 2 + 1
     windows = zip(clocks, clocks[majority - 1 :], strict=False)
     if not any(last - first <= limit_ms for first, last in windows):

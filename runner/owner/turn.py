@@ -1,7 +1,7 @@
-"""One turn of the owner: what it reads of the checkpoint, and what it proposes.
+"""One turn of the owner: read the checkpoint, then choose the operations to propose.
 
-Callers' operations come first, then the owner's own: deadlines, the calendar, claims, and what is to be forgotten.
-`plan_turn` decides, without looking at anything but its arguments.
+Callers' operations come first, then the owner's own: deadlines, planning, claims and pruning. `plan_turn` depends only
+on its arguments.
 """
 
 import sqlite3
@@ -54,7 +54,7 @@ from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
 from fencepost.worker.places import Kind
 
 MAX_DRAINED: Final = 1_000
-MAX_OWN: Final = 500  # kept free of callers' operations, so that a flood of them never stops the calendar
+MAX_OWN: Final = 500  # reserved for the owner's operations, so that callers cannot starve scheduling
 MAX_CATCH_UP: Final = 1_000
 FORGET_EVERY_S: Final = 3_600.0
 FORGET_LIMIT: Final = 10_000
@@ -62,26 +62,25 @@ FORGET_LIMIT: Final = 10_000
 
 MAX_CLOSING: Final = 200
 WORD_S: Final = 0.1
-"""Until a new owner looks again whether a worker has told of a run."""
+"""How often a new owner rechecks whether a run's worker has reported."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wants:
-    """What a turn reads.
+    """Specifies the data that a turn reads.
 
     Attributes:
-        edited: namespace and name of the schedules that waiting operations edit.
-        enabled: whether the ids of all enabled schedules are read.
-        schedules: ids of the schedules that are read whole.
-        roomy: the newest polls of the workers that may have room; nothing claimable is read unless one has.
-        served_s: the owner's served time.
-        poll_s: how often workers poll.
-        walks: where the looks at what is claimable go on.
-        sent_after: likewise for deliveries.
-        looks: whether it is time to look for what is wrong with the cluster itself.
-        retention_after: after which schedule to look for what may be forgotten; None for no look.
-        ended_ms: what ended later is not forgotten yet.
-        stated: runs of which waiting operations state that something is quiet.
+        edited: namespace and name of the schedules that queued operations edit.
+        enabled: whether to list the IDs of all enabled schedules.
+        schedules: IDs of the schedules to load.
+        roomy: latest polls of workers that may have free slots. Without any, no claimable runs are read.
+        poll_s: the workers' poll interval.
+        walks: cursors of the scans for claimable runs.
+        sent_after: the same for deliveries.
+        looks: whether a cluster health check is due.
+        retention_after: the retention scan's cursor; None to skip it.
+        ended_ms: runs that finished later are not pruned.
+        stated: runs that queued operations attest or rerun.
     """
 
     now_ms: int
@@ -101,12 +100,12 @@ class Wants:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """What a turn has read to see what is wrong with the cluster itself.
+    """The checkpoint data for a cluster health check.
 
     Attributes:
-        waiting: pools in which a run waits.
-        drained: workers that are given no more work, and since when.
-        on_record: the troubles that were told.
+        waiting: pools with waiting runs.
+        drained: when each drained worker was drained.
+        on_record: problems already recorded.
     """
 
     waiting: frozenset[str]
@@ -116,7 +115,7 @@ class ClusterView:
 
 @dataclass(frozen=True, slots=True)
 class View:
-    """What a turn has read, all of one revision; empty where it asked for nothing."""
+    """A turn's data, all from one revision. Parts that were not requested are empty."""
 
     head: Head
     edited: dict[tuple[str, str], Schedule]
@@ -139,7 +138,7 @@ class View:
 
 
 def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
-    """Read what a turn asks for, all at one revision."""
+    """Read a turn's data from the checkpoint, all at one revision."""
     head = queries.head(db)
     by_worker = memory.open_attempts(db)
     room = _room(db, wants, by_worker)
@@ -211,7 +210,7 @@ def _schedules(db: sqlite3.Connection, schedule_ids: tuple[str, ...], memory: Me
 
 
 def wants_of(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing) -> Wants:
-    """Return what a turn reads: the schedules that are edited or due, and what has to be looked at."""
+    """Build a turn's query: edited and due schedules, available workers, and any scans that are due."""
     served_s = owned.served.served_s
     asked = [entry.op for entry in entries if type(entry.op) not in WORKERS_WORDS]
     return Wants(
@@ -232,7 +231,7 @@ def wants_of(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing
 
 
 def take_in(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) -> list[tuple[str, str]]:
-    """Bring what the owner keeps in memory up to a view; returns the schedules that cannot be planned, and why."""
+    """Update the epoch's state from a view; return (schedule ID, error) for schedules that cannot be planned."""
     if owned.served.served_s < FRESH_POLLS * timing.poll_s:
         _wait_for_word(owned, view)
     if watching:
@@ -250,16 +249,16 @@ def take_in(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) ->
         )
     if not owned.fire_times.listed:
         owned.fire_times.line_up(view.enabled)
-    # What an edit waits for comes first, but never takes the whole turn.
+    # Schedules with pending edits go first, but never take the whole turn.
     return [*owned.fire_times.take(view.edited.values()), *owned.fire_times.take(view.schedules)]
 
 
 def _wait_for_word(owned: OwnedEpoch, view: View) -> None:
-    """Set aside what is due of schedules whose open run may have ended while nobody owned: its worker has still to say.
+    """After takeover, delay planning a schedule until the worker of its open run has reported.
 
-    Else that run would be in the way of the instant, though it ended before.
+    The run may have finished during the failover, and would otherwise wrongly count as an overlap.
     """
-    for attempt in view.attempts:  # one that is lost meanwhile leaves them, and may still be told of
+    for attempt in view.attempts:  # a lost attempt leaves the view but stays in the set: it may still be reported
         (owned.untold.add if owned.workers.has_still_to_tell(attempt) else owned.untold.discard)(attempt.run_id)
     for row in view.schedules:
         if row.slot_run_id in owned.untold:
@@ -268,16 +267,15 @@ def _wait_for_word(owned: OwnedEpoch, view: View) -> None:
 
 @dataclass(slots=True)
 class TurnBatch:
-    """What one turn proposes, in order; an operation of a caller comes with its place in the queue.
+    """The operations that one turn proposes, and the state to update once they commit.
 
     Attributes:
-        moves: leadership is to move to another voter.
-        fire_times: by schedule, what it comes to next once its plan is committed.
-        claimed: the namespace of each claim, in order: it had its turn.
-        put_back: edits that wait for a later turn: more of the past has to be recorded first, or the next fire time of the
-            schedule is not known yet.
-        walked: instants that were walked over to put the past on record.
-        switched: a freeze begins or ends in this command: what is due before a later edit is planned after it.
+        put_back: edits deferred until earlier occurrences are recorded or the next fire time is known.
+        walked: occurrences enumerated to catch up before edits.
+        switched: the batch starts or lifts a freeze, so later edits wait for the next turn.
+        moves: leadership should be transferred.
+        fire_times: each planned schedule's next occurrence.
+        claimed: the namespace of each claim, in order.
     """
 
     slots: list[Slot] = field(default_factory=list)
@@ -289,7 +287,7 @@ class TurnBatch:
     claimed: list[str] = field(default_factory=list)
 
     def claims(self, matches: Iterable[Match]) -> Iterator[Op]:
-        """Yield claims, noting whose turn each was."""
+        """Yield claim operations and record their namespaces."""
         for each in matches:
             self.claimed.append(each.namespace)
             yield each.op
@@ -297,17 +295,17 @@ class TurnBatch:
 
 @dataclass(frozen=True, slots=True)
 class TurnContext:
-    """What a turn knows beside its view and the owner's memory.
+    """A turn's inputs other than the checkpoint and the epoch's state.
 
     Attributes:
-        now_ms: the command's now; the calendar is read at the same instant.
-        stepped: the clocks are not believed: nothing is materialised or closed because of them. An edit still puts on
-            record what is due before it, since it moves the watermark to the same `now_ms`.
-        drained: the queue is empty after this turn, so a silent worker has sent nothing.
-        could_move: another voter could own.
-        watching: deadlines of open attempts are looked at.
-        has_room: the voters' disks have room for new work; without it nothing is planned or claimed.
-        away: voters that this one has no link to.
+        now_ms: the command's timestamp, also used for planning.
+        stepped: the clocks are untrusted, so no runs are created or closed. An edit still records earlier occurrences,
+            because it moves the watermark to `now_ms`.
+        drained: the queue is empty, so no message from a silent worker is waiting in it.
+        could_move: another voter could become the owner.
+        watching: check the deadlines of open attempts.
+        has_room: there is disk space for planning and claiming.
+        away: disconnected voters.
     """
 
     now_ms: int
@@ -320,7 +318,7 @@ class TurnContext:
 
 
 def edited_by(op: Op) -> frozenset[tuple[str, str]]:
-    """Return namespace and name of the schedules whose watermark or planning this operation may move or end."""
+    """Return (namespace, name) of each schedule that an operation applies, enables, disables or deletes."""
     match op:
         case Apply(schedules=specs):
             return frozenset((spec.namespace, spec.name) for spec in specs)
@@ -331,7 +329,7 @@ def edited_by(op: Op) -> frozenset[tuple[str, str]]:
 
 
 def _stated_by(op: Op) -> Iterable[str]:
-    """Return the runs of which this operation states that something is quiet."""
+    """Return the IDs of the runs that an operation attests or reruns."""
     match op:
         case AttestOp(run_id=run_id) | Rerun(run_id=run_id):
             return (run_id,)
@@ -344,14 +342,12 @@ def _stated_by(op: Op) -> Iterable[str]:
 def plan_turn(
     entries: Sequence[QueuedOp], view: View, owned: OwnedEpoch, now: TurnContext, timing: Timing
 ) -> TurnBatch:
-    """Decide what this turn proposes; pure.
+    """Choose this turn's operations, without I/O.
 
     Args:
-        entries: what was taken from the queue, in order.
+        entries: callers' operations, in queue order.
         view: the checkpoint at the epoch's revision.
-        owned: the owner's memory, brought up to this view by `take_in`.
-        now: the circumstances of the turn.
-        timing: the owner's deadlines.
+        owned: already updated from `view` by `take_in`.
     """
     found = TurnBatch()
     caught: set[str] = set()
@@ -380,7 +376,7 @@ def plan_turn(
 
 
 def _with_last_word(op: Op, view: View, owned: OwnedEpoch, timing: Timing) -> Op:
-    """Return an attestation or a rerun with what this owner last heard, if the work may live for all that it knows."""
+    """Attach to an attestation or rerun any recent worker contact suggesting that the work is still running."""
     workers, served_s, heard = owned.workers, owned.served.served_s, None
     match op:
         case AttestOp():
@@ -396,7 +392,7 @@ def _with_last_word(op: Op, view: View, owned: OwnedEpoch, timing: Timing) -> Op
 
 
 def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, caught: set[str], now_ms: int) -> bool:
-    """Put what is due of the schedules that an operation edits before it; False if that takes another command."""
+    """Add the due occurrences of the schedules that an operation edits; return False if the edit must wait."""
     for name in sorted(edited_by(entry.op)):
         row = view.edited.get(name)
         if row is None or row.schedule_id in caught or _leaves_alone(entry.op, row):
@@ -427,7 +423,7 @@ def _own(
     *,
     lose_silent: bool,
 ) -> Iterator[Op]:
-    """Yield the owner's own operations: deadlines, then the calendar, then claims."""
+    """Yield the owner's own operations: deadlines, planning, claims, then pruning."""
     contacts, served_s = owned.workers, owned.served.served_s
     if now.watching:
         yield from overdue(
@@ -451,7 +447,7 @@ def _own(
     begins = now.has_room and not owned.winding_down
     if begins and not now.stepped and not view.head.frozen:
         most = min(owned.most, MAX_OWN)
-        # What a command makes is claimed in it, too, as far as there is room: no worker waits for a later one.
+        # Leave space to claim new runs in the same command, so that workers need not wait for another.
         places = sum(max(pool.limit - pool.held, 0) for pool in view.pools.values())
         most -= min(most // 2, places, sum(each.free for each in view.room))
         pins = due_schedules.zone_pins(view.schedules, view.head, now.now_ms, owned.cluster_version)
@@ -486,7 +482,7 @@ def _troubles(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: Ti
 
 
 def _leaves_alone(op: Op, row: Schedule) -> bool:
-    """Return whether an edit changes nothing of a schedule, so that what is due of it may come later."""
+    """Whether an edit leaves a schedule unchanged, so that it needs no catch-up first."""
     match op:
         case Apply(schedules=specs):
             name = (row.spec.namespace, row.spec.name)

@@ -142,7 +142,7 @@ def test_a_hello_survives_its_journey_and_is_bounded() -> None:
 def test_a_later_version_is_refused_for_its_version_though_it_says_more() -> None:
     later = msgspec.to_builtins(HELLO, builtin_types=(bytes,)) | {"version": PROTOCOL_VERSION + 1, "colour": "blue"}
     reason = check_hello(identity(), decode_hello(msgspec.msgpack.encode(later)))
-    assert reason == f"it speaks protocol version {PROTOCOL_VERSION + 1}, this voter speaks {PROTOCOL_VERSION}"
+    assert reason == f"protocol version {PROTOCOL_VERSION + 1} does not match {PROTOCOL_VERSION}"
 
 
 @pytest.mark.parametrize(
@@ -152,8 +152,8 @@ def test_a_later_version_is_refused_for_its_version_though_it_says_more() -> Non
         ({"version": PROTOCOL_VERSION + 1}, f"version {PROTOCOL_VERSION + 1}"),
         ({"cluster_id": "other"}, "cluster other"),
         ({"generation": 2}, "generation 2"),
-        ({"name": "node1", "disk_id": f"{1:032x}"}, "own name"),
-        ({"name": "node9"}, "stranger"),
+        ({"name": "node1", "disk_id": f"{1:032x}"}, "both voters are named"),
+        ({"name": "node9"}, "not a member"),
         ({"disk_id": f"{9:032x}"}, None),
     ],
 )

@@ -58,7 +58,7 @@ async def test_a_lone_voter_serves(alone: Node) -> None:
 async def test_a_voter_without_a_link_says_who_refuses_it(alone: Node) -> None:
     assert alone.status().trouble is None
     alone.turned_away("node2", "it is a copy")
-    assert alone.status().trouble == "node2 refuses this voter: it is a copy"
+    assert alone.status().trouble == "node2 rejects this voter: it is a copy"
 
 
 async def test_many_at_once_are_all_answered_in_order(alone: Node) -> None:

@@ -143,7 +143,7 @@ async def test_no_copy_is_made_that_would_leave_the_disk_nearly_full_or_of_table
     async with asyncio.TaskGroup() as tasks:
         tasks.create_task(node.run())
         await leads(node)
-        with pytest.raises(NotApplied, match="no room for a copy"):
+        with pytest.raises(NotApplied, match="not enough space"):
             await node.copy()
         free[0] = 2 * LOW_BYTES
         await node.barrier()
@@ -175,10 +175,10 @@ async def test_bytes_that_change_under_a_voter_that_runs_are_in_no_copy_and_it_b
         with file.open("r+b") as opened:
             opened.seek(at)
             opened.write(b"pay 9nce")
-        with pytest.raises(NotApplied, match="not as it was written"):
+        with pytest.raises(NotApplied, match="failed checksum verification"):
             await node.copy()
         await node.barrier()
-        assert "bytes of checkpoint.db have changed" in str(node.status().trouble)
+        assert "checkpoint.db is corrupt" in str(node.status().trouble)
         await node.close()
 
 
@@ -188,7 +188,7 @@ async def test_slow_readers_hold_the_room_of_two_copies_and_no_more(tmp_path: Pa
         tasks.create_task(node.run())
         await leads(node)
         slow = [await node.copy() for _ in range(2)]
-        with pytest.raises(NotApplied, match="others still read theirs"):
+        with pytest.raises(NotApplied, match="other backups are still downloading"):
             await node.copy()
         slow.pop().file.close()
         rows_of(await node.copy())

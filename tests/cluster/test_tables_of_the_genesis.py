@@ -45,7 +45,7 @@ async def test_all_voters_begin_with_the_same_tables_and_go_on_from_them(tmp_pat
 def test_a_voter_that_has_lost_its_tables_does_not_begin_with_empty_ones(tmp_path: Path) -> None:
     create_disk(tmp_path / "disk", identity(voters=1), filled(tmp_path / "tables.db"))
     (tmp_path / "disk" / "checkpoint.db").unlink()
-    with pytest.raises(Unfit, match=r"it is missing.* cannot be made again"):
+    with pytest.raises(Unfit, match=r"is missing.* cannot be rebuilt"):
         open_node(tmp_path / "disk")
     assert not (tmp_path / "disk" / "checkpoint.db").exists()
 

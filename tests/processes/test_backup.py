@@ -69,7 +69,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         alone = cluster.told("backup", "--into", str(tmp_path / "alone"))
         assert (alone.returncode, "knows of no leader" in alone.stderr) == (0, True)
         before = {each.name: each.read_bytes() for each in (cluster.dir / "data" / "node2").iterdir()}
-        for name, code, why in (("node1", 1, "another process uses this folder"), ("node2", 0, "")):
+        for name, code, why in (("node1", 1, "another process is using this directory"), ("node2", 0, "")):
             data_dir = cluster.dir / "data" / name
             dead = cluster.told("backup", "--from", str(data_dir), "--into", str(tmp_path / "alone"))
             assert (dead.returncode, why in dead.stderr) == (code, True), dead.stderr

@@ -44,7 +44,7 @@ def test_a_changed_letter_of_a_command_is_never_run_and_is_put_right(tmp_path: P
         cluster.start(odd)
         wait_for("the leader's copy", lambda: events(cluster, odd, "snapshot installed"))
         wait_for("its rows", lambda: "right" in command_in(path))
-        assert events(cluster, odd, "bytes of checkpoint.db have changed on this disk")
+        assert events(cluster, odd, "checkpoint.db is corrupt")
         lines = len(out.read_text().splitlines())
         wait_for("more runs", lambda: len(out.read_text().splitlines()) > lines)
         assert set(out.read_text().splitlines()) == {"right"}

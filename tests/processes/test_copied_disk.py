@@ -33,7 +33,9 @@ def test_a_copied_folder_takes_no_link_from_its_original_and_says_why_it_is_not_
             status = cluster.json("status", config="ask-copy.toml")
             return str(status and status["trouble"])
 
-        said = wait_for("the copy to say what is wrong", lambda: "another process runs" in (t := trouble()) and t)
-        assert "refuses this voter: another process runs from the disk of node3" in str(said)
+        said = wait_for(
+            "the copy to say what is wrong", lambda: "another process is connected" in (t := trouble()) and t
+        )
+        assert "rejects this voter: another process is connected with the disk ID of node3" in str(said)
         assert len(events(cluster, "node1", "link up")) == linked, "it took a link from its original"
         cluster.kill("copy")

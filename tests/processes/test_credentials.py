@@ -117,7 +117,7 @@ def test_a_new_host_comes_renews_its_credential_and_goes(tmp_path: Path) -> None
         foreign, _ = Authority.create(str(uuid.uuid4()), now_ms=time.time_ns() // 1_000_000)
         misled = msgspec.structs.replace(Invitation.read(first), ca=foreign.decode())
         refused = join(host, misled.line())
-        assert (refused.returncode, "of another authority" in refused.stderr, host.exists()) == (1, True, False)
+        assert (refused.returncode, "from another CA" in refused.stderr, host.exists()) == (1, True, False)
         assert join(host, first).returncode == 0
         seen |= {first.strip(), value(host, "web3")}
         with (tmp_path / "web3.log").open("wb") as log:

@@ -15,7 +15,7 @@ contact_s = 3.0
 poll_s = 0.5
 """
 WORKERS = ("worker", "worker2")
-MOVED = "moved leadership, since most workers fell silent at once"
+MOVED = "transferred leadership after losing contact with most workers"
 
 
 def states(cluster: Cluster) -> list[str]:

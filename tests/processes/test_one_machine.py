@@ -162,7 +162,7 @@ def test_without_its_data_folder_it_names_the_lost_voter_and_what_helps(tmp_path
     shutil.rmtree(tmp_path / ".fencepost" / "data")
     done = refused(tmp_path, "schedules.toml")
     assert done.returncode == 1
-    assert "data/node1: no raft.db here" in done.stderr
+    assert "data/node1: not a voter's data directory" in done.stderr
     assert "restore a backup" in done.stderr
 
 

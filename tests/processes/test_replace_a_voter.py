@@ -67,7 +67,7 @@ def test_a_voter_whose_disk_is_lost_is_replaced_as_the_page_says_and_another_may
         assert again.returncode == 0, again.stderr
         wrong = cluster.call("voter", "replace", "node3", "--disk", "0" * 32)
         assert wrong.returncode == 1
-        assert "is linked" in wrong.stderr
+        assert "is not connected" in wrong.stderr
         cluster.kill(owner)
         cluster.wait_for_owner()
         cluster.apply('[[schedule]]\nnamespace = "test"\nname = "after"\nevery = "1h"\ncommand = { argv = ["true"] }\n')

@@ -54,5 +54,5 @@ def test_certificates_are_renewed_under_load_without_a_lost_link_or_run(tmp_path
         assert ended == {"Succeeded"}
         for name in cluster.voters:
             assert events(cluster, name, "link down") == []
-            assert events(cluster, name, "cannot speak with a caller") == []
+            assert events(cluster, name, "client protocol error") == []
         assert healthz(cluster.base + 9, cluster.dir / "credentials" / "ca.pem") == 200

@@ -17,7 +17,7 @@ from tests.upgrades.replay import rows_of
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(600)]
 
 PAGE = (ROOT / "docs" / "how-to" / "upgrade.md").read_text()
-CORRUPTION = "bytes of checkpoint.db have changed on this disk"
+CORRUPTION = ("checkpoint.db is corrupt", "bytes of checkpoint.db have changed on this disk")  # now, and in 3f39708
 ATTESTATION = ("--attester", "operator", "--statement", "Nothing is running", "--evidence", "checked on the host")
 
 TICK = command_schedule("tick", LINE, more='overlap = "allow"\ncatch_up = { policy = "all", limit = 100 }')
@@ -174,7 +174,9 @@ def under_load(folder):
     keys = [key for method, key, body in server.requests if (method, body) == ("POST", "{}")]
     assert len(keys) == len(set(keys)) == len(hooks)
     assert sum("failed" in body for _, _, body in server.requests) == cluster.restarts
-    assert {name for name in cluster.voters if events(cluster, name, CORRUPTION)} == cluster.corrupted
+    assert {
+        name for name in cluster.voters for event in CORRUPTION if events(cluster, name, event)
+    } == cluster.corrupted
     audit_logs = []
     for name in cluster.voters:
         with closing(cluster.database(name)) as db:

@@ -152,6 +152,7 @@ async def test_status_is_this_voters_own_view(port: int) -> None:
                 "full": False,
                 "low": False,
                 "version": 0,
+                "tzdata": "",
             },
             {
                 "name": "node2",
@@ -162,6 +163,7 @@ async def test_status_is_this_voters_own_view(port: int) -> None:
                 "full": False,
                 "low": False,
                 "version": 0,
+                "tzdata": "",
             },
         ],
         "trouble": None,
@@ -228,22 +230,22 @@ async def test_a_problem_of_the_far_end_is_its_answer(client: RelayClient, above
 
 async def test_a_fault_at_the_far_end_leaves_the_outcome_unknown(client: RelayClient, above: FakeAbove) -> None:
     above.answer = KeyError("secret")
-    with pytest.raises(ReplyLost, match=r"^node1 failed while it answered \(HTTP 500\)$"):
+    with pytest.raises(ReplyLost, match=r"^node1 failed while handling the request \(HTTP 500\)$"):
         await client.relay("node1", RELAYED)
 
 
 async def test_no_connection_means_not_done(client: RelayClient, listener: Listener, above: FakeAbove) -> None:
-    with pytest.raises(Unreachable, match="no address of node9 is configured"):
+    with pytest.raises(Unreachable, match="no address is configured for node9"):
         await client.relay("node9", RELAYED)
     await listener.close()
-    with pytest.raises(Unreachable, match=r"^node1 cannot be connected to \(ClientConnectorError\)$"):
+    with pytest.raises(Unreachable, match=r"^cannot connect to node1 \(ClientConnectorError\)$"):
         await client.relay("node1", RELAYED)
     assert not above.requests
 
 
 async def test_a_refused_cluster_bearer_means_not_done(port: int, above: FakeAbove) -> None:
     client = RelayClient(urls={"node1": f"http://127.0.0.1:{port}"}, token=OPERATOR)
-    with pytest.raises(Unreachable, match=r"refused the relay \(HTTP 403\); same cluster credential\?"):
+    with pytest.raises(Unreachable, match=r"rejected the forwarded request \(HTTP 403\).*same cluster credential"):
         await client.relay("node1", RELAYED)
     await client.close()
     assert not above.requests
@@ -254,9 +256,7 @@ async def test_no_room_at_the_listener_means_not_done(
     client: RelayClient, listener: Listener, above: FakeAbove, limits: Limits
 ) -> None:
     listener._limiter = RequestLimiter(limits)
-    with pytest.raises(
-        Unreachable, match=r"^the cluster listener of node1 has no room for the relay \(HTTP (429|503)\)$"
-    ):
+    with pytest.raises(Unreachable, match=r"^the cluster listener of node1 is overloaded \(HTTP (429|503)\)$"):
         await client.relay("node1", RELAYED)
     assert not above.requests
 

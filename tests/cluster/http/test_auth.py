@@ -89,7 +89,7 @@ def test_a_file_holds_the_token_and_perhaps_a_newline(tmp_path: Path, end: bytes
 
 @pytest.mark.parametrize("mode", [0o640, 0o604, 0o620, 0o601])
 def test_a_file_that_others_may_touch_is_refused(tmp_path: Path, mode: int) -> None:
-    with pytest.raises(Unfit, match=rf"token is open to other users \(mode {mode:04o}\); run: chmod 600"):
+    with pytest.raises(Unfit, match=rf"token is accessible to other users \(mode {mode:04o}\); run: chmod 600"):
         load_token(_file(tmp_path, ANN_TOKEN, mode))
 
 
@@ -108,7 +108,7 @@ def test_a_missing_file_is_one_clear_line(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("token", [ANN_TOKEN.decode(), "ab/" + "c" * 300, f"head.{'b' * 40}.{'c' * 40}"])
 def test_a_token_in_the_place_of_a_path_is_not_shown(tmp_path: Path, token: str) -> None:
-    with pytest.raises(Unfit, match="may be a token itself; write the token into a file") as refused:
+    with pytest.raises(Unfit, match="may be a token itself; put the token in a file") as refused:
         load_token(tmp_path / token)
     assert str(tmp_path) in str(refused.value)
     assert token.rpartition("/")[2] not in str(refused.value)

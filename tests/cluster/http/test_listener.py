@@ -113,8 +113,8 @@ def _assert_unauthorized(answer: RawAnswer) -> None:
 
 
 UNAUTHORIZED = (
-    b'{"type":"about:blank","title":"Unauthorized","status":401,"detail":"This listener answers only requests with '
-    b'exactly one valid bearer token in Authorization.","certainty":"not_done"}'
+    b'{"type":"about:blank","title":"Unauthorized","status":401,"detail":"The Authorization header must contain '
+    b'exactly one valid bearer token.","certainty":"not_done"}'
 )
 
 WRONG = {
@@ -300,7 +300,7 @@ async def test_nothing_of_a_token_is_logged(
         )
     output = capfd.readouterr()
     everything = repr((lines, caplog.records, [record.getMessage() for record in caplog.records], output))
-    assert {line["event"] for line in lines} >= {"handler failed", "cannot speak with a caller"}
+    assert {line["event"] for line in lines} >= {"handler failed", "client protocol error"}
     assert "SECRET" not in everything
     assert "test_listener.py" in everything
 
@@ -312,8 +312,8 @@ async def test_however_often_a_caller_sends_what_nobody_can_read_the_log_says_so
             assert (await send_raw(port, request_bytes("GET", "/echo", b"X: " + b"SECRET" * 10_000))).status == 431
     assert [line["caller"] for line in lines] == ["127.0.0.1"] * 2
     assert [line["why"].partition(":")[0] for line in lines] == [
-        "it sends what is no well-formed HTTP request",
-        "the head of its request is larger than this listener reads",
+        "malformed HTTP request",
+        "request headers too large",
     ]
 
 

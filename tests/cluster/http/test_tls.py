@@ -124,12 +124,12 @@ async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go
 @pytest.mark.parametrize(
     ("caller", "words"),
     [
-        ("ended", "its certificate has ended: look at `date` on both hosts"),
-        ("early", "its certificate is not valid yet: look at `date` on both hosts"),
-        ("foreign", "its certificate is of another authority"),
-        ("distrustful", "it hung up when it saw the certificate of this host"),
-        ("plain", "it speaks plain HTTP where TLS is spoken"),
-        ("bare", "it shows no certificate: give it [tls]"),
+        ("ended", "its certificate has expired: check `date` on both hosts"),
+        ("early", "its certificate is not valid yet: check `date` on both hosts"),
+        ("foreign", "its certificate is from another CA"),
+        ("distrustful", "the client disconnected on receiving this host's certificate"),
+        ("plain", "it sent plain HTTP to a TLS listener"),
+        ("bare", "it presented no certificate: configure [tls]"),
     ],
 )
 async def test_why_there_is_no_tls_is_said_once(house: House, caller: str, words: str) -> None:
@@ -157,7 +157,7 @@ async def test_who_speaks_tls_at_a_plain_listener_is_told_of_once(house: House) 
             for _ in range(3):
                 assert (await ask(port, "cluster", house.contexts("node2").calling))[0] == 0
             assert (await ask(port, "cluster", None))[0] == 200
-    assert [line["why"][:45] for line in lines] == ["it speaks TLS where plain HTTP is spoken: give"[:45]]
+    assert [line["why"][:45] for line in lines] == ["the client uses TLS, but this listener uses plain HTTP"[:45]]
 
 
 async def test_whoever_only_looks_whether_somebody_listens_is_no_news(house: House) -> None:

@@ -141,7 +141,7 @@ def test_no_frame_of_a_member_stops_a_voter_or_moves_what_is_committed(
             try:
                 come_in(bench, raw)
             except FailStop as stop:
-                assert "contradicts committed entry" in str(stop) or "and so does this voter" in str(stop)  # noqa: PT017 - it may also go on
+                assert "contradicts committed entry" in str(stop) or "two leaders in term" in str(stop)  # noqa: PT017 - it may also go on
                 return
             if not is_form_right(raw) or not is_open:
                 assert state(bench) == before
@@ -190,7 +190,7 @@ def test_a_stranger_is_shown_out_and_what_it_says_changes_nothing() -> None:
         bench.replica.received(stranger, stranger.say(9, RequestVote(99, 9, by_leader_transfer=True)))
         bench.replica.tick()
         assert state(bench) == before
-        assert stranger.closed == ["node9 is no member of this cluster"]
+        assert stranger.closed == ["node9 is not a member of this cluster"]
 
 
 def test_an_acknowledgement_of_what_was_never_sent_ends_its_link_and_counts_as_nothing() -> None:

@@ -65,7 +65,7 @@ def test_a_command_is_applied_once_and_seen_by_nobody_before_it_is_committed(des
     desk.append()
     assert desk.machine.calls == [b"a", b"poison", b"b"]
     for early in (desk.checkpoint.commit, lambda: desk.checkpoint.read(appended)):
-        with pytest.raises(AssertionError, match="may be taken back"):
+        with pytest.raises(AssertionError, match="may still be rolled back"):
             early()
     assert desk.machine.told is None
     assert (desk.checkpoint.applied_index, desk.checkpoint.digest) == (1, before)
@@ -200,7 +200,7 @@ def test_a_wal_that_is_to_be_emptied_gets_its_turn_between_two_batches(desk: Des
 def test_another_entry_in_the_place_of_a_tried_one_stops_the_leader(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
-    with pytest.raises(FailStop, match="not what was tried"):
+    with pytest.raises(FailStop, match="differs from the one applied in the trial"):
         desk.checkpoint.apply(Entry(b"\x00other", 2, 1))
 
 

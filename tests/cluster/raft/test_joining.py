@@ -163,7 +163,7 @@ def test_the_entry_commits_by_the_others_alone_and_then_the_new_disk_counts(benc
     bench.hear("node3", term, Matched(entry))
     bench.replica.tick()
     assert bench.log.commit_index < entry
-    with pytest.raises(NotApplied, match="under way"):
+    with pytest.raises(NotApplied, match="in progress"):
         bench.replica.replace("node3", NEWER, answers.append)
     bench.hear("node2", term, Matched(entry))
     bench.replica.tick()
@@ -191,7 +191,7 @@ def test_two_wishes_between_two_ticks_are_one_too_many(bench: Bench) -> None:
     bench.link("node3", "s3", NEW)
     bench.replica.tick()
     bench.replica.replace("node3", NEW, lambda _: None)
-    with pytest.raises(NotApplied, match="just asked for"):
+    with pytest.raises(NotApplied, match="is queued"):
         bench.replica.replace("node3", NEW, lambda _: None)
 
 
@@ -235,7 +235,7 @@ def test_a_disk_that_is_not_accepted_never_takes_the_link_of_the_one_that_is(ben
     assert bench.replica.objection(hello("node2", NEW)) is None, "it may follow"
     bench.link("node2")
     bench.replica.tick()
-    assert "which speaks for it" in str(bench.replica.objection(hello("node2", NEW)))
+    assert "its assigned disk" in str(bench.replica.objection(hello("node2", NEW)))
     assert bench.replica.objection(hello("node2", MEMBERS["node2"])) is None
     bench.link("node2", "s2", NEW)
     bench.replica.tick()

@@ -219,7 +219,7 @@ def test_while_a_tick_waits_for_its_disk_callers_queue_and_nothing_is_claimed(be
     assert (hello.last_index, bench.log.last_index) == (bench.log.synced_index, bench.log.synced_index + 1)
     bench.replica.propose(b"more", heard.append)
     bench.replica.received(bench.links["node2"], bench.links["node2"].say(term, Matched(bench.log.last_index)))
-    with pytest.raises(FailStop, match="cut short"):
+    with pytest.raises(FailStop, match="interrupted"):
         bench.replica.tick()
     flush()
     with pytest.raises(StopIteration):
@@ -235,7 +235,7 @@ def test_a_tick_that_ends_in_the_middle_of_its_flush_has_claimed_nothing(bench: 
     bench.replica.propose(b"work", heard.append)
     bench.hear("node3", term + 1, RequestVote(90, term + 1, by_leader_transfer=True), tick=False)
     next(step := bench.replica.step())
-    with pytest.raises(NotApplied, match="no voter leads"):
+    with pytest.raises(NotApplied, match="the leader is unknown"):
         bench.replica.propose(b"more", heard.append)
     bench.replica.close()
     step.close()
@@ -255,7 +255,7 @@ def test_a_tick_that_could_not_write_says_nothing_and_none_follows(bench: Bench)
     frames = {peer: len(link.sent(Vote)) for peer, link in bench.links.items()}
     with pytest.raises(FailStop, match=r"raft\.db"):
         bench.replica.tick()
-    with pytest.raises(FailStop, match="cut short"):
+    with pytest.raises(FailStop, match="interrupted"):
         bench.replica.tick()
     assert not heard
     assert frames == {peer: len(link.sent(Vote)) for peer, link in bench.links.items()}
@@ -544,7 +544,7 @@ def test_an_answer_may_propose_again(bench: Bench) -> None:
 
 def test_two_leaders_in_one_term_stop_the_voter(bench: Bench) -> None:
     term = elect(bench)
-    with pytest.raises(FailStop, match="leads term"):
+    with pytest.raises(FailStop, match="two leaders in term"):
         bench.hear("node2", term, Append(1, 1, 0, ()))
 
 
@@ -570,7 +570,7 @@ def test_a_checkpoint_of_another_log_is_unfit(bench: Bench, tmp_path_factory: py
     other = Bench(tmp_path_factory.mktemp("other"))
     other.replica.close()
     (other.home / "checkpoint.db").write_bytes((bench.home / "checkpoint.db").read_bytes())
-    with pytest.raises(Unfit, match=r"raft\.db does not hold"):
+    with pytest.raises(Unfit, match=r"missing from raft\.db"):
         other.open()
     assert isinstance(other.log, LogStore)
     assert isinstance(other.checkpoint, CheckpointStore)

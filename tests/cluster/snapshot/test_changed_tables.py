@@ -59,7 +59,7 @@ def test_a_voter_decides_nothing_until_it_has_a_leaders_copy_and_keeps_the_file_
     change(bench)
     for _ in range(2):  # a restart changes nothing about it
         bench.open()
-        assert "bytes of checkpoint.db have changed" in str(bench.replica.status().trouble)
+        assert "checkpoint.db is corrupt" in str(bench.replica.status().trouble)
         assert bench.replica.status().no_tables, "whoever asks would take them for an empty cluster's"
         link = bench.link("node2")
         bench.wait(3.0)

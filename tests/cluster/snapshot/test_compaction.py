@@ -189,7 +189,7 @@ def test_a_checkpoint_that_the_log_cannot_make_again_is_unfit_and_nothing_is_mad
     bench.replica.close()
     path = bench.home / "checkpoint.db"
     path.unlink()
-    for content, what in ((None, "missing"), (b"", "empty"), (older, "ends at entry 11")):
+    for content, what in ((None, "missing"), (b"", "empty"), (older, "stops at entry 11")):
         if content is not None:
             path.write_bytes(content)
         with pytest.raises(Unfit, match=what) as unfit:

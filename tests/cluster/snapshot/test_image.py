@@ -119,8 +119,8 @@ def test_a_changed_byte_anywhere_is_noticed(source: sqlite3.Connection) -> None:
 def test_what_is_cut_off_longer_or_put_together_anew_is_no_image(source: sqlite3.Connection) -> None:
     source.execute("DELETE FROM deep WHERE size > ?", (3 - (1 << 62),))
     content = written(source)
-    assert all(fault(content[:length]) == "it is cut off" for length in range(len(content)))
-    assert "others" in fault(content + b"\0")
+    assert all(fault(content[:length]) == "the file is truncated" for length in range(len(content)))
+    assert "added or modified" in fault(content + b"\0")
     parts = []
     while content:
         (length,) = struct.unpack(">I", content[7:11])
@@ -134,7 +134,7 @@ def test_what_is_cut_off_longer_or_put_together_anew_is_no_image(source: sqlite3
 def test_a_later_format_is_named(source: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch) -> None:
     content = written(source)
     monkeypatch.setattr(image, "FORMAT", 0)
-    assert fault(content) == "it has format 1, this program knows 0; use the version that wrote it"
+    assert fault(content) == "format 1, but this release supports 0; use the version that wrote it"
 
 
 def test_records_tell_their_kind(source: sqlite3.Connection) -> None:
@@ -144,7 +144,7 @@ def test_records_tell_their_kind(source: sqlite3.Connection) -> None:
 
 def test_a_text_that_rotted_is_told_without_its_content(source: sqlite3.Connection) -> None:
     source.execute("INSERT INTO bare VALUES (1, CAST(x'7333637265742d' || x'ff' AS TEXT))")
-    with pytest.raises(Unsound, match="no UTF-8") as refused:
+    with pytest.raises(Unsound, match="invalid UTF-8") as refused:
         written(source)
     assert "s3cret" not in str(refused.value)
     assert refused.value.__cause__ is None
@@ -159,7 +159,7 @@ def test_tables_of_another_version_are_refused(source: sqlite3.Connection) -> No
 
 def test_tables_that_are_not_there_make_no_image(source: sqlite3.Connection) -> None:
     checkpoint_db_schema.make_void(source, 77, 3)
-    with pytest.raises(Unsound, match="take it from another one"):
+    with pytest.raises(Unsound, match="back up another voter"):
         written(source)
 
 
@@ -174,6 +174,6 @@ def test_a_strangers_image_cannot_have_a_statement_run_that_reaches_beyond_its_t
     content += image._sealed(End({"a": 0}, sha256(content).digest()))
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
         db.execute("BEGIN")
-        with pytest.raises(Unsound, match="no part of a table"):
+        with pytest.raises(Unsound, match="other than CREATE"):
             image.load(io.BytesIO(content), db)
     assert not beyond.exists()

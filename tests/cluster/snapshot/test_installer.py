@@ -166,7 +166,7 @@ def test_a_checkpoint_ahead_of_its_log_without_a_note_is_anothers(tmp_path: Path
     checkpoint.close()
     shutil.copyfile(copy.path, tmp_path / "late" / "checkpoint.db")
     checkpoint = CheckpointStore(tmp_path / "late" / "checkpoint.db", identity(), Appends())
-    with pytest.raises(Unfit, match="does not hold"):
+    with pytest.raises(Unfit, match="is missing from"):
         settle_pair(log, checkpoint)
     close((log, checkpoint))
 
@@ -195,7 +195,7 @@ def test_a_copy_that_is_not_what_was_announced_is_refused(tmp_path: Path, copy: 
         with pytest.raises(Unsound):
             check_copy(wrong, identity(), 1)
     check_copy(copy, identity(), 2)
-    with pytest.raises(Unsound, match="gone on to version 1"):
+    with pytest.raises(Unsound, match="cluster version is 1"):
         check_copy(copy, identity(), 0)
     with pytest.raises(Unsound, match="another cluster"):
         check_copy(copy, identity(cluster_id="other"), 1)
@@ -214,7 +214,7 @@ def test_an_installed_copy_brings_digest_term_and_cluster_version_with_it(tmp_pa
         checkpoint.apply(entry)
     checkpoint.commit()
     made = make_copy(tmp_path / "leader" / "checkpoint.db", tmp_path / "copy")
-    with pytest.raises(Unsound, match="gone on to version 2, this program knows 1"):
+    with pytest.raises(Unsound, match="cluster version is 2, but this release supports only 1"):
         check_copy(made, identity(), 1)
     check_copy(made, identity(), 2)
     behind = voter(tmp_path / "behind", 20, 25)
@@ -285,7 +285,7 @@ def test_what_the_checkpoint_holds_is_on_disk_before_the_log_starts_there(tmp_pa
     reader.execute("SELECT * FROM appended").fetchall()
     checkpoint.apply(Entry(b"\x00more", 22, 3))
     checkpoint.commit()
-    with pytest.raises(Unfit, match="another process reads"):
+    with pytest.raises(Unfit, match="another process is reading"):
         settle_pair(log, checkpoint)
     reader.close()
     close((log, checkpoint))
@@ -300,10 +300,10 @@ def test_a_checkpoint_that_contradicts_what_is_committed_in_the_log_is_anothers(
     log, checkpoint = went_back(tmp_path)
     log.commit_index = 8
     checkpoint.applied_index, checkpoint.applied_term = 8, 3  # the log has term 1 there
-    with pytest.raises(Unfit, match="does not hold"):
+    with pytest.raises(Unfit, match="is missing from"):
         settle_pair(log, checkpoint)
     checkpoint.applied_index, checkpoint.applied_term = 20, 4  # later than any term of this voter
-    with pytest.raises(Unfit, match="does not hold"):
+    with pytest.raises(Unfit, match="is missing from"):
         settle_pair(log, checkpoint)
     close((log, checkpoint))
 
@@ -351,7 +351,7 @@ def test_an_altered_entry_that_is_not_applied_ends_the_log_and_the_say_of_its_vo
 
 def test_a_lone_voter_that_lost_an_entry_for_good_does_not_start_and_says_which(tmp_path: Path) -> None:
     log, checkpoint = altered(tmp_path, 7)
-    with pytest.raises(Unfit, match=r"entry 7 of raft\.db has changed"):
+    with pytest.raises(Unfit, match=r"entry 7 of raft\.db is corrupt"):
         settle_pair(log, checkpoint, alone=True)
     close((log, checkpoint))
     log, checkpoint = opened(tmp_path)

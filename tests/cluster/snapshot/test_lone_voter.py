@@ -62,7 +62,7 @@ async def test_one_whose_log_lost_its_end_says_that_a_backup_helps(tmp_path: Pat
     shutil.copyfile(disk(tmp_path / "new") / "raft.db", left / "raft.db")
     (left / "checkpoint.db").unlink()
     (left / "checkpoint.db-wal").unlink()
-    with pytest.raises(Unfit, match=r"no other voter .* take a backup of what it still has, and restore it") as told:
+    with pytest.raises(Unfit, match=r"no other voter .* take a backup of the remaining data and restore it") as told:
         handed_on(left)
     assert "replace" not in str(told.value)
     node = open_node(left)
@@ -91,5 +91,5 @@ async def test_bytes_that_have_changed_are_not_handed_on(tmp_path: Path) -> None
     log = LogStore(left / "raft.db")
     log.start_at(log.last_index, log.last_term)  # as after a compaction
     log.close()
-    with pytest.raises(Unfit, match=r"bytes of it have changed on this disk.*restore a backup"):
+    with pytest.raises(Unfit, match=r"the file is corrupt.*restore a backup"):
         handed_on(left)

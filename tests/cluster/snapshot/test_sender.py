@@ -193,5 +193,5 @@ def test_a_leader_whose_bytes_have_changed_sends_nothing_and_says_why(tmp_path: 
     for _ in range(2):
         sending.lead(["node2"], {"node2": 0}, 1, 1, may_copy=True)
         executor.run_all()
-    assert "not as it was written" in str(sending.altered)
+    assert "failed checksum verification" in str(sending.altered)
     assert sending.pin is None

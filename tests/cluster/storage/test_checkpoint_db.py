@@ -129,7 +129,7 @@ def test_a_file_whose_making_was_cut_short_is_made_again(path: Path) -> None:
 
 def test_files_of_others_are_unfit(path: Path) -> None:
     opened(path).close()
-    with pytest.raises(Unfit, match=r"another cluster.*this folder mixes two voters\. Remove all of it"):
+    with pytest.raises(Unfit, match=r"another cluster.*mixes two voters' files: delete it"):
         opened(path, cluster_id="other")
     db = sqlite3.connect(path)
     db.execute("UPDATE cluster_applied SET format = 1")
@@ -155,10 +155,10 @@ def test_the_cluster_version_is_kept_never_falls_and_keeps_older_programs_out(pa
     store.close()
     again = opened(path, Later())
     assert again.cluster_version == 3
-    with pytest.raises(FailStop, match="goes on to version 4"):
+    with pytest.raises(FailStop, match="version 4 is required"):
         again.apply(Entry(raise_to(4), 4, 1))
     again.close()
-    with pytest.raises(Unfit, match="gone on to version 3, this program knows 1"):
+    with pytest.raises(Unfit, match="cluster version is 3, but this release supports only 1"):
         opened(path)
 
 

@@ -139,7 +139,9 @@ def test_a_voter_that_has_grown_never_starts_again(tmp_path: Path) -> None:
     create_disk(tmp_path / "node1", identity(voters=1))
     require_disk(tmp_path / "node1")
     (tmp_path / "node1" / GROWN).mkdir()
-    with pytest.raises(Unfit, match=r"has grown into a cluster of three .* repeat `fencepost grow` if it was cut off"):
+    with pytest.raises(
+        Unfit, match=r"has grown into a cluster of three .* rerun `fencepost grow` if it was interrupted"
+    ):
         require_disk(tmp_path / "node1")
 
 
@@ -164,7 +166,7 @@ def test_an_identity_that_came_back_as_something_else_than_text_is_refused(tmp_p
     create_disk(tmp_path, identity())
     with closing(sqlite3.connect(tmp_path / "raft.db", isolation_level=None)) as db:
         db.execute(f"UPDATE {of} = x'00'")
-    with pytest.raises(Unfit, match="it does not say whose it is"):
+    with pytest.raises(Unfit, match="disk identity is missing"):
         read_identity(tmp_path)
 
 

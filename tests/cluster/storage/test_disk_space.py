@@ -60,8 +60,8 @@ def test_what_the_tables_have_free_within_their_file_is_space_for_more_of_them()
 def test_the_trouble_says_how_much_is_free_and_how_much_is_needed() -> None:
     assert DiskSpace(boundless).trouble is None
     words = str(DiskSpace(Free(3 << 20)).trouble)
-    assert "3 MiB are free" in words
-    assert "40 MiB are needed" in words
+    assert "3 MiB free" in words
+    assert "40 MiB required" in words
 
 
 def test_production_asks_the_file_system(tmp_path: Path) -> None:

@@ -206,7 +206,7 @@ def test_a_disk_whose_identity_has_changed_has_no_mark(path: Path) -> None:
     db.execute("UPDATE member SET disk_id = 'another' WHERE name = 'node2'")
     db.commit()
     db.close()
-    with pytest.raises(Unfit, match="no mark of this disk"):
+    with pytest.raises(Unfit, match="from another disk"):
         LogStore(path)
 
 

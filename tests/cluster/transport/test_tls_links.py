@@ -48,16 +48,16 @@ async def test_a_voter_speaks_for_itself_alone(house: House) -> None:
             serving(two, urls={"node1": url}, tls=house.contexts("node3")),
         ):
             await until(lambda: [line for line in lines if line["event"] == "no link"])
-    assert "the certificate of voter node3 came with the hello of node2" in {line.get("why", "")[9:] for line in lines}
+    assert "node2 presented the certificate of voter node3" in {line.get("why", "")[9:] for line in lines}
     assert one.notes.empty()
 
 
 @pytest.mark.parametrize(
     ("listener", "words"),
     [
-        ("ended", "its certificate has ended: look at `date` on both hosts"),
-        ("foreign", "its certificate is of another authority"),
-        ("plain", "it speaks no TLS there: give it [tls]"),
+        ("ended", "its certificate has expired: check `date` on both hosts"),
+        ("foreign", "its certificate is from another CA"),
+        ("plain", "it does not use TLS: configure [tls]"),
     ],
 )
 async def test_why_a_peer_is_not_spoken_with_is_said_once(house: House, listener: str, words: str) -> None:
@@ -71,7 +71,7 @@ async def test_why_a_peer_is_not_spoken_with_is_said_once(house: House, listener
         async with serving(one, tls=there) as url:
             urls = {"node1": url.replace("http:", "https:")}
             async with serving(two, urls=urls, tls=house.contexts("node2")):
-                await until(lambda: [line for line in lines if line["event"] == "cannot speak with a caller"])
+                await until(lambda: [line for line in lines if line["event"] == "client protocol error"])
                 await until(lambda: [line for line in lines if line["event"] == "no link"])
     assert [line["why"].startswith(words) for line in lines if line["event"] == "no link"] == [True], lines
-    assert len([line for line in lines if line["event"] == "cannot speak with a caller"]) == 1, lines
+    assert len([line for line in lines if line["event"] == "client protocol error"]) == 1, lines

@@ -94,25 +94,25 @@ async def test_a_listener_that_comes_late_or_comes_back_is_found() -> None:
             await server.wait_closed()
     assert [line["why"] for line in lines][:2] == [
         "cannot connect (ClientConnectorError)",
-        "it hung up without an answer: if it runs, its log says why",
+        "it closed the connection without responding: if it is running, see its log",
     ]
 
 
 STRANGE = {
     "stranger": (
         _altered(hello_of("node2"), name="node9"),
-        "node9 is a stranger: no member of this cluster has that name",
+        "node9 is not a member of this cluster",
     ),
-    "itself": (messages.encode_hello(hello_of("node1")), "it calls itself node1, which is this voter's own name"),
-    "other cluster": (_altered(hello_of("node2"), cluster_id="d" * 36), f"it belongs to cluster {'d' * 36}, "),
-    "other generation": (_altered(hello_of("node2"), generation=2), "it is of restore generation 2, this voter of 1"),
+    "itself": (messages.encode_hello(hello_of("node1")), "both voters are named node1"),
+    "other cluster": (_altered(hello_of("node2"), cluster_id="d" * 36), f"cluster {'d' * 36} does not match"),
+    "other generation": (_altered(hello_of("node2"), generation=2), "restore generation 2 does not match 1"),
     "replaced disk": (_altered(hello_of("node2"), disk_id=RETIRED), "this disk was replaced"),
     "other version": (
         _altered(hello_of("node2"), version=99),
-        f"it speaks protocol version 99, this voter speaks {messages.PROTOCOL_VERSION}",
+        f"protocol version 99 does not match {messages.PROTOCOL_VERSION}",
     ),
-    "no hello": (b"\xc1nonsense", "not a hello of this protocol"),
-    "too long": (b"x" * 5000, "a hello of 5000 bytes; at most 4096 are read"),
+    "no hello": (b"\xc1nonsense", "invalid hello"),
+    "too long": (b"x" * 5000, "hello too large: 5000 bytes, limit 4096"),
 }
 
 
@@ -144,12 +144,12 @@ async def test_text_and_silence_are_no_hello() -> None:
                 await socket.send_str("hello")
                 assert (await socket.receive()).type is aiohttp.WSMsgType.CLOSE
             async with _dialled(url) as socket:
-                assert await _farewell(socket) == "no hello came"
+                assert await _farewell(socket) == "no hello received"
             async with _dialled(url) as socket:
                 await socket.close()
     assert [line["why"] for line in lines] == [
-        "it refused: the peer sent text where only frames are spoken",
-        "refused: no hello came",
+        "it refused: the peer sent text instead of a binary frame",
+        "refused: no hello received",
         "it refused: the peer closed: code 1000",
     ]
     assert one.notes.empty()
@@ -165,7 +165,7 @@ async def test_a_dialler_that_is_refused_keeps_asking_and_logs_the_reason_once()
             one.identity = identity("node1")
             await two.seen("connected")
     reasons = [(line["peer"], line["why"]) for line in lines if line["event"] == "no link"]
-    why = "node3 is a stranger: no member of this cluster has that name"
+    why = "node3 is not a member of this cluster"
     assert sorted(reasons) == [("?", f"refused: {why}"), ("node1", f"it refused: {why}")]
 
 
@@ -176,10 +176,10 @@ async def test_another_voter_at_the_address_is_refused_by_the_dialler() -> None:
             await two.seen("connected")
             farewell = messages.decode_frame(await two.seen("received")).message
             await two.seen("disconnected")
-    assert farewell == messages.Goodbye("node2 answers at the address of node1")
+    assert farewell == messages.Goodbye("found node2 at the address of node1")
     assert three.notes.empty()
     assert [(line["peer"], line["why"]) for line in lines if line["event"] == "no link"] == [
-        ("node1", "refused: node2 answers at the address of node1")
+        ("node1", "refused: found node2 at the address of node1")
     ]
 
 
@@ -188,7 +188,7 @@ async def test_a_wrong_cluster_bearer_is_named_as_such_and_not_shown() -> None:
     with structlog.testing.capture_logs() as lines:
         async with serving(FakeVoter("node1")) as url, serving(two, urls={"node1": url}, token=b"other-SECRETSECRET"):
             await until(lambda: lines)
-    assert lines[0]["why"] == "its listener answered HTTP 401; is it the same cluster credential?"
+    assert lines[0]["why"] == "its listener returned HTTP 401; check that both use the same cluster credential"
     assert "SECRET" not in repr(lines)
     assert two.notes.empty()
 
@@ -203,7 +203,7 @@ async def test_a_newer_connection_of_a_peer_takes_the_place_of_the_older() -> No
         assert await one.seen("disconnected") == first
         second = await one.seen("connected")
         await older.send_bytes(b"from the older one")
-        assert await _farewell(older) == "a newer connection took its place"
+        assert await _farewell(older) == "replaced by a newer connection"
         await newer.send_bytes(b"from the newer one")
         assert await one.seen("received") == b"from the newer one"
         await newer.close()
@@ -217,7 +217,7 @@ async def test_a_copied_disk_beside_its_original_is_refused_and_takes_no_link() 
         await _greet(original, "node2", life="original")
         await one.seen("connected")
         await copy.send_bytes(_altered(hello_of("node2"), life="copy"))
-        assert "another process runs from the disk of node2" in await _farewell(copy)
+        assert "another process is connected with the disk ID of node2" in await _farewell(copy)
         await original.send_bytes(b"still here")
         assert await one.seen("received") == b"still here"
 
@@ -251,7 +251,7 @@ async def test_overflow_ends_the_link_with_a_goodbye_and_never_drops_a_frame_bet
         for _ in range(4):
             link.send(b"y" * 300)
         link.send(b"z")
-        assert await _farewell(socket) == "overflow: more than 1000 bytes wait to be sent"
+        assert await _farewell(socket) == "send queue overflow: more than 1000 bytes"
         await one.seen("disconnected")
         link.send(b"after the end")
         link.close("again")
@@ -308,7 +308,7 @@ async def test_frames_up_to_the_limit_pass_and_longer_ones_end_the_link() -> Non
             with contextlib.suppress(OSError):  # the head of the frame tells its length: it may be cut off at once
                 await socket.send_bytes(bytes(MAX_MESSAGE_BYTES))
             await one.seen("disconnected")
-    assert lines[-1]["why"] == "the peer broke the protocol of the socket (code 1009)"
+    assert lines[-1]["why"] == "WebSocket protocol error (code 1009)"
 
 
 async def test_a_listener_notices_a_peer_that_is_dead() -> None:
@@ -423,5 +423,5 @@ async def test_no_link_is_taken_while_the_peers_do_not_run() -> None:
     one = FakeVoter("node1")
     async with serving(one, running=False) as url, _dialled(url) as socket:
         await socket.send_bytes(messages.encode_hello(hello_of("node2")))
-        assert await _farewell(socket) == "node1 is not taking links now"
+        assert await _farewell(socket) == "node1 is not accepting connections"
     assert one.notes.empty()

@@ -94,7 +94,9 @@ def test_two_of_three_cannot_know_which_is_right_and_say_so_until_the_third_is_t
     world.connect_all()
 
     def troubled() -> bool:
-        return all("no majority says" in str(world.live[name].replica.status().trouble) for name in (odd, leader.name))
+        return all(
+            "no majority for either" in str(world.live[name].replica.status().trouble) for name in (odd, leader.name)
+        )
 
     assert world.run_until(troubled, 60.0)
     assert world.installed == 0

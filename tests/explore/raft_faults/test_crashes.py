@@ -40,7 +40,7 @@ def test_a_log_that_is_not_flushed_is_found_lost(monkeypatch: pytest.MonkeyPatch
 def test_a_name_that_is_not_synced_is_found_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without it a power loss takes the installed snapshot away, whose log is compacted already."""
     monkeypatch.setattr("fencepost.cluster.snapshot.installer.fsync", Unsynced)
-    assert found_wrong("cannot be made again")
+    assert found_wrong("cannot be rebuilt")
 
 
 @pytest.mark.host

@@ -45,7 +45,7 @@ def test_a_voter_whose_store_went_back_has_no_say_until_its_leader_has_given_it_
     assert process.log.term == leader.log.term
     world.run(2.0)
     assert process.replica.leadership.role == "follower", "late as it is, it does not stand"
-    assert f"it had come to entry {end}" in str(process.replica.status().trouble)
+    assert f"it had reached entry {end}" in str(process.replica.status().trouble)
     world.connect_all()
     assert world.run_until(lambda: process.log.entitled, 2.0)
     assert world.run_until(world.converged, 2.0)
@@ -265,6 +265,6 @@ def test_a_lone_voter_that_went_back_says_so_and_takes_nothing(tmp_path: Path) -
     world.run(5.0)
     assert world.leader() is None
     trouble = str(process.replica.status().trouble)
-    assert "went back" in trouble
+    assert "rolled back" in trouble
     assert "restore" in trouble, "a way that exists: nobody could replace its disk"
     assert "replace this voter's disk" not in trouble

@@ -295,7 +295,7 @@ def expect_stopped(world: World, name: str) -> None:
     """The voter stopped over its digest, and nothing else went wrong."""
     assert name not in world.live
     (stopped,) = {violation for violation in world.violations if "another digest" not in violation}
-    assert stopped.startswith(f"{name} stopped: this voter's state differs")
+    assert stopped.startswith(f"{name} stopped: this voter has diverged")
     world.violations.clear()
     world.digests.clear()
 
@@ -443,4 +443,4 @@ def test_a_program_older_than_the_cluster_does_not_start(tmp_path: Path) -> None
     world.versions[old] = 1
     world.start(old)
     (violation,) = world.violations
-    assert "gone on to version 2" in violation
+    assert "cluster version is 2" in violation

@@ -204,7 +204,7 @@ def test_a_fault_after_the_decision_says_to_repeat_it(tmp_path: Path, capsys: py
     code, line = told(capsys, str(folder))
     assert (code, "repeat `fencepost grow` once that is mended" in line) == (1, True), line
     assert may_start(folder) != {"node1": 1}
-    assert "repeat `fencepost grow` if it was cut off" in refusal(folder / "node1.toml")
+    assert "rerun `fencepost grow` if it was interrupted" in refusal(folder / "node1.toml")
     (folder / ".worker.toml.new").rmdir()
     assert main(["grow", str(folder)]) == 0
     assert may_start(folder) == dict.fromkeys(NAMES, 3)
@@ -219,7 +219,7 @@ def test_each_refusal_is_one_line_and_changes_nothing(tmp_path: Path, capsys: py
     assert "name each of node1, node2, node3" in told(capsys, str(folder), HOSTS[0])[1]
     assert "name each of node1, node2, node3" in told(capsys, str(folder), *HOSTS, HOSTS[0])[1]
     lock = FolderLock.take(folder / "data" / "node1")
-    assert "another process uses this folder; stop it first" in told(capsys, str(folder))[1]
+    assert "another process is using this directory; stop it first" in told(capsys, str(folder))[1]
     lock.release()
     for name in ("data/node2", "node3.toml", "credentials/ca.pem"):
         taken = folder / name
@@ -246,7 +246,7 @@ def test_the_old_voter_says_that_it_has_grown(tmp_path: Path) -> None:
     before = (folder / "node1.toml").read_text()
     assert main(["grow", str(folder)]) == 0
     (folder / "old.toml").write_text(before.replace("data/node1", "data/node1.old-1"))
-    assert "has grown into a cluster of three and never starts again" in refusal(folder / "old.toml")
+    assert "has grown into a cluster of three and cannot start again" in refusal(folder / "old.toml")
 
 
 def test_what_a_restore_moved_aside_is_not_taken_up(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

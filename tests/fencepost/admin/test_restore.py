@@ -180,7 +180,7 @@ def test_a_voter_that_still_runs_is_named(cluster: Path, backup: Path, capsys: p
     lock = FolderLock.take(cluster / "data" / "node2")
     assert restore(backup, cluster) == 1
     lock.release()
-    assert "node2: another process uses this folder" in capsys.readouterr().err
+    assert "node2: another process is using this directory" in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("unchanged")

@@ -268,7 +268,7 @@ def test_a_stopped_voters_folder_is_read_and_what_speaks_against_it_is_said(
     assert ("only if there is no other one" in err and str(doubt) in err) is (doubt is not None)
     assert {each: each.read_bytes() for each in data_dir.iterdir()} == before
     code, _, err = told("backup", "--from", str(into), "--into", str(into), "--config", config, capsys=capsys)
-    assert (code, "no voter's folder" in err) == (1, True)
+    assert (code, "not a voter's data directory" in err) == (1, True)
 
 
 def test_what_is_no_whole_backup_is_named_and_the_others_are_listed(

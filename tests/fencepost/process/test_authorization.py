@@ -335,7 +335,7 @@ async def test_c81_every_wrong_bearer_is_answered_alike_on_every_path(
         assert (await send_raw(port, request_bytes(method.replace("*", "POST"), path, huge))).status == 431
     assert len(bodies) == 1, "the body of a 401 tells wrong bearers apart"
     printed = "".join(capfd.readouterr())
-    assert "larger than this listener reads" in printed
+    assert "request headers too large" in printed
     assert not [each for each in (MARK.decode(), right.decode()[-16:]) if each in printed]
 
 

@@ -113,7 +113,7 @@ def test_no_certificate_outlives_its_authority() -> None:
     (own,) = certificates_in(authority[0])
     certificate, _ = issued(authority, "node1", now_ms=own.ends_ms - DAY_MS)
     assert certificates_in(certificate)[0].ends_ms == own.ends_ms
-    with pytest.raises(Unusable, match="the authority's own certificate ended on 2043-11-09"):
+    with pytest.raises(Unusable, match="the CA certificate expired on 2043-11-09"):
         issued(authority, "node1", now_ms=own.ends_ms)
 
 
@@ -130,9 +130,9 @@ def test_only_the_key_of_a_request_counts() -> None:
     key = rsa.generate_private_key(65_537, 2_048)
     other_kind = x509.CertificateSigningRequestBuilder().subject_name(x509.Name([])).sign(key, hashes.SHA256())
     for request, why in [
-        (b"", "no PEM certificate signing request"),
-        (authority[0], "no PEM certificate signing request"),
-        (other_kind.public_bytes(Encoding.PEM), "another key than EC on P-256"),
+        (b"", "invalid PEM certificate signing request"),
+        (authority[0], "invalid PEM certificate signing request"),
+        (other_kind.public_bytes(Encoding.PEM), "must use an EC P-256 key"),
     ]:
         with pytest.raises(Unusable, match=why):
             Authority(*authority).issue(request, name="node1", role="voter", now_ms=NOW_MS, life=LIFE)
@@ -140,9 +140,9 @@ def test_only_the_key_of_a_request_counts() -> None:
 
 def test_an_authority_needs_a_key_and_its_certificate() -> None:
     one, other = (Authority.create("a-cluster", now_ms=NOW_MS) for _ in range(2))
-    with pytest.raises(Unusable, match="fits none of its certificates"):
+    with pytest.raises(Unusable, match="does not match any CA certificate"):
         Authority(one[0], other[1])
-    with pytest.raises(Unusable, match="no PEM key"):
+    with pytest.raises(Unusable, match="not an unencrypted PEM key"):
         Authority(one[0], b"-----BEGIN PRIVATE KEY-----\n")
     with pytest.raises(Unusable, match="no readable PEM certificate"):
         Authority(one[1], one[1])

@@ -50,7 +50,7 @@ def test_a_turn_that_hangs_outside_of_a_proposal_steps_down_too() -> None:
             while not one.node.resigned:  # noqa: ASYNC110 -- virtual time: the node has no hook only for tests
                 await asyncio.sleep(0.05)
             assert elapsed_s() - begun_s <= 1.5
-            assert one.node.resigned == ["the runner's loop has not turned for 1 s"]
+            assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
 
     simulate(story)
 
@@ -67,7 +67,7 @@ def test_a_turn_that_hangs_while_the_runner_winds_down_steps_down_too() -> None:
             one.node.read = hung
             standing_down = asyncio.ensure_future(one.runner.stand_down("stopping"))
             await asyncio.sleep(2.5)
-            assert one.node.resigned == ["the runner's loop has not turned for 1 s"]
+            assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
             standing_down.cancel()
 
     simulate(story)
@@ -85,7 +85,7 @@ def test_an_owner_whose_pulse_is_dead_steps_down(monkeypatch: pytest.MonkeyPatch
             await asyncio.sleep(1.5)
             assert one.node.resigned == []
             await asyncio.sleep(1.0)
-            assert one.node.resigned == ["the runner's loop has not turned for 1 s"]
+            assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
 
     simulate(story)
 

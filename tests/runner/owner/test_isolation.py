@@ -29,7 +29,7 @@ async def outcome(one: Voter, op: ops.Op) -> OpResult | NotApplied:
 
 
 def set_aside(logs: list[Any]) -> list[tuple[str, str]]:
-    return [(line["op"], line["of"]) for line in logs if line["event"] == "own operation set aside"]
+    return [(line["op"], line["of"]) for line in logs if line["event"] == "operation quarantined"]
 
 
 def test_the_caller_of_the_one_operation_that_cannot_be_applied_is_told_and_all_others_are_served() -> None:
@@ -87,7 +87,7 @@ def test_an_edit_of_a_schedule_whose_past_cannot_be_put_on_record_is_not_done() 
             disable = ops.SetEnabled(operation("d1"), "demo", "tick", enabled=False)
             refused = await outcome(one, disable)
             assert isinstance(refused, NotApplied)
-            assert "cannot be put on record" in str(refused)
+            assert "could not be recorded" in str(refused)
             one.node.unbearable = lambda _: False
             assert (await one.runner.submit(disable)).kind == "done"
             instants = [row.scheduled_for_ms for row in one.runs() if isinstance(row, Run)]

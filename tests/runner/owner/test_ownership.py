@@ -88,7 +88,7 @@ def test_an_owner_stuck_in_one_turn_steps_down_and_an_idle_one_does_not() -> Non
             one.node.flowing.clear()
             with pytest.raises(OutcomeUnknown):
                 await one.apply(tick())
-            assert one.node.resigned == ["the runner's loop has not turned for 1 s"]
+            assert one.node.resigned == ["the owner's loop has stalled for 1 s"]
             assert not one.runner.drives
 
     simulate(story)

@@ -98,7 +98,7 @@ def test_hazard_21_sec_ours_takes_no_stranger_in(ours: NewOurs, word: Consensus)
     link.close = closed.append  # type: ignore[method-assign]  # what the transport would do
     rig.process(ONE).replica.connected(link)
     hear(rig, ONE, link, encode_frame(Frame("s99", 99, 0, 1, word)))
-    assert closed == ["stranger is no member of this cluster"]
+    assert closed == ["stranger is not a member of this cluster"]
     assert standing(rig) == before
     assert rig.found == set()
 
