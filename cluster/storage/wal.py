@@ -6,6 +6,7 @@ would grow forever, because SQLite restarts a WAL only after copying all of it.
 
 import os
 import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 from fencepost.cluster.storage import fsync
@@ -50,10 +51,17 @@ def backfill(path: Path) -> None:
     Raises:
         sqlite3.Error: the disk failed. A full disk or a lock only postpones the checkpoint.
     """
-    db = sqlite3.connect(f"{path.absolute().as_uri()}?mode=rw", uri=True, isolation_level=None)
+    uri = path.absolute().as_uri()
+    db = sqlite3.connect(f"{uri}?mode=rw", uri=True, isolation_level=None)
     try:
         db.execute("PRAGMA busy_timeout = 0")
-        db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        # Before SQLite 3.51.3, commits are lost if a writer resets the WAL while a checkpoint is starting ("The
+        # WAL-Reset Bug" in https://sqlite.org/wal.html). An open read transaction rules that out: it either uses the
+        # WAL, which blocks the reset, or only the database file, which blocks the checkpoint.
+        with closing(sqlite3.connect(f"{uri}?mode=ro", uri=True, isolation_level=None, timeout=0)) as reader:
+            reader.execute("BEGIN")
+            reader.execute("PRAGMA schema_version").fetchall()
+            db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
     except sqlite3.OperationalError as error:
         if error.sqlite_errorcode not in _NOT_NOW:
             raise
