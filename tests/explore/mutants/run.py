@@ -16,7 +16,7 @@ from tests.explore.mutants.faults import Fault, copy_checkout, misfits, mutated,
 
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 PYTEST = ("pytest", "-qx", "-m", "", "-p", "no:cacheprovider", "--tb=line", "--timeout-method=signal")
-FAILED_TEST = r"^(?:FAILED|ERROR) (\S+::\w+)"
+FAILED_TEST = r"^(?:FAILED|ERROR) (\S+::\w+(?:\[\w+\])?)"
 SEEDS = 2_000
 SIMULATOR_CPU_S = os.environ.get("LONGEST_S", "300")
 

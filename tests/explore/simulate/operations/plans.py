@@ -94,7 +94,8 @@ def _trigger(random):
     cron = {"cron": f"{random.choice((0, 5))}/10 * * * *"}
     every = {"every_s": random.choice((420, 600))}
     at = {"at": [timestamp(START_S + at_s) for at_s in sorted(random.sample(range(-390, LENGTH_S, 420), 3))]}
-    zoned = cron | {"timezone": ZONE}
+    # Other minutes than in UTC: editing the zone creates new occurrences, which must not share an identifying time.
+    zoned = {"cron": f"{random.choice((1, 6))}/10 * * * *", "timezone": ZONE}
     return random.choice(
         (cron, cron, zoned, zoned, every, at, {"triggers": [every, {"at": [timestamp(START_S + 1_000)]}]})
     )

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from fencepost.runner.calendar import zones
 from tests.explore.simulate.loop import Loop, Task
-from tests.explore.simulate.operations.cluster import Cluster, Worker
+from tests.explore.simulate.operations.cluster import TIMING, Cluster, Worker
 from tests.explore.simulate.operations.oracle import Oracle
 from tests.explore.simulate.operations.timetable import OFFSETS_S, START_S, TRIGGER_KEYS, ZONE, seconds, timestamp
 from tests.rigs.zones import zone_with
@@ -183,7 +183,8 @@ class Scenario:
         if preview is None:
             return
         self.oracle.backfilled(name, span_s, options, map(seconds, preview["creates"]))
-        for expected in (len(preview["creates"]), 0):
+        repeat = () if options.get("force") else (0,)  # a second --force may rerun history pruned in between
+        for expected in (len(preview["creates"]), *repeat):
             reply = await self._change("backfill", name, body)
             if reply and len(reply["runs"]) != expected:
                 self._report(f"rule 1: backfill created {len(reply['runs'])} runs instead of {expected}")
@@ -235,6 +236,8 @@ class Scenario:
         self.cluster.clock.step_ms += duration_s * 1000
         self.oracle.advance(down=True)
         await self.cluster.start()
+        for delay_s in (1, 2):  # the first retention sweep
+            self.cluster.pulse_in(TIMING.sweep_s / 2 + delay_s)
 
     def do_backup(self):
         self._backup = self.cluster.log.db.serialize(), self.oracle.snapshot()
