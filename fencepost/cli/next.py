@@ -2,7 +2,6 @@
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from itertools import islice
 from typing import Any
 
@@ -13,6 +12,8 @@ from fencepost.errors import Mistake
 from fencepost.runner.calendar import BadExpression, Timing, check_timing, check_trigger
 from fencepost.runner.calendar.dst import dst_policy
 from fencepost.runner.calendar.exclusions import exclusions_of
+from fencepost.runner.calendar.moment import RELATIVE_EXAMPLES, parse_relative_ms, parse_utc_ms
+from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.forms import next_instants
 from fencepost.runner.schedule_spec import Cron
 
@@ -32,6 +33,7 @@ def parse_timing(
     Raises:
         Mistake: one of them is not valid.
     """
+    timezone = canonical_name(timezone)
     with _as_mistake():
         found = Timing(
             Cron(expression), timezone, policy=dst_policy(dst_gap, dst_fold), exclusions=exclusions_of(tuple(exclude))
@@ -73,14 +75,18 @@ def parse_time_ms(text: str, option: str) -> int:
         option: where it was given.
 
     Raises:
-        Mistake: it is no instant, or lies outside the years 1970 to 9000.
+        Mistake: the text is invalid, or outside the years 1970 to 9995.
     """
-    epoch = datetime(1970, 1, 1, tzinfo=UTC)
+    at_ms = parse_utc_ms(text)
+    if at_ms is None:
+        raise Mistake(f"{option} {quoted(text)} is not a valid timestamp; write 2026-03-29T01:00:00Z")
+    return at_ms
+
+
+def query_time_ms(text: str, now_ms: int, option: str) -> int:
+    """Like `parse_time_ms`, but also accept relative times. Changes do not, so that a retry repeats the same request."""
+    at_ms = parse_relative_ms(text, now_ms, implies_ago=option in {"--since", "--from"})
     try:
-        stated = datetime.fromisoformat(text)
-        since = (stated if stated.tzinfo else stated.replace(tzinfo=UTC)) - epoch
-    except (ValueError, OverflowError):
-        since = None
-    if since is None or not 0 <= since.days < 366 * 7_030:
-        raise Mistake(f"{option} {quoted(text)} is not an instant; right would be 2026-03-29T01:00:00Z")
-    return (since.days * 86_400 + since.seconds) * 1_000 + since.microseconds // 1_000
+        return parse_time_ms(text, option) if at_ms is None else at_ms
+    except Mistake as error:
+        raise Mistake(f"{error}, {RELATIVE_EXAMPLES}") from error

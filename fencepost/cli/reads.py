@@ -7,16 +7,15 @@ from functools import partial
 from typing import Final, get_args
 
 from fencepost.cli import run_text, schedule_text, status_text
-from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_time_ms, parse_timing
+from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_timing, query_time_ms
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id, run_path
-from fencepost.cli.shell import Shell, add_read, schedule_name, time_argument, told
+from fencepost.cli.shell import Shell, add_read, schedule_name, told
 from fencepost.client.failover import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
 from fencepost.models.common import Fold, Gap
-from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.ids import NAME, instant_text
 from fencepost.schedules.file_text import file_text
@@ -171,15 +170,8 @@ def _tell_latest_run(schedule: str, shell: Shell) -> None:
 
 
 def since(text: str, now_ms: int, option: str) -> str:
-    """Return the instant that an option names: so long ago, or as it is written.
-
-    Raises:
-        Mistake: it is neither a length of time nor an instant.
-    """
-    try:
-        return instant_text(now_ms - parse_duration_ms(text))
-    except BadDuration:
-        return time_argument(text, option)
+    """Resolve an absolute or relative time option to RFC 3339; raises Mistake if it is invalid."""
+    return instant_text(query_time_ms(text, now_ms, option))
 
 
 def _unknown(arguments: Namespace, shell: Shell) -> Exit:
@@ -196,7 +188,7 @@ def _why(arguments: Namespace, shell: Shell) -> Exit:
     query = {"namespace": name.namespace, "name": name.name}
     if arguments.first is not None:
         query["from"] = since(arguments.first, now_ms, "--from")
-    query["to"] = instant_text(now_ms) if arguments.last is None else time_argument(arguments.last, "--to")
+    query["to"] = instant_text(now_ms) if arguments.last is None else since(arguments.last, now_ms, "--to")
     answer = shell.client.read("/v1/why", query)
     return shell.show(arguments, answer, schedule_text.why)
 
@@ -244,7 +236,7 @@ def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
         dst_fold=arguments.dst_fold or "first",
         exclude=arguments.exclude or (),
     )
-    after_ms = shell.now_ms() if arguments.after is None else parse_time_ms(arguments.after, "--after")
+    after_ms = shell.now_ms() if arguments.after is None else query_time_ms(arguments.after, shell.now_ms(), "--after")
     rows = (explain_occurrences if arguments.explain else next_occurrences)(when, after_ms, arguments.n)
     return shell.show(arguments, Result(rows), schedule_text.planned)
 
@@ -258,7 +250,7 @@ def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
     query = {"namespace": name.namespace, "name": name.name, "n": str(arguments.n)}
     if arguments.after is not None:
-        query["after"] = time_argument(arguments.after, "--after")
+        query["after"] = since(arguments.after, shell.now_ms(), "--after")
     if arguments.explain:
         query["explain"] = "true"
     answer = shell.client.read("/v1/next", query)

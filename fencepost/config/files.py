@@ -171,7 +171,7 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
     admission: _AdmissionForm
     credentials: _CredentialsForm
     principal: list[_PrincipalForm]
-    timing: dict[str, float] = {}
+    timing: dict[str, float | str] = {}
     tls: NodeTlsForm | None = None
     insecure_network: InsecureNetwork | None = None
 
@@ -189,7 +189,7 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     secrets: str = "secrets"
     networks: list[str] = []
     proxy: ProxyForm | None = None
-    timing: dict[str, float] = {}
+    timing: dict[str, float | str] = {}
     tls: WorkerTlsForm | None = None
 
 

@@ -1,20 +1,26 @@
-"""The nearest right word to a wrong one."""
+"""Spelling suggestions and safe quoting for error messages."""
 
 import difflib
 from collections.abc import Iterable
+from typing import Final
+
+MAX_QUOTED_CHARS: Final = 80
 
 
-def suggestion(word: str, right: Iterable[str]) -> str:
-    """Return the end of a sentence that leads from a wrong word to a right one."""
-    known = sorted(right)
-    close = difflib.get_close_matches(word, known, n=1)
-    if close:
-        return f"did you mean {quoted(close[0])}?"
-    return f"right would be: {', '.join(known)}"
+def suggestion(word: str, choices: Iterable[str]) -> str:
+    """Suggest the choice that a word probably misspells, or else list all choices."""
+    known = sorted(choices)
+    by_letters = {_letters(each): each for each in known}
+    close = difflib.get_close_matches(_letters(word), by_letters, n=1, cutoff=0.65)
+    return f"did you mean {quoted(by_letters[close[0]])}?" if close else f"expected one of: {', '.join(known)}"
+
+
+def _letters(word: str) -> str:
+    """Drop case and leading dashes, which would make `--env` resemble `--key`."""
+    return word[:MAX_QUOTED_CHARS].lstrip("-").lower()
 
 
 def quoted(word: str) -> str:
-    """Return a word from outside as one short, printable piece of a line."""
-    shown = "".join(letter if letter.isprintable() else "\N{REPLACEMENT CHARACTER}" for letter in word)
-    limit = 80
-    return f'"{shown}"' if len(shown) <= limit else f'"{shown[:limit]}…"'
+    """Quote user input, truncated and with control characters replaced."""
+    shown = "".join(each if each.isprintable() else "\N{REPLACEMENT CHARACTER}" for each in word[:MAX_QUOTED_CHARS])
+    return f'"{shown}"' if len(word) <= MAX_QUOTED_CHARS else f'"{shown}…"'

@@ -9,6 +9,7 @@ from fencepost import deprecated
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.config.toml_file import TomlFile
+from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.timing import Timing as WorkerTiming
 
@@ -17,7 +18,7 @@ LONGEST_S: Final = 366 * 86_400.0
 Timing = TypeVar("Timing", RaftTiming, RunnerTiming, WorkerTiming)
 
 
-def seconds_of(file: TomlFile, stated: Mapping[str, float], record: type[Timing], *others: type[Any]) -> Timing:
+def seconds_of(file: TomlFile, stated: Mapping[str, float | str], record: type[Timing], *others: type[Any]) -> Timing:
     """Return one part's lengths of time: what the file states, its defaults for the rest.
 
     Args:
@@ -27,7 +28,8 @@ def seconds_of(file: TomlFile, stated: Mapping[str, float], record: type[Timing]
         Mistake: a key belongs to none of the parts, or a value is no length of time.
     """
     right = {each.name for one in (record, *others) for each in dataclasses.fields(one)}
-    for key, value in stated.items():
+    seconds = {key: _to_seconds(file, key, value) for key, value in stated.items()}
+    for key, value in seconds.items():
         current = deprecated.TIMING_KEYS.get(key, key)
         if current != key and current in stated:
             raise file.mistake(("timing", key), f"timing.{key} is the deprecated name of {current}; remove it")
@@ -38,5 +40,12 @@ def seconds_of(file: TomlFile, stated: Mapping[str, float], record: type[Timing]
                 ("timing", key), f"timing.{key} is a number of seconds, more than 0, at most {LONGEST_S:.0f}"
             )
     mine = {each.name for each in dataclasses.fields(record)}
-    renamed = {deprecated.TIMING_KEYS.get(key, key): value for key, value in stated.items()}
+    renamed = {deprecated.TIMING_KEYS.get(key, key): value for key, value in seconds.items()}
     return record(**{key: value for key, value in renamed.items() if key in mine})
+
+
+def _to_seconds(file: TomlFile, key: str, value: float | str) -> float:
+    try:
+        return parse_duration_ms(value) / 1000 if isinstance(value, str) else value
+    except BadDuration as error:
+        raise file.mistake(("timing", key), f"{quoted(key)} in [timing]: {error}") from error

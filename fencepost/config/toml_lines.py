@@ -1,69 +1,60 @@
-"""Which line of a TOML file stands for a path of keys, and how to put another one there, in a text that is known to parse.
+"""Locates and replaces statements in valid TOML.
 
-tomllib tells no positions. So the text is cut into its statements, and only those are parsed, each by itself, that
-can say something about the path: all in all never more bytes than the file has.
+tomllib does not report positions, so the text is split into statements that are parsed individually.
 """
 
 import re
 import tomllib
 from collections.abc import Iterator, Mapping, Sequence
+from functools import cache, cached_property
 from typing import Any, Final
+
+from fencepost.config.toml_syntax import STRING_OR_COMMENT
 
 Keys = tuple[str | int, ...]
 
-_TOKEN: Final = re.compile(
-    r"""
-      "{3} (?: [^\\] | \\. )*? "{3} "{0,2}    # a text of several lines may end in two more quotes
-    | '{3} .*? '{3} '{0,2}
-    | " (?: [^"\\\n] | \\. )* "
-    | ' [^'\n]*+ '
-    | \# [^\n]*+
-    | (?P<end>\n) | (?P<open>[\[{]) | (?P<close>[\]}])
-    | [^"'\#\n\[\]{}]++
-    """,
-    re.VERBOSE | re.DOTALL,
-)
+_TOKEN: Final = re.compile(STRING_OR_COMMENT + r"|(?P<end>\n\s*+)|(?P<open>[\[{])|(?P<close>[\]}])")
 
 
-def line_of(text: str, keys: Keys) -> int | None:
-    """Return the line, from 1, that ends the statement after which the text holds a path; None if none does.
+class LineIndex:
+    """Finds the lines of key paths in valid TOML. Each statement is parsed at most once, and only when needed."""
 
-    Args:
-        text: what `tomllib.loads` takes.
-    """
-    if not keys:
-        return 1
-    for line, table, statement in _in_tables(text):
-        if statement.startswith("["):
-            if table[: len(keys)] == keys:
+    def __init__(self, text: str) -> None:
+        self._statements = list(_statements_with_tables(text))
+        self._parse = cache(tomllib.loads)
+
+    def line_of(self, keys: Keys) -> int | None:
+        """Return the last line, counted from 1, of the first statement that defines a path; None if it is absent."""
+        if not keys:
+            return 1
+        for line, table, statement in self._statements:
+            if statement.startswith("["):
+                if table[: len(keys)] == keys:
+                    return line
+            elif keys[: len(table)] == table and _has_path(self._parse(statement), keys[len(table) :]):
                 return line
-        elif keys[: len(table)] == table and holds(tomllib.loads(statement), keys[len(table) :]):
-            return line
-    return None
+        return None
+
+    def is_below_header(self, table: Keys, key: str) -> bool:
+        """Return whether a key is written under its table's own header, rather than inline or as a dotted key."""
+        return (table, key) in self._header_keys
+
+    @cached_property
+    def _header_keys(self) -> set[tuple[Keys, str]]:
+        return {(table, key) for _, table, text in self._statements if text[0] != "[" for key in self._parse(text)}
 
 
-def below_headers(text: str) -> Iterator[Keys]:
-    """Yield the path of each key that stands below the header of its table, and neither in braces nor after a dot."""
-    for _, table, statement in _in_tables(text):
-        if not statement.startswith("["):
-            yield from ((*table, key) for key in tomllib.loads(statement))
-
-
-def with_lines(text: str, lines: Mapping[tuple[str, ...], str]) -> tuple[str, list[tuple[str, ...]]]:
-    """Return a text with other lines in the place of some, all else as it is, comments too.
-
-    Args:
-        text: what `tomllib.loads` takes.
-        lines: what is to stand where a key of a table is now, by the path of that key.
+def replace_lines(text: str, lines: Mapping[tuple[str, ...], str]) -> tuple[str, list[tuple[str, ...]]]:
+    """Replace the statement at each key path, leaving all other lines unchanged.
 
     Returns:
-        The text, and the paths that do not stand on a line of their own under the header of their table.
+        The new text, and the paths that are not on a line of their own under their table's header.
     """
     parts, end, table = list[str](), 0, list[str]()
     missing = list(lines)
     for _, start, statement in _statements(text):
         if statement.startswith("["):
-            table = _path(tomllib.loads(statement))
+            table = _header_path(tomllib.loads(statement))
             continue
         path = (*table, *tomllib.loads(statement))
         if path in missing:
@@ -73,8 +64,7 @@ def with_lines(text: str, lines: Mapping[tuple[str, ...], str]) -> tuple[str, li
     return "".join([*parts, text[end:]]), missing
 
 
-def holds(value: Any, keys: Sequence[str | int]) -> bool:  # noqa: ANN401  # whatever TOML can hold
-    """Return whether a value has something at a path of keys and indices."""
+def _has_path(value: Any, keys: Sequence[str | int]) -> bool:  # noqa: ANN401  # any TOML value
     for key in keys:
         listed = isinstance(value, list) and isinstance(key, int) and key < len(value)
         if not listed and not (isinstance(value, dict) and key in value):
@@ -83,28 +73,25 @@ def holds(value: Any, keys: Sequence[str | int]) -> bool:  # noqa: ANN401  # wha
     return True
 
 
-def _in_tables(text: str) -> Iterator[tuple[int, Keys, str]]:
-    """Yield each statement with the number of its last line, and the path of the table that it opens or stands in."""
-    counted: dict[Keys, int] = {}  # the last index of each list of tables
-    known: dict[str, Sequence[str]] = {}  # the keys of each header: a list of tables repeats its own
+def _statements_with_tables(text: str) -> Iterator[tuple[int, Keys, str]]:
+    """Yield each statement's last line number, the path of the table that it opens or belongs to, and its text."""
+    last_index: dict[Keys, int] = {}  # the last index of each array of tables
+    headers: dict[str, Sequence[str]] = {}  # parsed headers; an array of tables repeats its header
     table: Keys = ()
     for line, _, statement in _statements(text):
         if statement.startswith("["):
-            if statement not in known:
-                known[statement] = _path(tomllib.loads(statement))
-            table = _entered(known[statement], counted, is_list=statement.startswith("[["))
+            if statement not in headers:
+                headers[statement] = _header_path(tomllib.loads(statement))
+            table = _enter_table(headers[statement], last_index, is_list=statement.startswith("[["))
         yield line, table, statement
 
 
 def _statements(text: str) -> Iterator[tuple[int, int, str]]:
-    """Cut a text at each end of line that is in no string and no bracket.
-
-    Each statement comes with the number of its last line, and with its place in the text.
-    """
+    """Split at newlines outside strings and brackets; yield each statement's last line number, offset and text."""
     line, depth, start = 1, 0, 0
 
     def cut(end: int) -> Iterator[tuple[int, int, str]]:
-        if statement := text[start:end].strip():
+        if (statement := text[start:end].strip()) and not statement.startswith("#"):
             yield line, text.index(statement, start), statement
 
     for token in _TOKEN.finditer(text):
@@ -115,12 +102,12 @@ def _statements(text: str) -> Iterator[tuple[int, int, str]]:
         if depth == 0:
             yield from cut(token.start())
             start = token.end()
-        line += 1
+        line += token[0].count("\n")
     yield from cut(len(text))
 
 
-def _path(header: Any) -> list[str]:  # noqa: ANN401  # whatever TOML can hold
-    """Return the keys of a header that was parsed alone: each level of it has exactly one."""
+def _header_path(header: Any) -> list[str]:  # noqa: ANN401  # any TOML value
+    """Return the keys of a header that was parsed alone, so that each level has exactly one."""
     path: list[str] = []
     while isinstance(header, dict) and header:
         (key,) = header
@@ -129,16 +116,16 @@ def _path(header: Any) -> list[str]:  # noqa: ANN401  # whatever TOML can hold
     return path
 
 
-def _entered(header: Sequence[str], counted: dict[Keys, int], *, is_list: bool) -> Keys:
-    """Return the path of the table that a header opens, with the index of each list of tables on the way."""
+def _enter_table(header: Sequence[str], last_index: dict[Keys, int], *, is_list: bool) -> Keys:
+    """Return the path of the table that a header opens, including array indexes, and update those indexes."""
     table: Keys = ()
     for key in header[:-1]:
-        table = _within((*table, key), counted)
+        table = _with_index((*table, key), last_index)
     table = (*table, header[-1])
     if is_list:
-        counted[table] = counted.get(table, -1) + 1
-    return _within(table, counted)
+        last_index[table] = last_index.get(table, -1) + 1
+    return _with_index(table, last_index)
 
 
-def _within(table: Keys, counted: dict[Keys, int]) -> Keys:
-    return (*table, counted[table]) if table in counted else table
+def _with_index(table: Keys, last_index: dict[Keys, int]) -> Keys:
+    return (*table, last_index[table]) if table in last_index else table

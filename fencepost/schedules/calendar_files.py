@@ -1,18 +1,24 @@
 """The named calendars of a schedule file, with the dates that other files hold, and where each of them stands."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
+from typing import Final
 
 from msgspec import Struct
 
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
+from fencepost.config.toml_types import TypeContext
 from fencepost.errors import Mistake
 from fencepost.models.common import MAX_CALENDARS
 from fencepost.models.requests import CalendarBody
 from fencepost.runner.ids import NAME
+from fencepost.runner.management.definitions.spelling import Normalizer
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
+
+MAX_INCLUDED_CHARS: Final = 2 << 20  # of all date files together; twice the size of an apply request
 
 
 class CalendarForm(Struct, forbid_unknown_fields=True):
@@ -37,26 +43,33 @@ class _Source:
     other: TomlFile | None
 
 
-def load_calendars(file: TomlFile, forms: list[CalendarForm]) -> tuple[tuple[CalendarBody, ...], Calendars]:
-    """Return the calendars of a schedule file as they go to the voter, and made ready for its schedules.
+def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[CalendarBody, ...], Calendars]:
+    """Return a file's calendars, as request bodies and parsed. `label` returns the error prefix for a path.
 
     Raises:
-        Mistake: one is not valid; the line names the file, its line, and what would be right.
+        Mistake: a calendar is invalid; the message points at the file and line that hold the error.
     """
+    forms = file.table.get("calendar", [])
     if len(forms) > MAX_CALENDARS:
         raise file.mistake(("calendar", MAX_CALENDARS), f"more than {MAX_CALENDARS} calendars in one file; split it")
-    bodies: list[CalendarBody] = []
-    sources: list[_Source] = []
-    for i, form in enumerate(forms):
+    bodies, calendars, included_chars = list[CalendarBody](), Calendars(), 0
+    for i, table in enumerate(forms):
+        value = Normalizer(file.literal).normalize(table, CalendarForm)
+        form = file.convert(CalendarForm, label, value=value, context=TypeContext(CalendarForm, ("calendar", i)))
         if NAME.fullmatch(form.name) is None:
             raise file.mistake(("calendar", i, "name"), f"calendar: {quoted(form.name)} is not a name: {NAME_FORM}")
         body, source = _dates(file, i, form)
+        try:
+            calendars.add(i, body)
+        except BadCalendar as fault:
+            raise _placed(file, body, source, fault) from fault
         bodies.append(body)
-        sources.append(source)
-    try:
-        return tuple(bodies), Calendars.of(bodies)
-    except BadCalendar as fault:
-        raise _placed(file, bodies, sources, fault) from fault
+        included_chars += source.other.size if source.other else 0
+        if included_chars > MAX_INCLUDED_CHARS:
+            raise file.mistake(
+                ("calendar", i), f"date files exceed {MAX_INCLUDED_CHARS >> 20} MiB in total; split the file"
+            )
+    return tuple(bodies), calendars
 
 
 def referenced_files(path: Path) -> list[Path]:
@@ -80,7 +93,8 @@ def _dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody
         other = TomlFile.read(_beside(file.path, form.file))
     except Mistake as fault:
         raise file.mistake(("calendar", index, "file"), f"calendar {form.name}: file: {fault}") from fault
-    return CalendarBody(form.name, (*own, *other.convert(_DatesForm).dates)), _Source(len(own), other)
+    included = other.convert(_DatesForm, value=Normalizer(other.literal).normalize(other.table, _DatesForm))
+    return CalendarBody(form.name, (*own, *included.dates)), _Source(len(own), other)
 
 
 def _beside(path: Path, name: str) -> Path:
@@ -91,23 +105,23 @@ def _beside(path: Path, name: str) -> Path:
     """
     parts = PurePosixPath(name).parts
     if not parts or "\0" in name or "\\" in name or name.startswith("/") or ".." in parts:
-        raise Mistake(f'{quoted(name)} is not a file beside this one; write its name, such as "holidays.toml"')
+        raise Mistake(f'{quoted(name)} must be a relative path within the schedule directory, such as "holidays.toml"')
     folder = path.parent.resolve()
     found = folder / name
     try:
         if not found.resolve().is_relative_to(folder):
-            raise Mistake(f"{quoted(name)} leads out of the folder of this file; put the file itself there")
+            raise Mistake(f"{quoted(name)} links outside the schedule directory; copy the file there")
         if not found.is_file():
-            raise Mistake(f"{quoted(name)} is not a file beside this one; it is looked for in {folder}")
+            raise Mistake(f"{quoted(name)} is not a file in {folder}")
     except OSError as fault:  # such as a name that is too long
-        raise Mistake(f"{quoted(name)} cannot be looked for: {fault.strerror}") from fault
+        raise Mistake(f"{quoted(name)} cannot be accessed: {fault.strerror}") from fault
     except RuntimeError as fault:
-        raise Mistake(f"{quoted(name)} is a link that leads in a circle") from fault
+        raise Mistake(f"{quoted(name)} is a symbolic link loop") from fault
     return found
 
 
-def _placed(file: TomlFile, bodies: list[CalendarBody], sources: list[_Source], fault: BadCalendar) -> Mistake:
-    source, words = sources[fault.index], f"calendar {bodies[fault.index].name}: {_key(fault.keys)}{fault}"
+def _placed(file: TomlFile, body: CalendarBody, source: _Source, fault: BadCalendar) -> Mistake:
+    words = f"calendar {body.name}: {_key(fault.keys)}{fault}"
     match fault.keys:
         case ("dates", int(place)) if source.other is not None and place >= source.own:
             return source.other.mistake(("dates", place - source.own), words)

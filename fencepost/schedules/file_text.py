@@ -7,7 +7,7 @@ import msgspec
 
 from fencepost.models.requests import ApplyBody
 from fencepost.runner.calendar.duration import MS_PER, format_duration
-from fencepost.schedules.schedule_file import IN_A_FILE, LENGTHS
+from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS
 
 LINE_CHARS: Final = 100
 
@@ -58,8 +58,8 @@ def _members(struct: object) -> dict[str, Any]:
     found: dict[str, Any] = {}
     for name, value in msgspec.structs.asdict(struct).items():  # type: ignore[arg-type]  # only structs come here
         if value is not None and value != {}:
-            stated = format_duration(value * MS_PER[name.rpartition("_")[2]]) if name in LENGTHS else value
-            found[IN_A_FILE.get(name, name)] = stated
+            stated = format_duration(value * MS_PER[name.rpartition("_")[2]]) if name in DURATION_KEYS else value
+            found[FILE_KEYS.get(name, name)] = stated
     return found
 
 

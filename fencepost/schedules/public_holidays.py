@@ -11,7 +11,6 @@ MOST_YEARS: Final = 100
 YEARS: Final = range(1970, 9996)
 
 _FORM: Final = re.compile(r"([0-9]{4})(?:\.\.([0-9]{4}))?")
-_RIGHT: Final = "right would be 2026 or 2026..2028"
 
 
 def years_of(text: str) -> range:
@@ -22,11 +21,11 @@ def years_of(text: str) -> range:
     """
     match = _FORM.fullmatch(text)
     if match is None:
-        raise Mistake(f"--years {quoted(text)} names no years; {_RIGHT}")
+        raise Mistake(f"--years {quoted(text)} is invalid; write 2026 or 2026..2028")
     years = range(int(match[1]), int(match[2] or match[1]) + 1)
     if not 1 <= len(years) <= MOST_YEARS or years[0] not in YEARS or years[-1] not in YEARS:
-        bounds = f"1 to {MOST_YEARS} of {YEARS[0]} to {YEARS[-1]}, the first one first"
-        raise Mistake(f"--years {quoted(text)} is out of range; {bounds}, is right")
+        bounds = f"1 to {MOST_YEARS} years between {YEARS[0]} and {YEARS[-1]}, earliest first"
+        raise Mistake(f"--years {quoted(text)} is out of range; specify {bounds}")
     return years
 
 
@@ -40,21 +39,21 @@ def dates_file(country: str, subdivision: str | None, years: range) -> str:
     Raises:
         Mistake: the package is not installed, or knows no such country or part.
     """
-    package = _package()
+    package, country = _package(), country.upper()
     known: dict[str, list[str]] = package.list_supported_countries()
     if country not in known:
-        raise Mistake(f"{quoted(country)} is no country that it knows; right would be an ISO 3166 code, such as DE")
+        raise Mistake(f"{quoted(country)} is not a supported country; use an ISO 3166 code, such as DE")
     if subdivision is not None and subdivision not in known[country]:
-        parts = suggestion(subdivision, known[country]) if known[country] else "leave it out, it has none"
-        raise Mistake(f"--part {quoted(subdivision)} is no part of {country} that it knows; {parts}")
+        parts = suggestion(subdivision, known[country]) if known[country] else "omit --part"
+        raise Mistake(f"--part {quoted(subdivision)} is not a subdivision of {country}; {parts}")
     found = sorted(package.country_holidays(country, subdiv=subdivision, years=years).items())
     where = country if subdivision is None else f"{country}, {subdivision}"
     lines = [f'  "{day.isoformat()}",  # {_plain(name)}' for day, name in found if day.year in years]
-    head = f"# Public holidays ({where}) from {years[0]} to {years[-1]}, as holidays {package.__version__} knows them."
+    head = f"# Public holidays ({where}) from {years[0]} to {years[-1]}, generated with holidays {package.__version__}."
     return "\n".join([head, "dates = [", *lines, "]"])
 
 
-def _package() -> Any:  # noqa: ANN401 -- it is not installed where this is checked
+def _package() -> Any:  # noqa: ANN401 -- an optional dependency, absent during type checking
     try:
         return import_module("holidays")
     except ImportError as fault:

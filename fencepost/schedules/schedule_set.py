@@ -29,8 +29,8 @@ def load_set(paths: Sequence[Path]) -> ApplyBody:
         bodies.append(body)
         for name, what in _names(body):
             other, same = holds.setdefault(name, (path, what))
-            if other != path and not (name.startswith("calendar ") and same == what):  # each file brings its own along
-                wrong.append(Mistake(f"{path}: {name} stands in {other} too; remove or rename one"))
+            if other != path and not (name.startswith("calendar ") and same == what):  # files may repeat a calendar
+                wrong.append(Mistake(f"{path}: {name} is also defined in {other}; remove or rename one"))
     if wrong:
         raise Mistakes(wrong) if len(wrong) > 1 else wrong[0]
     return ApplyBody(

@@ -115,8 +115,8 @@ def _day_item(item: str) -> Iterable[int] | Pick:
     special = _SPECIAL_DAY.fullmatch(item.lower())
     if special is None:
         if any(mark in item.lower() for mark in "lw#"):
-            right = f"write {DAY.low} to {DAY.high}{DAY.more}, each as an item of its own"
-            raise BadExpression("cron", f"{DAY.name}: {item!r} is not a value; {right}")
+            right = f"write {DAY.low} to {DAY.high}{DAY.more}, each as a separate list item"
+            raise BadExpression("cron", f"{DAY.name}: {item!r} is invalid; {right}")
         return span(DAY, item)
     if special["last"]:
         before = int(special["before"] or 0)
@@ -160,13 +160,13 @@ def _weekday_item(item: str) -> Iterable[int] | Pick:
         weekday = number(WEEKDAY, named) % 7
         if nth_text not in {"1", "2", "3", "4", "5"}:
             right = f"write {named}#1 to {named}#{LAST_NTH}, or {named}L for the last"
-            raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is not a value; {right}")
+            raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is invalid; {right}")
         return _nth(weekday, int(nth_text))
     if text.endswith("l") and text != "l":
         return _last(number(WEEKDAY, item[:-1]) % 7)
     if "l" in text or (text.endswith("w") and text[:-1].isdigit()):
         right = "write 5L for the last Friday; L and W alone belong to the day of month"
-        raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is not a value; {right}")
+        raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is invalid; {right}")
     return (day % 7 for day in span(WEEKDAY, item))
 
 

@@ -69,7 +69,8 @@ def _dates(calendar: NamedDates) -> list[Dates]:
         each = entry(text)
         if not isinstance(each, Dates):
             raise BadExpression(
-                "calendars", f"calendar {calendar.name}: {text[:60]!r} is no date; write 2026-12-25 or a range of dates"
+                "calendars",
+                f"calendar {calendar.name}: {text[:60]!r} is not a date; write 2026-12-25 or a range of dates",
             )
         found.append(each)
     return found

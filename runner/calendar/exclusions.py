@@ -13,7 +13,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
 
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.faults import BadExpression, abbreviate
 from fencepost.runner.calendar.fields import WEEKDAY, values
 from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL, EPOCH_WEEKDAY
 
@@ -21,7 +21,6 @@ MAX_ENTRIES: Final = 1_000
 MAX_DATES: Final = 10_000
 WEEK_S: Final = 7 * DAY_S
 MAX_CHARS: Final = 100
-SHOWN_CHARS: Final = 60
 YEARS: Final = range(1970, 9996)
 
 _RANGE: Final = re.compile(r"(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d))?", re.ASCII)
@@ -111,7 +110,7 @@ def entry(text: str) -> Entry:
     if match := _RANGE.fullmatch(text):
         first, last = _day(text, match[1]), _day(text, match[2] or match[1])
         if last < first:
-            raise _refused(text, f"runs backwards; write {match[2]}..{match[1]}")
+            raise _refused(text, "ends before it starts; check the years and the order of the dates")
         return Dates(first, last)
     if match := _WINDOW.fullmatch(text):
         weekdays = tuple(sorted({day % 7 for day in _weekdays(text, match[1])}))
@@ -119,7 +118,7 @@ def entry(text: str) -> Entry:
             return Window(weekdays, 0, DAY_S // 60)
         from_minute, to_minute = _minute(text, match[2], match[3]), _minute(text, match[4], match[5])
         if from_minute == to_minute or from_minute == DAY_S // 60:
-            raise _refused(text, "is an empty window; write the days alone for whole days, or another end")
+            raise _refused(text, "is an empty window; write the days alone for whole days, or a different end time")
         return Window(weekdays, from_minute, to_minute or DAY_S // 60)
     raise _refused(text, f"is not an exclusion; {_RIGHT}")
 
@@ -146,10 +145,10 @@ def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]
             case Named(name=name):
                 dates += [_readings(days) for days in _calendar(name, calendars)]
         if len(dates) > MAX_DATES:
-            raise BadExpression("exclude", f"exclude holds more than {MAX_DATES} dates and ranges; join neighbours")
+            raise BadExpression("exclude", f"exclude has more than {MAX_DATES} dates and ranges; merge adjacent dates")
     joined = _joined(week)
     if joined == ((0, WEEK_S),):
-        raise BadExpression("exclude", "exclude holds every hour of the week, so nothing would run; leave some out")
+        raise BadExpression("exclude", "exclude covers the whole week, so nothing would run; remove an entry")
     return Exclusions(_joined(dates), joined)
 
 
@@ -204,17 +203,17 @@ def _calendar(name: str, calendars: Mapping[str, Iterable[Dates]]) -> Iterable[D
     if name in calendars:
         return calendars[name]
     near = get_close_matches(name, sorted(calendars), n=1)
-    right = f"did you mean {near[0]}?" if near else "define it, or take it out"
-    raise BadExpression("exclude", f"exclude: there is no calendar {name[:SHOWN_CHARS]!r}; {right}")
+    right = f"did you mean {near[0]}?" if near else "define it, or remove the entry"
+    raise BadExpression("exclude", f"exclude: there is no calendar {abbreviate(name)}; {right}")
 
 
 def _day(text: str, written: str) -> int:
     try:
         found = date.fromisoformat(written)
     except ValueError:
-        raise _refused(text, f"names no date: there is no {written}; {_RIGHT}") from None
+        raise _refused(text, f"has an invalid date: {written}; {_RIGHT}") from None
     if found.year not in YEARS:
-        raise _refused(text, f"lies outside the years {YEARS[0]} to {YEARS[-1]}")
+        raise _refused(text, f"is outside the years {YEARS[0]} to {YEARS[-1]}")
     return found.toordinal() - EPOCH_ORDINAL
 
 
@@ -229,10 +228,9 @@ def _weekdays(text: str, written: str) -> frozenset[int]:
 def _minute(text: str, hour: str, minute: str) -> int:
     found = int(hour) * 60 + int(minute)
     if int(minute) >= 60 or found > DAY_S // 60:  # noqa: PLR2004 - minutes of an hour
-        raise _refused(text, f"names no time of day: {hour}:{minute}; write 00:00 to 24:00")
+        raise _refused(text, f"has an invalid time of day: {hour}:{minute}; write 00:00 to 24:00")
     return found
 
 
 def _refused(text: str, why: str) -> BadExpression:
-    shown = text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "…"
-    return BadExpression("exclude", f"exclude {shown!r} {why}")
+    return BadExpression("exclude", f"exclude {abbreviate(text)} {why}")

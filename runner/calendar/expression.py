@@ -3,6 +3,8 @@
 Source: Debian's crontab(5); the vectors in tests/runner/calendar/vectors.json name what differs elsewhere.
 """
 
+import unicodedata
+from collections.abc import Hashable
 from dataclasses import dataclass
 from difflib import get_close_matches
 from functools import lru_cache
@@ -10,6 +12,7 @@ from types import MappingProxyType
 from typing import Final
 
 from fencepost.runner.calendar.dates import days_of_month, days_of_week, kind_index, lengths, matching_days
+from fencepost.runner.calendar.dialects import Translation, translate
 from fencepost.runner.calendar.faults import BadExpression
 from fencepost.runner.calendar.fields import FIELDS, HOUR, MINUTE, MONTH, SECOND, values
 
@@ -54,6 +57,42 @@ def parse(text: str) -> Expression:
     Raises:
         BadExpression: a field is malformed or out of range, or no date can ever match.
     """
+    if len(text) > MAX_CHARS:
+        raise BadExpression("cron", f"cron has {len(text)} characters; the maximum is {MAX_CHARS}")
+    if odd := next((char for char in text if char != "\t" and not " " <= char <= "~"), None):
+        name = f"U+{ord(odd):04X} {unicodedata.name(odd, '(unprintable)')}"
+        raise BadExpression("cron", f"cron {text!r} contains {name}; use plain ASCII on one line")
+    try:
+        return _parse_fields(text)
+    except BadExpression as error:
+        if translations := translate(text):
+            raise BadExpression("cron", f"cron {text!r} {_dialect_advice(translations)}") from error
+        raise
+
+
+def _dialect_advice(translations: list[Translation]) -> str:
+    """Suggest the valid translations, naming each dialect if they disagree."""
+    suggestions: dict[Hashable, tuple[str, str]] = {}
+    problem = "the supported syntax is in docs/reference/cron-and-time-zones.md"
+    for each in (each for each in translations if each.settings):
+        try:
+            meaning = _parse_fields(each.settings["cron"]) if "cron" in each.settings else None
+        except BadExpression as error:
+            problem = str(error)
+            continue
+        settings = ", ".join(f'{key} = "{value}"' for key, value in each.settings.items())
+        suggestions.setdefault(meaning, (each.dialect, settings))
+    match list(suggestions.values()):
+        case []:
+            return f"looks like {translations[0].dialect} syntax, but cannot be translated; {problem}"
+        case [(dialect, settings)]:
+            return f"looks like {dialect} syntax; write {settings}"
+        case several:
+            choices = "; ".join(f"for {dialect}, write {settings}" for dialect, settings in several)
+            return f"is ambiguous, because schedulers number weekdays differently; {choices}"
+
+
+def _parse_fields(text: str) -> Expression:
     second, minute, hour, day, month, weekday = _split(text)
     seconds, minutes, hours = values(SECOND, second), values(MINUTE, minute), values(HOUR, hour)
     of_month = days_of_month(day)
@@ -61,7 +100,9 @@ def parse(text: str) -> Expression:
     days = matching_days(of_month, of_week)
     if not any(days[kind_index(length, first)] for each in months for length in lengths(each) for first in range(7)):
         what = f"is {day!r}" if weekday == "*" else f"is both day of month {day!r} and day of week {weekday!r}"
-        raise BadExpression("cron", f"cron {text!r} never comes: no day of its months {what}; name one that they have")
+        raise BadExpression(
+            "cron", f"cron {text!r} never matches: no day of its months {what}; change the day or month"
+        )
     return Expression(
         seconds=tuple(sorted(seconds)),
         minutes_of_day=tuple(hour * 60 + minute for hour in sorted(hours) for minute in sorted(minutes)),
@@ -73,10 +114,6 @@ def parse(text: str) -> Expression:
 
 def _split(text: str) -> list[str]:
     """Return six fields; second 0 where five are written."""
-    if len(text) > MAX_CHARS:
-        raise BadExpression("cron", f"cron has {len(text)} characters; {MAX_CHARS} is the most")
-    if not all(char == "\t" or " " <= char <= "~" for char in text):
-        raise BadExpression("cron", f"cron {text!r} holds a character that is no plain ASCII text on one line")
     parts = text.split()
     if parts and parts[0].startswith("@"):
         parts = _named(text, parts).split()
@@ -94,10 +131,11 @@ def _named(text: str, parts: list[str]) -> str:
     if name in ALIASES and len(parts) == 1:
         return ALIASES[name]
     if name == "@every":
-        right = 'write every = "5m" instead of cron'
+        right = "use the key every instead of cron"
     elif name in ALIASES:
         right = f"write {name} alone, or five fields"
     else:
-        near = get_close_matches(name, sorted(ALIASES), n=1)
+        # Correct only typos: @biweekly does not mean @weekly.
+        near = get_close_matches(name, [each for each in ALIASES if abs(len(each) - len(name)) <= 1], n=1, cutoff=0.8)
         right = f"did you mean {near[0]}?" if near else f"write one of {', '.join(ALIASES)}"
-    raise BadExpression("cron", f"cron {text!r}: {parts[0]!r} is no name of a time; {right}")
+    raise BadExpression("cron", f"cron {text!r}: {parts[0]!r} is not a supported macro; {right}")

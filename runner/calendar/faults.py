@@ -1,6 +1,8 @@
 """What the calendar says to a person whose words it cannot mean."""
 
-from typing import Literal
+from typing import Final, Literal
+
+SHOWN_CHARS: Final = 60
 
 Key = Literal[
     "cron",
@@ -29,3 +31,8 @@ class BadExpression(ValueError):
         """Keep the key apart, so that a caller can point at the line."""
         super().__init__(text)
         self.key = key
+
+
+def abbreviate(text: str) -> str:
+    """Quote user input for an error message, truncated and with control characters escaped."""
+    return repr(text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "…")

@@ -55,7 +55,7 @@ def items(field: Field, text: str) -> list[str]:
     """
     found = text.split(",")
     if not all(found):
-        raise BadExpression("cron", f"{field.name}: an empty item in {text!r}; take one comma away")
+        raise BadExpression("cron", f"{field.name}: empty item in {text!r}; remove the extra comma")
     return found
 
 
@@ -73,12 +73,38 @@ def span(field: Field, item: str) -> range:
     first = number(field, first_text)
     if not dash:
         return range(first, (field.high if slash else first) + 1, step)
-    last = number(field, last_text)
-    if field is WEEKDAY and last_text.lower() == "sun" and first > 0:
-        last = 7  # fri-sun ends on the coming Sunday
+    last = _range_end(field, first, last_text)
     if last < first:
-        raise BadExpression("cron", f"{field.name}: range {text!r} runs backwards; write {last_text}-{first_text}")
+        raise BadExpression("cron", f"{field.name}: range {text!r} wraps around; write {unwrap(field, item)}")
     return range(first, last + 1, step)
+
+
+def unwrap(field: Field, item: str) -> str:
+    """Rewrite a range that wraps around as a list, `22-6` as `22-23,0-6`. Other items are returned unchanged.
+
+    A step continues across the wrap, as in Quartz.
+    """
+    text, slash, step_text = item.partition("/")
+    first_text, dash, last_text = text.partition("-")
+    if not dash or first_text.lower() == "l":
+        return item
+    first = number(field, first_text)
+    last = _range_end(field, first, last_text)
+    if first <= last:
+        return item
+
+    def spell(value: int) -> str:
+        return str(value) if first_text.isdigit() else field.words[(value - field.low) % field.size]
+
+    head, tail = range(first, field.high + 1), range(field.high + 1 - field.size, last + 1)
+    if slash:
+        return ",".join(map(spell, [*head, *tail][:: _step(field, item, step_text)]))
+    return ",".join("-".join(map(spell, sorted({part[0], part[-1]}))) for part in (head, tail) if part)
+
+
+def _range_end(field: Field, first: int, text: str) -> int:
+    is_next_sunday = field is WEEKDAY and text.lower() == "sun" and first > 0  # as in fri-sun
+    return field.high if is_next_sunday else number(field, text)
 
 
 def number(field: Field, text: str) -> int:
@@ -105,14 +131,17 @@ def decimal(text: str) -> int | None:
 def _step(field: Field, item: str, text: str) -> int:
     step = decimal(text)
     if step is None or not 1 <= step <= field.size:
-        raise BadExpression("cron", f"{field.name}: step {text!r} in {item!r}; a step is 1 to {field.size}")
+        unit = {SECOND: "s", MINUTE: "m", HOUR: "h", DAY: "d"}.get(field)
+        interval = f', or use every = "{step}{unit}" for a fixed interval' if step and unit else ""
+        raise BadExpression("cron", f"{field.name}: invalid step in {item!r}; write 1 to {field.size}{interval}")
     return step
 
 
 def _not_a_value(field: Field, text: str) -> str:
-    if text == "?":
-        return f"{field.name}: '?' is not a value; write *"
+    word = text.lower()
     takes = f"{field.low} to {field.high}" + (f" or {field.words[0]} … {field.words[-1]}" if field.words else "")
-    near = get_close_matches(text.lower(), field.words, n=1, cutoff=0.5)
+    near = get_close_matches(word[:3], field.words, n=1)
+    if field is WEEKDAY and word.startswith("week"):
+        near = ["sat,sun" if word.startswith("weekend") else "mon-fri"]
     hint = f"did you mean {near[0]}?" if near else f"write {takes}{field.more}"
-    return f"{field.name}: {text!r} is not a value; {hint}"
+    return f"{field.name}: {text!r} is invalid; {hint}"

@@ -1,60 +1,104 @@
-"""The instant of a one-shot as a person writes it: RFC 3339 with an offset, or a wall clock's reading in a time zone."""
+"""Timestamps in schedules, and the absolute or relative times that queries accept."""
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
+from fencepost.runner.calendar.faults import BadExpression, Key, abbreviate
 from fencepost.runner.calendar.instants import LAST_S
-from fencepost.runner.calendar.zones import SHOWN_CHARS, zone
+from fencepost.runner.calendar.zones import zone
 
-_FORM: Final = re.compile(
-    r"\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d(:\d\d(\.\d{1,3}0{0,3})?)?(?P<offset>[Zz]|[+-]\d\d:\d\d)?", re.ASCII
+RELATIVE_EXAMPLES: Final = "today, yesterday or 18h ago"
+
+_TIMESTAMP: Final = re.compile(
+    r"(?P<date>\d{4}-\d\d-\d\d)"
+    r"(?:[T ](?P<time>\d\d:\d\d(?::\d\d(?:[.,]\d{1,9})?)?) ?(?P<offset>Z|UTC|[+-]\d\d(?::?\d\d)?)?)?",
+    re.ASCII,
 )
-_RIGHT: Final = (
+_TIME_OF_DAY: Final = re.compile(r"([01]?\d|2[0-3]):([0-5]\d)(?::00)?", re.ASCII)
+_EXAMPLES: Final = (
     "write 2026-12-01T10:00:00Z, 2026-12-01T10:00:00+02:00, or 2026-12-01T10:00:00 for the schedule's timezone"
 )
+_OUT_OF_RANGE: Final = "is outside the years 1970 to 9995"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
+_DAY_OFFSETS: Final = {"yesterday": -1, "today": 0, "tomorrow": 1}
 
 
-def moment_ms(text: str, timezone: str) -> int:
-    """Return the instant that a text names, milliseconds since the epoch, UTC.
+def moment_ms(text: str, timezone: str, key: Key = "at") -> int:
+    """Parse a timestamp into Unix milliseconds, truncating finer digits.
 
     Args:
-        timezone: IANA zone in which a text without an offset is read.
+        timezone: IANA zone of a timestamp without an offset.
+        key: the key that errors name. Only `start` accepts a bare date, as midnight.
 
     Raises:
-        BadExpression: it is no such text, lies outside the years 1970 to 9995, or is a reading that the zone's clock
-            never shows or shows twice; the text is one line for a person.
+        BadExpression: the timestamp is invalid or out of range, or DST makes it ambiguous or nonexistent.
     """
-    where = zone(timezone)
-    shown = repr(text if len(text) <= SHOWN_CHARS else text[:SHOWN_CHARS] + "…")
-    form = _FORM.fullmatch(text)
+    local_zone = zone(timezone)
     try:
-        stated = datetime.fromisoformat(text.upper()) if form else None
-    except ValueError:
-        stated = None
-    if form is None or stated is None:
-        raise BadExpression("at", f"at {shown} is not an instant; {_RIGHT}")
-    if form["offset"] is None:
-        stated = _placed(stated, where, timezone, shown)
-    at_ms = (stated - _EPOCH) // timedelta(milliseconds=1)
+        parsed = _parse(text.strip().upper(), key)
+        at_ms = ((parsed if parsed.tzinfo else _localize(parsed, local_zone)) - _EPOCH) // timedelta(milliseconds=1)
+    except ValueError as error:
+        raise BadExpression(key, f"{key} {abbreviate(text)} {error}") from error
     if not 0 <= at_ms < LAST_S * 1000:
-        raise BadExpression("at", f"at {shown} lies outside the years 1970 to 9995")
+        raise BadExpression(key, f"{key} {abbreviate(text)} {_OUT_OF_RANGE}")
     return at_ms
 
 
-def _placed(reading: datetime, where: ZoneInfo, timezone: str, shown: str) -> datetime:
-    """Return the one instant at which the zone's clock shows a reading."""
-    passes = [reading.replace(tzinfo=where, fold=fold) for fold in (0, 1)]
+def parse_utc_ms(text: str) -> int | None:
+    """Parse any ISO 8601 date or timestamp, UTC unless it has an offset; None if invalid or out of range."""
+    with suppress(ValueError):
+        text = datetime.fromisoformat(text).isoformat()
+    with suppress(BadExpression):
+        return moment_ms(text, "UTC", "start")
+    return None
+
+
+def parse_relative_ms(text: str, now_ms: int, *, implies_ago: bool = False) -> int | None:
+    """Resolve `now`, `18h ago`, or `today`, `yesterday` and `tomorrow` (midnight UTC); None for any other text.
+
+    Args:
+        implies_ago: also accept a bare duration, as in `--since 18h`.
+    """
+    word = text.strip().lower()
+    if word == "now":
+        return now_ms
+    if word in _DAY_OFFSETS:
+        return (now_ms // MS_PER["d"] + _DAY_OFFSETS[word]) * MS_PER["d"]
+    if implies_ago or word.endswith(" ago"):
+        with suppress(BadDuration):
+            return max(0, now_ms - parse_duration_ms(text.strip().removesuffix(" ago")))
+    return None
+
+
+def _parse(text: str, key: Key) -> datetime:
+    if key == "at" and (daily := _TIME_OF_DAY.fullmatch(text)):
+        raise ValueError(f'has no date; add one, or write cron = "{int(daily[2])} {int(daily[1])} * * *" to run daily')
+    match = _TIMESTAMP.fullmatch(text)
+    if match is None:
+        raise ValueError(f"is not a valid timestamp; {_EXAMPLES}")
+    date, time, offset = match.groups("")
     try:
-        instants = sorted({each.astimezone(UTC) for each in passes})
-    except OverflowError as fault:
-        raise BadExpression("at", f"at {shown} lies outside the years 1970 to 9995") from fault
-    shows = [each for each in instants if each.astimezone(where).replace(tzinfo=None) == reading]
-    if len(shows) == 1:
-        return shows[0]
-    what = "comes twice" if shows else "is jumped over"
-    offsets = " or ".join(each.astimezone(where).isoformat() for each in instants)
-    raise BadExpression("at", f"at {shown} {what} when the clock of {timezone} is changed; write {offsets}")
+        parsed = datetime.fromisoformat(f"{date}T{time or '00:00'}{offset.replace('UTC', 'Z')}")
+    except ValueError:
+        raise ValueError(f"is not a valid timestamp; {_EXAMPLES}") from None
+    if not time and key != "start":
+        raise ValueError(f"has no time of day; write {date}T00:00:00 for its start or {date}T23:59:59 for its end")
+    return parsed
+
+
+def _localize(local: datetime, local_zone: ZoneInfo) -> datetime:
+    """Convert a local time to UTC; raises ValueError unless it occurs exactly once."""
+    try:
+        candidates = sorted({local.replace(tzinfo=local_zone, fold=fold).astimezone(UTC) for fold in (0, 1)})
+    except OverflowError as error:
+        raise ValueError(_OUT_OF_RANGE) from error
+    matching = [each for each in candidates if each.astimezone(local_zone).replace(tzinfo=None) == local]
+    if len(matching) == 1:
+        return matching[0]
+    problem = "occurs twice" if matching else "does not exist"
+    choices = " or ".join(each.astimezone(local_zone).isoformat() for each in candidates)
+    raise ValueError(f"{problem} in {local_zone.key} because of a clock change; write {choices}")

@@ -146,16 +146,16 @@ def check_timing(timing: Timing, now_ms: int) -> None:
             for name, at_ms in (("start", timing.start_ms), ("end", timing.end_ms))
             if at_ms is not None
         )
-        raise BadExpression(key, f"nothing would run: from now on nothing is planned within {told}; move {key}")
+        raise BadExpression(key, f"nothing would run: no future occurrence is within {told}; move {key}")
     if first is None:
         if isinstance(timing.trigger, Cron) and now_ms // 1000 < LAST_S - REACH_S:
             cron, years = timing.trigger.expression, SEARCH_DAYS // 366
-            why = f"for {years} years the clock of {timing.timezone} jumps over it each time"
-            raise BadExpression("cron", f"cron {cron!r} never comes: {why}; name another time of day")
+            why = f"it falls in a DST gap of {timing.timezone} for the next {years} years"
+            raise BadExpression("cron", f"cron {cron!r} never matches: {why}; choose another time of day")
         return
     key = "exclude" if first.skipped == "excluded" else "dst_gap"
     at = local_text(first.at_ms, timing.zone)
-    raise BadExpression(key, f"nothing would run: all is skipped from {at} on, as far as one looks; loosen {key}")
+    raise BadExpression(key, f"nothing would run: every occurrence checked from {at} is skipped; change {key}")
 
 
 def _check_bounds(timing: Timing) -> None:
@@ -165,7 +165,7 @@ def _check_bounds(timing: Timing) -> None:
     )
     for key, at_ms in bounds:
         if at_ms is not None and not 0 <= at_ms < LAST_S * 1000:
-            raise BadExpression(key, f"{key} {at_ms} ms lies outside the years 1970 to 9995")
+            raise BadExpression(key, f"{key} {at_ms} ms is outside the years 1970 to 9995")
     if timing.start_ms is not None and timing.end_ms is not None and timing.end_ms < timing.start_ms:
         start, end = (local_text(at_ms, timing.zone) for at_ms in (timing.start_ms, timing.end_ms))
         raise BadExpression("end", f"end {end} is before start {start}; swap them, or leave one out")
@@ -178,7 +178,7 @@ def because(timing: Timing, occurrence: Occurrence) -> str | None:
         case "gap":
             before_s = at_ms // 1000 + offset_s(where, at_ms // 1000 - 1)
             jump = f"the clock jumps from {reading_text(before_s)} to {reading_text(_reading_s(at_ms, where))}"
-            return f"{jump}; what falls in between {'runs' if occurrence.skipped is None else 'is skipped'} here"
+            return f"{jump}; an occurrence in the gap {'runs' if occurrence.skipped is None else 'is skipped'} here"
         case "fold":
             which = "second" if is_second_pass(at_ms, where) else "first"
             return f"the clock shows {reading_text(_reading_s(at_ms, where))} twice; this is the {which} time"

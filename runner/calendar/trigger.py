@@ -36,8 +36,8 @@ def check_trigger(trigger: TriggerSpec, timezone: str) -> None:
                 raise BadExpression("triggers", f"triggers has {len(parts)} parts; write 2 to {MAX_TRIGGERS}")
             count = sum(len(part.instants_ms) for part in parts if isinstance(part, At))
             if count > MAX_INSTANTS:
-                right = f"at most {MAX_INSTANTS} in all is right: make two schedules of it"
-                raise BadExpression("at", f"at names {count} instants in {len(parts)} triggers; {right}")
+                right = f"the maximum is {MAX_INSTANTS}, so split the schedule"
+                raise BadExpression("at", f"at has {count} timestamps in {len(parts)} triggers; {right}")
             for part in parts:
                 check_trigger(part, timezone)
         case After() | OnNews():
@@ -48,10 +48,10 @@ def check_trigger(trigger: TriggerSpec, timezone: str) -> None:
 
 def _check_instants(instants_ms: tuple[int, ...]) -> None:
     if not 1 <= len(instants_ms) <= MAX_INSTANTS:
-        raise BadExpression("at", f"at names {len(instants_ms)} instants; write 1 to {MAX_INSTANTS}")
+        raise BadExpression("at", f"at has {len(instants_ms)} timestamps; write 1 to {MAX_INSTANTS}")
     for at_ms in instants_ms:
         if not 0 <= at_ms < LAST_S * 1000:
-            raise BadExpression("at", f"at {at_ms} ms lies outside the years 1970 to 9995")
+            raise BadExpression("at", f"at {at_ms} ms is outside the years 1970 to 9995")
     for before_ms, at_ms in pairwise(instants_ms):
         if at_ms <= before_ms:
-            raise BadExpression("at", f"at {at_ms} ms comes after {before_ms} ms; write instants in order, each once")
+            raise BadExpression("at", f"at {at_ms} ms follows {before_ms} ms; timestamps must be strictly ascending")

@@ -11,9 +11,8 @@ from importlib.resources import files
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.faults import SHOWN_CHARS, BadExpression, abbreviate
 
-SHOWN_CHARS: Final = 60
 NOT_A_PLACE: Final = frozenset({"Factory"})  # the mark of an unset host: its clock would read UTC unnoticed
 
 
@@ -30,6 +29,16 @@ def names() -> frozenset[str]:
     return frozenset(listed) - NOT_A_PLACE
 
 
+def canonical_name(name: str) -> str:
+    """Return the IANA spelling of a zone name given in any case. An unknown name is returned unchanged."""
+    return _names_by_lower_case().get(name.strip().lower(), name)
+
+
+@lru_cache(maxsize=1)
+def _names_by_lower_case() -> dict[str, str]:
+    return {name.lower(): name for name in sorted(names())}
+
+
 @lru_cache(maxsize=1024)
 def zone(name: str) -> ZoneInfo:
     """Return a zone's rules.
@@ -44,14 +53,13 @@ def zone(name: str) -> ZoneInfo:
 
 
 def _unknown(name: str) -> str:
-    shown = name if len(name) <= SHOWN_CHARS else name[:SHOWN_CHARS] + "…"
     right = "write a place, such as Europe/Berlin, or UTC"
     if not name:
         return f"timezone is empty; {right}"
-    folded = {known.casefold(): known for known in sorted(names())}
+    folded = _names_by_lower_case()
     # Abbreviations are spelled alike and hours apart, and so are Etc/GMT+2 and GMT+2, whose signs differ in meaning.
     places = [each for each, known in folded.items() if "/" in known and not known.startswith("Etc/")]
     wanted = name[:SHOWN_CHARS].casefold()
     near = [wanted] if wanted in folded else get_close_matches(wanted, places, n=1)
     hint = f"did you mean {folded[near[0]]}?" if near else right
-    return f"timezone {shown!r} is not a known IANA zone; {hint}"
+    return f"timezone {abbreviate(name)} is not a known IANA zone; {hint}"

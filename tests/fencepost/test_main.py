@@ -324,7 +324,7 @@ def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monke
         (["worker", "--config", "operator.toml"], 2, 'operator.toml:1: unknown key "management_urls"'),
         (["apply", "-f", "none.toml", "--config", "operator.toml"], 2, "none.toml: cannot be read"),
         (["next", "* * *"], 2, "3 fields"),
-        (["next", "* * * * *", "--after", "soon"], 2, '--after "soon" is not an instant'),
+        (["next", "* * * * *", "--after", "soon"], 2, '--after "soon" is not a valid timestamp'),
         (["init", "c", "--host", "node4=10.0.0.1"], 2, "--host node4: name each of node1, node2, node3 at most once"),
         (["init", "operator.toml"], 1, "overwrites nothing"),
         (

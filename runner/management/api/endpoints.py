@@ -76,6 +76,7 @@ from fencepost.runner.management.api.request_kinds import (
     ReadWorkers,
     Replacement,
 )
+from fencepost.runner.management.definitions.spelling import decode_apply
 
 DEFAULT_INSTANTS: Final = 20
 MOST_UPCOMING: Final = 200
@@ -246,7 +247,7 @@ def _why(request: Request) -> ParsedRequest:
 
 def _apply(request: Request) -> ParsedRequest:
     known(request, {"dry_run", "force"})
-    body = body_of(request, ApplyBody)
+    body = body_of(request, ApplyBody, decode_apply)
     check(body, request.principal)
     bounded = request.principal.namespaces is not None
     force = parameters.flag(request, "force")

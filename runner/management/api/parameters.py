@@ -1,15 +1,17 @@
 """Reads a request's query and body; what is not valid there is a Problem (400) that names it."""
 
 from collections.abc import Callable
+from dataclasses import replace
 from typing import Final, TypeVar
 
 import msgspec
 
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.runner.calendar import BadExpression, moment_ms
+from fencepost.runner.calendar.moment import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import BadMark, EventMark, RunMark
+from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import reads
 
 BECAUSE: Final = "because"
@@ -30,12 +32,12 @@ def known(request: Request, names: set[str]) -> None:
             raise bad(f"The query parameter {name!r} is unknown; {request.path} {takes}.")
 
 
-def body_of(request: Request, form: type[B]) -> B:
+def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None = None) -> B:
     """Return the body."""
     if request.content_type not in {"", "application/json"}:
         raise Problem(415, "Unsupported Media Type", "Send the body as application/json.", "not_done")
     try:
-        return msgspec.json.decode(request.body, type=form)
+        return decode(request.body) if decode else msgspec.json.decode(request.body, type=form)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as fault:
         raise bad(f"The body is not as it should be: {fault}.") from fault
 
@@ -78,10 +80,22 @@ def moment_of(text: str, name: str) -> int:
     Raises:
         Problem: 400: it names none.
     """
-    try:
-        return moment_ms(text, "UTC")
-    except BadExpression as fault:
-        raise bad(f"{name} {text[:100]!r} is not an instant of the years 1970 to 9995; {RIGHT_INSTANT}.") from fault
+    at_ms = parse_utc_ms(text)
+    if at_ms is None:
+        raise bad(f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {RIGHT_INSTANT}.")
+    return at_ms
+
+
+def resolve_relative_times(request: Request, now_ms: int) -> Request:
+    """Replace `yesterday`, `18h ago` and the like in the query with timestamps."""
+    # On other routes, `after` is a pagination cursor.
+    names = ("after",) if request.path == "/v1/next" else ("since", "until", "from", "to")
+    resolved: dict[str, str] = {}
+    for name in request.query.keys() & names:
+        at_ms = parse_relative_ms(request.query[name], now_ms, implies_ago=name in {"since", "from"})
+        if at_ms is not None:
+            resolved[name] = instant_text(at_ms)
+    return replace(request, query={**request.query, **resolved}) if resolved else request
 
 
 def mark(request: Request, read: Callable[[str], M]) -> M | None:

@@ -1,10 +1,12 @@
 """One schedule, from a body to its definition in the op; the same checks wherever it was written."""
 
+import math
 from typing import Final
 
 import msgspec
 
 from fencepost.models.requests import CatchUpBody, ScheduleBody
+from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
 from fencepost.runner.management.definitions.policies import (
     MOST,
@@ -24,6 +26,7 @@ from fencepost.runner.management.definitions.triggers import Calendars, excluded
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
 
+MAX_ARGUMENT_DEPTH: Final = 32
 OURS: Final = "FENCEPOST_"
 
 _NOT_OF_A_WEBHOOK: Final = ("overlap", "max_concurrent", "queue_limit", "catch_up", "on_unknown")
@@ -39,6 +42,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
     Raises:
         BadPolicy: a part of it is not valid, or two parts do not go together.
     """
+    body = msgspec.structs.replace(body, timezone=canonical_name(body.timezone))
     trigger = trigger_of(body)
     start_ms, end_ms = span_of(body)
     target = _target_of(body)
@@ -126,20 +130,33 @@ def _check_call(call: TaskTarget) -> None:
         BadPolicy: a part of it cannot.
     """
     _check_limit("call", call.timeout_ms)
-    if _has_null(call.args):
-        raise BadPolicy(("call", "args"), "null cannot stand in a schedule file; leave that argument out")
+    _check_argument(call.args, MAX_ARGUMENT_DEPTH)
     if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
         raise BadPolicy(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
 
 
-def _has_null(value: object) -> bool:
-    match value:
-        case dict():
-            return any(map(_has_null, value.values()))
-        case list():
-            return any(map(_has_null, value))
-        case _:
-            return value is None
+def _check_argument(value: object, depth_left: int) -> None:
+    """Reject values that TOML, JSON and msgpack cannot all represent."""
+    keys = ("call", "args")
+    if isinstance(value, dict | list):
+        if depth_left == 0:
+            raise BadPolicy(keys, f"nested deeper than {MAX_ARGUMENT_DEPTH} levels")
+        for each in value.values() if isinstance(value, dict) else value:
+            _check_argument(each, depth_left - 1)
+    elif value is None:
+        raise BadPolicy(keys, "null cannot be written in a schedule file; omit that argument")
+    elif isinstance(value, int) and not -(2**63) <= value < 2**64:
+        raise BadPolicy(keys, "an integer exceeds 64 bits; pass it as a string")
+    elif isinstance(value, float) and not math.isfinite(value):
+        raise BadPolicy(keys, f"JSON cannot represent {value}; pass it as a string")
+
+
+def command_warning(spec: ScheduleSpec) -> str | None:
+    """Warn about a command line given as one `argv` item. It stays valid, since a path may contain spaces."""
+    if isinstance(spec.target, CommandTarget) and len(spec.target.argv) == 1 and " " in spec.target.argv[0]:
+        fix = "list each argument separately, or use command.shell"
+        return f"{spec.namespace}/{spec.name}: command.argv is a single program name that contains a space; {fix}"
+    return None
 
 
 def _has_nul(*parts: Value) -> bool:

@@ -8,6 +8,7 @@ from typing import Final, Self, TypeVar
 from fencepost.models.requests import CalendarBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression, check_trigger, moment_ms
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES, Dates, Named, entry, exclusions
+from fencepost.runner.calendar.faults import Key
 from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, NamedDates, TriggerSpec
@@ -124,10 +125,8 @@ def span_of(body: ScheduleBody) -> tuple[int | None, int | None]:
     Raises:
         BadPolicy: one is no instant, or they are the wrong way round.
     """
-    start_ms, end_ms = (
-        None if text is None else _instant(text, body.timezone, (key,), key)
-        for key, text in (("start", body.start), ("end", body.end))
-    )
+    start_ms = None if body.start is None else _instant(body.start, body.timezone, ("start",), "start")
+    end_ms = None if body.end is None else _instant(body.end, body.timezone, ("end",), "end")
     if start_ms is not None and end_ms is not None and end_ms < start_ms:
         raise BadPolicy(("end",), f"end {body.end!r} is before start {body.start!r}; swap them, or leave one out")
     return start_ms, end_ms
@@ -183,13 +182,8 @@ def _instants(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, .
     return tuple(sorted(found))
 
 
-def _instant(text: str, timezone: str, keys: Keys, called: str) -> int:
-    try:
-        return moment_ms(text, timezone)
-    except BadExpression as fault:
-        where = ("timezone",) if fault.key == "timezone" else keys
-        words = str(fault)
-        raise BadPolicy(where, words if fault.key == "timezone" else called + words.removeprefix("at")) from fault
+def _instant(text: str, timezone: str, keys: Keys, key: Key) -> int:
+    return _meant(keys, partial(moment_ms, text, timezone, key))
 
 
 def _date(index: int, place: int, text: str) -> Dates:

@@ -52,7 +52,7 @@ def test_an_instant_is_utc_unless_it_says_otherwise(text: str, right: int) -> No
     ["", "soon", "2026-02-30", "1969-12-31T23:59:59Z", "9999-12-31T23:59:59Z", "0001-01-01T00:00:00+14:00", "\x1b"],
 )
 def test_no_instant(text: str) -> None:
-    with pytest.raises(Mistake, match="is not an instant") as caught:
+    with pytest.raises(Mistake, match="is not a valid timestamp") as caught:
         parse_time_ms(text, "--after")
     assert str(caught.value).isprintable()
 
@@ -66,7 +66,7 @@ def test_what_is_skipped_is_explained_and_otherwise_left_out() -> None:
             "2026-03-29T01:00:00Z",
             "gap",
             "dst_gap",
-            "the clock jumps from 2026-03-29 02:00 to 2026-03-29 03:00; what falls in between is skipped here",
+            "the clock jumps from 2026-03-29 02:00 to 2026-03-29 03:00; an occurrence in the gap is skipped here",
         ),
         ("2026-03-30T00:30:00Z", None, None, None),
         ("2026-03-31T00:30:00Z", "excluded", "excluded", "excluded from 2026-03-31 00:00 until 2026-04-01 00:00"),

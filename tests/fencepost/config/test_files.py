@@ -49,7 +49,7 @@ def test_principals_of_some_namespaces_and_pools(folder: Path) -> None:
 
 def test_timing_reaches_the_part_that_keeps_it(folder: Path) -> None:
     with (folder / "node1.toml").open("a") as file:
-        file.write("[timing]\nraft_min_s = 0.15\nheartbeat_s = 0.02\ncontact_s = 7\n")
+        file.write("[timing]\nraft_min_s = 0.15\nheartbeat_s = '20ms'\ncontact_s = 7\n")
     with (folder / "worker.toml").open("a") as file:
         file.write("[timing]\ndrain_s = 1\n")
     node = load_node(folder / "node1.toml")
@@ -76,7 +76,7 @@ def test_timing_reaches_the_part_that_keeps_it(folder: Path) -> None:
         (
             'role = "operator"',
             'role = "cluster"',
-            ':23: role = "cluster"; right would be: operator, recovery, viewer, worker',
+            ':23: role = "cluster"; expected one of: operator, recovery, viewer, worker',
         ),
         ('role = "operator"', 'role = "operator"\npools = ["a"]', ":24: principal operator: only a worker has pools"),
         ('name = "recovery"', 'name = "operator"', ":27: two principals are named operator"),
@@ -89,7 +89,7 @@ def test_timing_reaches_the_part_that_keeps_it(folder: Path) -> None:
         ),
         ("[listen]", "[timing]\ncontact_s = 0\n[listen]", ":6: timing.contact_s is a number of seconds"),
         ("[listen]", "[timing]\ncontact_s = nan\n[listen]", ":6: timing.contact_s is a number of seconds"),
-        ("[listen]", '[timing]\ncontact_s = "3s"\n[listen]', ':5: "timing": expected a number, got text'),
+        ("[listen]", '[timing]\ncontact_s = "3"\n[listen]', ':6: "contact_s" in [timing]: the unit is missing'),
         (
             "[listen]",
             "[timing]\nraft_min_s = 0.9\n[listen]",
@@ -114,7 +114,7 @@ def test_a_node_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, w
         ('["default"]', str(["a"] * 101), ":2: pools names 101; a worker serves at most 100"),
         ('["default"]', '["Default"]', ':2: "Default" is not a name'),
         ("slots = 8", "slots = 0", ":3: slots = 0; it is a number from 1 to 10000"),
-        ("slots = 8", 'slots = "8"', ':3: "slots": expected a whole number or a table, got text'),
+        ("slots = 8", 'slots = "8"', ':3: "slots": expected an integer or a table, got a string'),
         ("slots = 8", "slots = { comand = 8 }", ':3: unknown key "comand"; did you mean "command"?'),
         (
             "slots = 8",
@@ -122,7 +122,7 @@ def test_a_node_file_that_cannot_be_meant_so(folder: Path, old: str, new: str, w
             ":3: slots has no place for webhook and task and remote: add other = 8",
         ),
         ("slots = 8", "slots = { command = 0, other = 8 }", ":3: slots.command = 0; it is a number from 1 to 10000"),
-        ("slots = 8", 'slots = { command = "8" }', ':3: "command": expected a whole number, got text'),
+        ("slots = 8", 'slots = { command = "8" }', ':3: "command": expected an integer, got a string'),
         ("slots = 8", 'serves = ["task"]\nslots = { command = 8 }', ":4: slots.command is for nothing, since serves"),
         ("slots = 8", "slots = { other = 8, pool.gpu = 1 }", ":3: slots.pool.gpu is for nothing, since pools"),
         ("slots = 8", "slots = { other = 8, pool.default = 9 }", ":3: slots.pool.default = 9, and there are 8 places"),

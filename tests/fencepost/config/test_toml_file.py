@@ -141,12 +141,12 @@ def test_the_line_is_found_in_a_long_file(filler: str, keys: Keys) -> None:
     ("text", "words"),
     [
         ('titel = "x"', 'f.toml:1: unknown key "titel"; did you mean "title"?'),
-        ("\nzzz = 1", 'f.toml:2: unknown key "zzz"; right would be: schedule, title'),
-        ("title = 3", 'f.toml:1: "title": expected text, got a whole number'),
+        ("\nzzz = 1", 'f.toml:2: unknown key "zzz"; expected one of: schedule, title'),
+        ("title = 3", 'f.toml:1: "title": expected a string, got an integer'),
         ("[[schedule]]\n\nlimit = 2", 'f.toml:1: "name" is missing'),
         ('[[schedule]]\nname = "a"\noverlap = "skipp"', 'f.toml:3: overlap = "skipp"; did you mean "skip"?'),
-        ('[[schedule]]\nname = "a"\nlimit = 0', 'f.toml:3: "limit": expected a whole number >= 1'),
-        ('[[schedule]]\nname = "a"\nenv.X = 1', 'f.toml:3: "env": expected text, got a whole number'),
+        ('[[schedule]]\nname = "a"\nlimit = 0', 'f.toml:3: "limit": expected an integer >= 1'),
+        ('[[schedule]]\nname = "a"\nenv.X = 1', 'f.toml:3: "env": expected a string, got an integer'),
         (
             '[[schedule]]\nname = "a"\n[schedule.command]\ntimeot = ""',
             'f.toml:4: unknown key "timeot"; did you mean "timeout"?',
@@ -157,12 +157,12 @@ def test_the_line_is_found_in_a_long_file(filler: str, keys: Keys) -> None:
             'f.toml:4: unknown key "limit"; it belongs right below [[schedule]]',
         ),
         ('[[schedule]]\nname = "a"\ntitle = "x"', 'f.toml:3: unknown key "title"; it belongs at the top of the file'),
-        ('"\\u001b[2J" = 1', 'f.toml:1: unknown key "\ufffd[2J"; right would be: schedule, title'),
-        ("a = 'x", "f.toml: Expected"),
+        ('"\\u001b[2J" = 1', 'f.toml:1: unknown key "\ufffd[2J"; expected one of: schedule, title'),
+        ("a = 'x", "f.toml:1: Expected"),
         ("ok = 1\n= 3", "f.toml:2: Invalid statement"),
         ("a = 1\na = 2\n", "f.toml:2: Cannot overwrite a value"),
         ("a = " + "9" * 5_000, "f.toml: "),
-        ("a = " + "[" * 50_000, "f.toml: nested too deep"),
+        ("a = " + "[" * 50_000, "f.toml:1: nested deeper than 32"),
         ("a = 2026-02-30", "f.toml:1: Invalid date or datetime"),
     ],
 )
@@ -197,6 +197,6 @@ def test_other_lines_stand_in_the_place_of_some_and_nothing_else_changes() -> No
 @pytest.mark.parametrize("text", ["at = { z = 1 }", "at.z = 1"])
 def test_a_line_that_is_to_change_stands_alone(text: str) -> None:
     with pytest.raises(
-        Mistake, match=r"^f\.toml:1: this has to change; write `z = …` on a line of its own below \[at\]$"
+        Mistake, match=r"^f\.toml:1: cannot update this key; write `z = …` on a line of its own below \[at\]$"
     ):
         parsed(text).with_lines({("at", "z"): "z = 2"})

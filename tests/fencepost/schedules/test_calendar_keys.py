@@ -81,20 +81,20 @@ def test_the_whole_calendar_as_the_body_that_the_voter_reads(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("rest", "words"),
     [
-        ('at = ["2026-01-01T00:00Z", "2026-01-01T01:00+01:00"]', "5: schedule demo/close: at: at '2026-01-01T01:00+01:00' is the same"),
+        ('at = ["2026-01-01T00:00Z", "2026-01-01T01:00+01:00"]', "5: schedule demo/close: at '2026-01-01T01:00+01:00' is the same"),
         ("at = []", "5: schedule demo/close: at: 0 instants are out of range; 1 to 1000 is right"),
-        ("at = 5", '5: schedule demo/close: "at": expected text or a list'),
+        ("at = 5", '5: schedule demo/close: "at": expected a string or a list'),
         ('trigger = [{ cron = "* * * * *", every = "1s" }]', "5: schedule demo/close: trigger: write exactly one of cron, every and at"),
         ('[[schedule.trigger]]\nevery = "1s"\n[[schedule.trigger]]\ncron = "* *"', "8: schedule demo/close: trigger.cron: cron '* *' has 2 fields"),
         ('[[schedule.trigger]]\nevry = "1s"', '6: schedule demo/close: unknown key "evry"; did you mean "every"?'),
-        ('[[schedule.trigger]]\nevery = "1.5s"', '6: schedule demo/close: trigger.every: "1.5s": a length of time is'),
+        ('[[schedule.trigger]]\nevery = "1.5s"', "6: schedule demo/close: trigger.every: must be a multiple of 1s"),
         ('every = "1s"\n[[schedule.trigger]]\nevery = "1s"', "1: schedule demo/close: write exactly one of cron"),
         ('every = "1s"\nmax_runs = 0', "6: schedule demo/close: max_runs: 0 is out of range; 1 to 2147483647 is right"),
         (f'every = "1s"\nmax_runs = {"9" * 4_000}', "6: schedule demo/close: max_runs: a number of so many digits is out"),
-        ('every = "1s"\nstart = "noon"', "6: schedule demo/close: start: start 'noon' is not an instant; write"),
-        ('every = "1s"\nend = "2026-01-01T00:00Z"\nstart = "2026-01-02T00:00Z"', "6: schedule demo/close: end: end '2026-01-01T00:00Z' is before start"),
+        ('every = "1s"\nstart = "noon"', "6: schedule demo/close: start 'noon' is not a valid timestamp; write"),
+        ('every = "1s"\nend = "2026-01-01T00:00Z"\nstart = "2026-01-02T00:00Z"', "6: schedule demo/close: end '2026-01-01T00:00Z' is before start"),
         ('every = "1s"\ndst_gap = "nxt"', '6: schedule demo/close: dst_gap = "nxt"; did you mean "next"?'),
-        ('every = "1s"\nexclude = ["someday"]', "6: schedule demo/close: exclude: exclude 'someday' is not an exclusion"),
+        ('every = "1s"\nexclude = ["someday"]', "6: schedule demo/close: exclude 'someday' is not an exclusion"),
         ('every = "1s"\nexclude = ["calendar:dee"]\n[[calendar]]\nname = "de"\ndates = []', "6: schedule demo/close: exclude: there is no calendar 'dee'; did you mean 'de'?"),
         ('every = "1s"\ncatch_up = { window = "31d" }', "6: schedule demo/close: catch_up.window: 2678400 s is out of range; 1 s to 30 d is right"),
         ('every = "1s"\ncatch_up = { policy = "al" }', '6: schedule demo/close: policy = "al"; did you mean "all"?'),
@@ -106,12 +106,12 @@ def test_the_whole_calendar_as_the_body_that_the_voter_reads(tmp_path: Path) -> 
         ('every = "1s"\n[[calendar]]\nname = "de"', '6: calendar de: write dates = ["2026-12-25"], file ='),
         ('every = "1s"\n[[calendar]]\nname = "de"\ndates = []\n[[calendar]]\nname = "de"\ndates = []', "10: calendar de: it stands twice; remove or rename one"),
         ('every = "1s"\n[[calendar]]\nname = "de"\ndates = ["sat"]', "8: calendar de: dates: 'sat' is no date; a calendar holds 2026-12-25 and"),
-        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "../h.toml"', '8: calendar de: file: "../h.toml" is not a file beside this one; write its name'),
-        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "/dev/zero"', '8: calendar de: file: "/dev/zero" is not a file beside this one'),
+        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "../h.toml"', '8: calendar de: file: "../h.toml" must be a relative path'),
+        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "/dev/zero"', '8: calendar de: file: "/dev/zero" must be a relative path'),
         ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "a\\u0000b"', "8: calendar de: file: "),
-        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = ""', '8: calendar de: file: "" is not a file beside this one'),
+        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = ""', '8: calendar de: file: "" must be a relative path'),
         (f'every = "1s"\n[[calendar]]\nname = "de"\nfile = "{"x" * 5_000}"', "8: calendar de: file: "),
-        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "none.toml"', '8: calendar de: file: "none.toml" is not a file beside this one'),
+        ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "none.toml"', '8: calendar de: file: "none.toml" is not a file in'),
         ('every = "1s"\n[[calendar]]\nname = "de"\nfile = "broken.toml"', "8: calendar de: file: "),
     ],
 )  # fmt: skip
@@ -128,7 +128,7 @@ def test_an_error_says_file_line_schedule_key_and_what_is_right(tmp_path: Path, 
 def test_a_mistake_in_a_list_of_dates_names_that_file_and_its_line(tmp_path: Path) -> None:
     own = '[[calendar]]\nname = "de"\ndates = ["2026-01-01"]\nfile = "holidays.toml"\n'
     path = written(tmp_path, HEAD + 'every = "1s"\n' + own, holidays='# 2026\ndates = ["2026-01-01", "2026-02-30"]')
-    with pytest.raises(Mistake, match=r"holidays\.toml:2: calendar de: dates: '2026-02-30' names no date"):
+    with pytest.raises(Mistake, match=r"holidays\.toml:2: calendar de: dates: '2026-02-30' has an invalid date"):
         load_schedules(path)
     written(tmp_path, "", holidays='names = ["x"]')
     path.write_text(HEAD + 'every = "1s"\n' + own)
@@ -145,11 +145,11 @@ def test_a_list_of_dates_stays_in_its_folder_and_is_a_plain_file_of_bounded_size
     os.mkfifo(folder / "pipe.toml")
     (folder / "long.toml").write_text("dates = [] #" + "x" * (1 << 20))
     for name, words in (
-        ("link.toml", "leads out of the folder"),
+        ("link.toml", "links outside"),
         ("circle.toml", "circle.toml"),
-        ("pipe.toml", "is not a file beside this one"),
+        ("pipe.toml", "is not a file in|must be a relative path"),
         ("long.toml", "longer than 1048576 bytes"),
-        (".", "is not a file beside this one"),
+        (".", "is not a file in|must be a relative path"),
     ):
         path = written(folder, f'{HEAD}every = "1s"\n[[calendar]]\nname = "de"\nfile = "{name}"\n')
         with pytest.raises(Mistake, match=words):

@@ -41,15 +41,15 @@ def test_what_it_writes_is_a_list_that_a_calendar_takes(tmp_path: Path, capsys: 
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["DR", "--years", "2026"], '"DR" is no country that it knows; right would be an ISO 3166 code, such as DE'),
+        (["DR", "--years", "2026"], '"DR" is not a supported country; use an ISO 3166 code, such as DE'),
         (
             ["DE", "--part", "BX", "--years", "2026"],
-            '--part "BX" is no part of DE that it knows; right would be: BE, BY',
+            '--part "BX" is not a subdivision of DE; expected one of: BE, BY',
         ),
-        (["VA", "--part", "X", "--years", "2026"], "leave it out, it has none"),
-        (["DE", "--years", "soon"], '--years "soon" names no years; right would be 2026 or 2026..2028'),
+        (["VA", "--part", "X", "--years", "2026"], "omit --part"),
+        (["DE", "--years", "soon"], '--years "soon" is invalid; write 2026 or 2026..2028'),
         (["DE", "--years", "2027..2026"], '--years "2027..2026" is out of range'),
-        (["DE", "--years", "2026..2126"], "1 to 100 of 1970 to 9995"),
+        (["DE", "--years", "2026..2126"], "1 to 100 years between 1970 and 9995"),
         (["DE", "--years", "1969"], '--years "1969" is out of range'),
     ],
 )

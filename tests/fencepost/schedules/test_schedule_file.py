@@ -84,29 +84,29 @@ def test_pools_alone_are_enough(tmp_path: Path) -> None:
     ("old", "new", "words"),
     [
         ("timezone =", "timezon =", '9: schedule demo/ledger-close: unknown key "timezon"; did you mean "timezone"?'),
-        ('"Europe/Berlin"', '"Europe/Berln"', "9: schedule demo/ledger-close: timezone: timezone 'Europe/Berln' is not"),
-        ('"*/1 * * * *"', '"*/1 * * *"', "8: schedule demo/ledger-close: cron: cron '*/1 * * *' has 4 fields"),
-        ('"*/1 * * * *"', '"0 0 30 2 *"', "8: schedule demo/ledger-close: cron: "),
-        ('"*/1 * * * *"', "60", '8: schedule demo/ledger-close: "cron": expected text'),
+        ('"Europe/Berlin"', '"Europe/Berln"', "9: schedule demo/ledger-close: timezone 'Europe/Berln' is not"),
+        ('"*/1 * * * *"', '"*/1 * * *"', "8: schedule demo/ledger-close: cron '*/1 * * *' has 4 fields"),
+        ('"*/1 * * * *"', '"0 0 30 2 *"', "8: schedule demo/ledger-close: cron "),
+        ('"*/1 * * * *"', "60", '8: schedule demo/ledger-close: "cron": expected a string'),
         ('overlap = "skip"', 'overlap = "skp"', '10: schedule demo/ledger-close: overlap = "skp"; did you mean "skip"?'),
-        ('on_unknown = "hold"', 'on_unknown = "retry"', '12: schedule demo/ledger-close: on_unknown = "retry"; right would'),
-        ("{ attempts = 3", "{ attempts = 0", '13: schedule demo/ledger-close: "attempts": expected a whole number >= 1'),
+        ('on_unknown = "hold"', 'on_unknown = "retry"', '12: schedule demo/ledger-close: on_unknown = "retry"; expected one of'),
+        ("{ attempts = 3", "{ attempts = 0", '13: schedule demo/ledger-close: "attempts": expected an integer >= 1'),
         ("{ attempts = 3", "{ attempt = 3", '13: schedule demo/ledger-close: unknown key "attempt"; did you mean "att'),
         ('pool = "reports"', 'pool = "Reports"', '11: schedule demo/ledger-close: pool: "Reports" is not a name'),
         ('name = "ledger-close"', 'name = "ledger close"', '7: schedule demo/ledger close: name: "ledger close" is not'),
-        ('name = "ledger-close"', 'name = "heartbeat"', "23: schedule demo/heartbeat: it stands in the file twice"),
+        ('name = "ledger-close"', 'name = "heartbeat"', "23: schedule demo/heartbeat: defined twice"),
         ('name = "ledger-close"\n', "", '5: schedule demo: "name" is missing'),
         ('namespace = "demo"\nname = "ledger-close"\n', "", '5: schedule number 1: "namespace" is missing'),
         ('namespace = "demo"', 'namespace = "\\u001b[2J"', '6: schedule "\ufffd[2J/ledger-close": namespace: "\ufffd[2J" is'),
-        ('timeout = "30s"', "timeout = 30", '19: schedule demo/ledger-close: "timeout": expected text'),
-        ('timeout = "30s"', 'timeout = "30"', '19: schedule demo/ledger-close: command.timeout: "30": a length of time is'),
-        ('every = "2s"', 'every = "1500ms"', "24: schedule demo/heartbeat: every: every is in whole seconds"),
+        ('timeout = "30s"', "timeout = 30", "19: schedule demo/ledger-close: command.timeout: '30': the unit is missing"),
+        ('timeout = "30s"', 'timeout = "30"', "19: schedule demo/ledger-close: command.timeout: '30': the unit is missing"),
+        ('every = "2s"', 'every = "1500ms"', "24: schedule demo/heartbeat: every: must be a multiple of 1s"),
         ('every = "2s"', 'every = "2s"\ncron = "* * * * *"', "21: schedule demo/heartbeat: write exactly one of cron"),
         ('every = "2s"\n', "", "21: schedule demo/heartbeat: write exactly one of cron"),
-        ('every = "2s"', 'at = "tomorrow"', "24: schedule demo/heartbeat: at: at 'tomorrow' is not an instant; write 2026-12-01T"),
-        ('every = "2s"', 'at = "2026-03-29T02:30"\ntimezone = "Europe/Berlin"', "24: schedule demo/heartbeat: at: at '2026-03-29T02"),
+        ('every = "2s"', 'at = "tomorrow"', "24: schedule demo/heartbeat: at 'tomorrow' is not a valid timestamp; write 2026-12-01T"),
+        ('every = "2s"', 'at = "2026-03-29T02:30"\ntimezone = "Europe/Berlin"', "24: schedule demo/heartbeat: at '2026-03-29T02"),
         ('every = "2s"', 'every = "2s"\nat = "2026-12-01T10:00:00Z"', "21: schedule demo/heartbeat: write exactly one of cron"),
-        ('every = "2s"', "at = 2026-12-01T10:00:00Z", '24: schedule demo/heartbeat: "at": expected text'),
+        ('every = "2s"', "at = 2026-12-01", "24: schedule demo/heartbeat: at '2026-12-01' has no time of day"),
         ('argv = ["true"]', "argv = []", '25: schedule demo/heartbeat: "argv": expected a list of length >= 1'),
         ('argv = ["true"]', 'argv = ["true", "a\\u0000"]', "25: schedule demo/heartbeat: command.argv: an argument holds a NUL"),
         ('argv = ["true"]', 'argv = [""]', "25: schedule demo/heartbeat: command.argv: "),
@@ -121,29 +121,29 @@ def test_pools_alone_are_enough(tmp_path: Path) -> None:
         ("factor = 1.5", "factor = 1.0005", "13: schedule demo/ledger-close: retry.factor: 1.0005 has more than three"),
         ("factor = 1.5", 'factor = "2"', '13: schedule demo/ledger-close: "factor": expected '),
         ('backoff = "2s"', 'backoff = "2m"', "13: schedule demo/ledger-close: retry.backoff: the first pause is longer"),
-        ('every = "2s"', 'every = "0s"', '24: schedule demo/heartbeat: every: "0s": a length of time is more than nothing'),
-        ('backoff = "2s"', "backoff = 2", '13: schedule demo/ledger-close: "backoff": expected text'),
+        ('every = "2s"', 'every = "0s"', "24: schedule demo/heartbeat: every: '0s': the duration must be positive"),
+        ('backoff = "2s"', "backoff = 2", "13: schedule demo/ledger-close: retry.backoff: '2': the unit is missing"),
         ('max = "1m"', 'max = "8d"', "13: schedule demo/ledger-close: retry.max: it is longer than 7 days"),
         ("[75, -9]", "[0]", "13: schedule demo/ledger-close: retry.on_exit_codes: 0 is no exit code of a failure"),
         ("[75, -9]", "[256]", "13: schedule demo/ledger-close: retry.on_exit_codes: 256 is no exit code"),
         ("[75, -9]", "[]", '13: schedule demo/ledger-close: "on_exit_codes": expected a list of length >= 1'),
-        ('"7d"', '"1500ms"', "14: schedule demo/ledger-close: retention: retention is in whole seconds"),
-        ('"7d"', '"3651d"', '14: schedule demo/ledger-close: retention: "3651d": a length of time is'),
-        ('"7d"', '"forever"', '14: schedule demo/ledger-close: retention: "forever": a length of time is'),
+        ('"7d"', '"1500ms"', "14: schedule demo/ledger-close: retention: must be a multiple of 1s"),
+        ('"7d"', '"3651d"', "14: schedule demo/ledger-close: retention: '3651d': the duration must be"),
+        ('"7d"', '"forever"', "14: schedule demo/ledger-close: retention: 'forever': expected a duration"),
         ("keep = 500", "keep = 0", "26: schedule demo/heartbeat: keep: 0 is out of range; 1 to 2147483647 is right"),
         ("keep = 500", 'keep = "500"', '26: schedule demo/heartbeat: "keep": expected '),
-        ("limit = 4", "limit = -1", '3: pool reports: "limit": expected a whole number >= 0'),
-        ("limit = 4", "limit = 2147483648", "3: pool reports: limit: 2147483648 is too large; 2147483647 is the most"),
-        ('every = "2s"', "every_s = 2", '24: schedule demo/heartbeat: unknown key "every_s"; did you mean "every"?'),
-        ('timeout = "30s"', "timeout_ms = 30", '19: schedule demo/ledger-close: unknown key "timeout_ms"; did you mean'),
+        ("limit = 4", "limit = -1", '3: pool reports: "limit": expected an integer >= 0'),
+        ("limit = 4", "limit = 2147483648", "3: pool reports: limit: 2147483648 is too large; the maximum is 2147483647"),
+        ('every = "2s"', "every_s = 2", '24: schedule demo/heartbeat: every_s: unknown key; did you mean "every"?'),
+        ('timeout = "30s"', "timeout_ms = 30", "19: schedule demo/ledger-close: command.timeout_ms: unknown key; did you mean"),
         ("env = {", 'envs = { timeout = "x",', '17: schedule demo/ledger-close: unknown key "envs"; did you mean "env"?'),
         ('name = "reports"', 'name = "Reports"', '2: pool "Reports": name: "Reports" is not a name'),
-        ("[[pool]]", '[[pool]]\nname = "reports"\nlimit = 1\n[[pool]]', "5: pool reports: it stands in the file twice"),
+        ("[[pool]]", '[[pool]]\nname = "reports"\nlimit = 1\n[[pool]]', "5: pool reports: defined twice"),
         ("[[pool]]", "[[pools]]", '1: unknown key "pools"; did you mean "pool"?'),
         ('timeout = "30s"', 'timezone = "UTC"', '19: schedule demo/ledger-close: unknown key "timezone"; it belongs right below [[schedule]]'),
         ("TOKEN = { secret", "TOKEN = { secrt", '17: schedule demo/ledger-close: unknown key "secrt"; did you mean "secret"?'),
-        ('["true"]', '"true"', '25: schedule demo/heartbeat: command.argv: write ["sh", "-c", "…"], or a list of the program'),
-        ('overlap = "skip"', 'exclude = "sat"', '10: schedule demo/ledger-close: "exclude": expected a list, got text; write ["…"]'),
+        ('["true"]', '"true"', "25: schedule demo/heartbeat: command.argv: write command.shell"),
+        ('overlap = "skip"', 'exclude = "sat"', '10: schedule demo/ledger-close: "exclude": expected a list, got a string; write ["…"]'),
         ("command = {", "command = 3 #", '25: schedule demo/heartbeat: "command": expected a table'),
         ("[[pool]]", "[pool]", '1: "pool": expected a list, got a table; write [[pool]]'),
         ("limit = 4", "limit = ", "3: Invalid value"),
@@ -194,7 +194,7 @@ def test_every_error_about_a_key_ends_in_what_is_right(tmp_path: Path, kind: str
         "call call.args catch_up command command.env command.env.X headers headers.X remote retry trigger url webhook"
     )
     for table in (*tables.split(), "command.headers", "retry.command.env", "zzz"):
-        for key in ("zzz = 1", "zzz = { zzz = 1 }", "name = { name = 1 }"):
+        for key in ("zzz = []", "zzz = { zzz = 1 }", "name = { name = 1 }"):
             text = ENTRIES[kind].replace("command.argv = ['c']\n", "") + f"[{kind}.{table}]\n{key}\n"
             with pytest.raises(Mistake) as caught:
                 load_schedules(written(tmp_path, text))
@@ -203,7 +203,7 @@ def test_every_error_about_a_key_ends_in_what_is_right(tmp_path: Path, kind: str
 
 
 def test_a_file_that_names_nothing_is_a_mistake(tmp_path: Path) -> None:
-    with pytest.raises(Mistake, match="names nothing"):
+    with pytest.raises(Mistake, match="no definitions"):
         load_schedules(written(tmp_path, "# later\n"))
 
 

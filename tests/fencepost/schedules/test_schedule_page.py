@@ -86,8 +86,11 @@ def test_there_are_examples() -> None:
 @pytest.mark.parametrize("heading", FORMS)
 def test_every_key_has_its_row_and_no_other(heading: str) -> None:
     fields = msgspec.structs.fields(FORMS[heading])
-    assert rows(heading).keys() == {IN_A_FILE.get(field.encode_name, field.encode_name) for field in fields}
-    required = {field.encode_name for field in fields if field.required}
+    alternatives = {"argv", "shell"} if FORMS[heading] is CommandTarget else set()
+    assert (
+        rows(heading).keys() == {IN_A_FILE.get(field.encode_name, field.encode_name) for field in fields} | alternatives
+    )
+    required = {field.encode_name for field in fields if field.required} - alternatives
     assert {key for key, (default, _) in rows(heading).items() if default == "required"} == required
 
 
@@ -142,6 +145,7 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
         gone = {key, "every"} if key in {"cron", "at", "trigger", "after"} else {key}
         gone |= {"command"} if key in {"webhook", "call", "remote", "deadline"} else set()
         gone |= {"endpoint"} if heading == "## `[[notify]]`" and key == "command" else set()
+        gone |= {"argv"} if key == "shell" else set()
         without = {name: value for name, value in keys.items() if name not in gone}
         if default.startswith("`"):
             assert loaded(without) == loaded({**without, key: default.strip("`")})

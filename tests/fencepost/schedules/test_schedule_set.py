@@ -39,7 +39,7 @@ def test_two_files_cannot_claim_the_same_thing(tmp_path: Path, first: str, secon
     paths = files(tmp_path, first, second)
     with pytest.raises(Mistake) as caught:
         load_set(paths)
-    assert caught.value.lines == (f"{paths[1]}: {name} stands in {paths[0]} too; remove or rename one",)
+    assert caught.value.lines == (f"{paths[1]}: {name} is also defined in {paths[0]}; remove or rename one",)
 
 
 def test_all_that_is_wrong_in_any_file_is_said_at_once(tmp_path: Path) -> None:
@@ -77,4 +77,4 @@ def test_a_wrong_key_hides_neither_a_wrong_zone_nor_a_name_that_stands_twice(
         load_set(files(tmp_path, text))
     _, zone, twice = caught.value.lines
     assert "Mars" in zone
-    assert "ops/b: it stands in the file twice" in twice
+    assert "ops/b: defined twice" in twice

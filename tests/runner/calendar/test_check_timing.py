@@ -23,17 +23,17 @@ HUNDREDS = tuple(NOON + HOUR * place for place in range(1, 502))
 @pytest.mark.parametrize(
     ("trigger", "key", "words"),
     [
-        (At(()), "at", "at names 0 instants; write 1 to 1000"),
-        (At(tuple(range(1_001))), "at", "at names 1001 instants; write 1 to 1000"),
-        (At((NOON + 2, NOON + 1)), "at", f"at {NOON + 1} ms comes after {NOON + 2} ms; write instants in order"),
-        (At((NOON, NOON)), "at", "each once"),
-        (At((-1,)), "at", "at -1 ms lies outside the years 1970 to 9995"),
+        (At(()), "at", "at has 0 timestamps; write 1 to 1000"),
+        (At(tuple(range(1_001))), "at", "at has 1001 timestamps; write 1 to 1000"),
+        (At((NOON + 2, NOON + 1)), "at", f"at {NOON + 1} ms follows {NOON + 2} ms"),
+        (At((NOON, NOON)), "at", "strictly ascending"),
+        (At((-1,)), "at", "at -1 ms is outside the years 1970 to 9995"),
         (AnyOf((DAILY,)), "triggers", "triggers has 1 parts; write 2 to 16"),
         (AnyOf((DAILY,) * 17), "triggers", "triggers has 17 parts; write 2 to 16"),
-        (AnyOf((At(HUNDREDS), At(HUNDREDS))), "at", "at names 1002 instants in 2 triggers; at most 1000"),
-        (AnyOf((DAILY, Cron("0 0 31 4 *"))), "cron", "never comes"),
+        (AnyOf((At(HUNDREDS), At(HUNDREDS))), "at", "at has 1002 timestamps in 2 triggers; the maximum is 1000"),
+        (AnyOf((DAILY, Cron("0 0 31 4 *"))), "cron", "never matches"),
         (AnyOf((DAILY, Every(0))), "every", "every 0 s is out of range; write 1 s to 3650 days"),
-        (AnyOf((DAILY, At((10**18,)))), "at", "lies outside the years"),
+        (AnyOf((DAILY, At((10**18,)))), "at", "is outside the years"),
     ],
 )
 def test_what_cannot_be_meant_is_refused_with_what_would_be_right(trigger: TriggerSpec, key: str, words: str) -> None:
@@ -50,9 +50,9 @@ def test_what_cannot_be_meant_is_refused_with_what_would_be_right(trigger: Trigg
             "end",
             "end 2026-01-10T12:00:00.001+00:00 is before start 2026-01-10T12:00:00.002+00:00",
         ),
-        ((10**18, None), "start", "start 1000000000000000000 ms lies outside the years 1970 to 9995"),
-        ((None, -5), "end", "end -5 ms lies outside the years 1970 to 9995"),
-        ((None, NOON), "end", "nothing is planned within end 2026-01-10T12:00:00+00:00; move end"),
+        ((10**18, None), "start", "start 1000000000000000000 ms is outside the years 1970 to 9995"),
+        ((None, -5), "end", "end -5 ms is outside the years 1970 to 9995"),
+        ((None, NOON), "end", "no future occurrence is within end 2026-01-10T12:00:00+00:00; move end"),
         ((NOON, NOON + 20 * HOUR), "end", "within start 2026-01-10T12:00:00+00:00 and end 2026-01-11T08:00:00+00:00"),
     ],
 )

@@ -1,3 +1,5 @@
+from datetime import timedelta
+
 import pytest
 
 from fencepost.runner.calendar.duration import LONGEST_MS, BadDuration, parse_duration_ms
@@ -17,16 +19,16 @@ def test_a_number_and_a_unit(text: str, right: int) -> None:
         "",
         "30",
         "s",
-        "30 s",
-        " 30s",
-        "30s\n",
+        "P",
+        "P1DT",
+        "1h30",
+        "1,5h",
+        "30s1m",
+        "1h1h",
+        "01:30",
         "-1s",
         "+1s",
-        "1.5s",
         "1e3s",
-        "30S",
-        "30sec",
-        "1m30s",
         "٣s",
         "9" * 40 + "s",
     ],
@@ -44,3 +46,34 @@ def test_nothing_and_more_than_ten_years_are_refused(text: str) -> None:
 
 def test_nothing_is_a_length_where_it_may_be() -> None:
     assert parse_duration_ms("0s", min_ms=0) == 0
+
+
+@pytest.mark.parametrize(
+    ("spellings", "expected"),
+    [
+        (
+            ["1h30m", "1h 30m", "1H30M", "90 min", "1.5h", " 90 Minutes ", "1 hour and 30 minutes", "PT1H30M"],
+            timedelta(minutes=90),
+        ),
+        (["1 day", "P1D", "24hrs"], timedelta(days=1)),
+        (["PT15M", "pt900s"], timedelta(minutes=15)),
+        (["2 weeks", "P2W", "1w, 7d"], timedelta(weeks=2)),
+        (["1.001s", "1s1ms", "PT1.001S"], timedelta(milliseconds=1001)),
+    ],
+)
+def test_equivalent_spellings(spellings, expected):
+    assert {timedelta(milliseconds=parse_duration_ms(each)) for each in spellings} == {expected}
+
+
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("1M", "minutes or months"),
+        ("P1M", "vary in length"),
+        ("1 year", "vary in length"),
+        ("0.5ms", "multiple of 1ms"),
+    ],
+)
+def test_ambiguous_or_inexact_durations_are_rejected(text, cause):
+    with pytest.raises(BadDuration, match=cause):
+        parse_duration_ms(text)

@@ -75,18 +75,18 @@ def test_what_may_be_written(text: str, expected: object) -> None:
     ("text", "words"),
     [
         ("", "is not an exclusion; write 2026-12-25"),
-        ("christmas", "is not an exclusion; day of week: 'christmas' is not a value"),
-        ("sat,,sun", "an empty item"),
+        ("christmas", "is not an exclusion; day of week: 'christmas' is invalid"),
+        ("sat,,sun", "empty item"),
         ("mon-fir", "did you mean fri?"),
         ("2026-1-1", "is not an exclusion; write 2026-12-25"),
-        ("2026-02-30", "there is no 2026-02-30"),
-        ("2026-03-02..2026-03-01", "runs backwards; write 2026-03-01..2026-03-02"),
-        ("1969-12-31", "lies outside the years 1970 to 9995"),
-        ("9996-01-01", "lies outside the years 1970 to 9995"),
+        ("2026-02-30", "invalid date: 2026-02-30"),
+        ("2026-03-02..2026-03-01", "ends before it starts"),
+        ("1969-12-31", "is outside the years 1970 to 9995"),
+        ("9996-01-01", "is outside the years 1970 to 9995"),
         ("sat 10:00-10:00", "is an empty window"),
         ("sat 24:00-01:00", "is an empty window"),
-        ("sat 08:60-10:00", "names no time of day: 08:60"),
-        ("sat 08:00-24:01", "names no time of day: 24:01"),
+        ("sat 08:60-10:00", "invalid time of day: 08:60"),
+        ("sat 08:00-24:01", "invalid time of day: 24:01"),
         ("sat 8:00-10:00", "is not an exclusion"),
         ("x" * 10_000, "…"),
     ],
@@ -103,8 +103,8 @@ def test_what_may_not_be_written_is_refused_with_what_is_right(text: str, words:
     ("texts", "words"),
     [
         (("calendar:holidys",), "did you mean holidays?"),
-        (("mon-fri", "sat,sun"), "every hour of the week"),
-        (("sun-sat 12:00-11:59", "mon-sun 11:00-12:30"), "every hour of the week"),
+        (("mon-fri", "sat,sun"), "the whole week"),
+        (("sun-sat 12:00-11:59", "mon-sun 11:00-12:30"), "the whole week"),
         (("2026-01-01",) * (MAX_ENTRIES + 1), "more than 1000 entries"),
     ],
 )
@@ -261,7 +261,7 @@ def test_a_jump_to_the_end_of_a_range_passes_no_run(cron: str, name: str, text: 
     ],
 )
 def test_a_schedule_that_would_never_run_is_refused(when: Timing, key: str) -> None:
-    with pytest.raises(BadExpression, match=r"nothing would run|never comes") as caught:
+    with pytest.raises(BadExpression, match=r"nothing would run|never matches") as caught:
         check_timing(when, NOON)
     assert caught.value.key == key
 

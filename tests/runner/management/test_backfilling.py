@@ -75,7 +75,7 @@ async def test_what_the_calendar_leaves_out_is_listed_and_gets_no_run() -> None:
         ({"from": "2025-12-31T20:00:00Z", "to": "2026-01-01T02:00:00Z"}, 422, "2026-01-01T01:00:00Z is not planned yet: end at or before 2026-01-01T00:00:00Z"),
         ({"from": "2025-01-01T00:00:00Z", "to": "2025-12-31T00:00:00Z"}, 422, "at most 1000 instants, and there are more; split it: first to 2025-02-11T15:59:59.999000Z, then from 2025-02-11T16:00:00Z"),
         ({"from": "2025-12-31T23:00:00Z", "to": "2025-12-31T22:00:00Z"}, 400, "to '2025-12-31T22:00:00Z' is before from"),
-        ({"from": "yesterday", "to": "2025-12-31T22:00:00Z"}, 400, "from 'yesterday' is not an instant"),
+        ({"from": "yesterday", "to": "2025-12-31T22:00:00Z"}, 400, "from 'yesterday' is not a valid timestamp"),
         ({"name": "tock"}, 404, "there is no such schedule"),
     ],
 )  # fmt: skip

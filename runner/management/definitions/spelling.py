@@ -1,0 +1,177 @@
+"""Normalizes the spellings that schedule files and `POST /v1/apply` accept into the canonical request types.
+
+Only the canonical form is replicated, so respelling a definition changes neither its revision nor its digest.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import date, time
+from functools import cache, reduce
+from operator import getitem
+from typing import Any, Final
+
+import msgspec
+from msgspec import Struct, inspect
+
+from fencepost.models.common import MAX_SCHEDULES
+from fencepost.models.requests import ApplyBody
+from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
+from fencepost.runner.calendar.faults import abbreviate
+from fencepost.runner.calendar.trigger import MAX_TRIGGERS
+from fencepost.runner.calendar.zones import canonical_name
+from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.worker.protocol.targets import CommandTarget
+
+DURATION_KEYS: Final = {
+    "backoff_ms": "backoff",
+    "cpu_s": "cpu",
+    "deadline_s": "deadline",
+    "every_s": "every",
+    "expect_s": "expect",
+    "jitter_ms": "jitter",
+    "max_ms": "max",
+    "retention_s": "retention",
+    "timeout_ms": "timeout",
+    "window_s": "window",
+}
+"""Each numeric field, and the key that sets it from a duration string."""
+FILE_KEYS: Final = {**DURATION_KEYS, "triggers": "trigger"}
+"""The schedule file key of each field whose name differs there."""
+STRING_MAPS: Final = frozenset({"env", "headers"})
+SHELL: Final = ("sh", "-c")
+
+_FIELD_NAMES: Final = {key: field for field, key in FILE_KEYS.items()}
+_DATE_FIELDS: Final = frozenset({"at", "start", "end", "exclude", "dates"})
+_MAY_BE_ZERO: Final = frozenset({"backoff_ms", "jitter_ms", "max_ms"})
+_COMMAND_HINT: Final = 'write command.shell = "…" for a shell command line, or command.argv = ["program", "argument"]'
+
+Keys = tuple[str | int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class Normalizer:
+    """Rewrites parsed TOML or JSON. Values that it does not recognize are left for type validation to report.
+
+    Attributes:
+        literal: returns the source text of the scalar at a path, so that `VERSION = 3.10` does not become "3.1".
+        file_keys_only: reject field names such as `every_s`, which schedule files do not use.
+    """
+
+    literal: Callable[[Keys], str]
+    file_keys_only: bool = False
+
+    def normalize(self, value: object, struct: type[Struct], keys: Keys = ()) -> object:
+        """Return a copy of `value`, found at path `keys`, that is ready for conversion to `struct`.
+
+        Raises:
+            BadPolicy: a value is invalid or ambiguous. Its path uses the keys as they were written.
+        """
+        if struct is CommandTarget:
+            value = _expand_shell(value, keys)
+        if not isinstance(value, dict):
+            return value
+        fields, result = _nested_structs(struct), dict[str, object]()
+        for key, member in value.items():
+            name, path = _FIELD_NAMES.get(key, key), (*keys, key)
+            if name not in fields:
+                result[key] = member
+            elif self.file_keys_only and key in FILE_KEYS:
+                raise BadPolicy(path, f'unknown key; did you mean "{FILE_KEYS[key]}"?')
+            elif name in result:
+                raise BadPolicy(path, f"specify either {name} or {FILE_KEYS[name]}, not both")
+            elif name != key and name in DURATION_KEYS:
+                result[name] = _duration(member, name, path)
+            else:
+                result[name] = self._field(member, name, fields[name], path)
+        return result
+
+    def _field(self, value: object, name: str, struct: type[Struct] | None, keys: Keys) -> object:
+        if struct is not None:
+            if not isinstance(value, list) or struct is CommandTarget:
+                return self.normalize(value, struct, keys)
+            if len(value) > (limit := MAX_TRIGGERS if name == "triggers" else MAX_SCHEDULES):
+                raise BadPolicy(keys, f"too many entries ({len(value)}); the maximum is {limit}")
+            return [self.normalize(each, struct, (*keys, i)) for i, each in enumerate(value)]
+        if name in STRING_MAPS and isinstance(value, dict):
+            return {key: self._string(each, (*keys, key)) for key, each in value.items()}
+        if name == "timezone" and isinstance(value, str):
+            return canonical_name(value)
+        return _dates_as_strings(value) if name in _DATE_FIELDS else value
+
+    def _string(self, value: object, keys: Keys) -> object:
+        if value is None or isinstance(value, list):
+            raise BadPolicy(keys, 'expected a string, a number or { secret = "NAME" }')
+        return value if isinstance(value, str | dict) else self.literal(keys)
+
+
+def _dates_as_strings(value: object) -> object:
+    """Convert a native TOML date or time, or those in a list, to ISO 8601 strings."""
+    if isinstance(value, list):
+        return [each.isoformat() if isinstance(each, date | time) else each for each in value]
+    return value.isoformat() if isinstance(value, date | time) else value
+
+
+def decode_apply(raw: bytes) -> ApplyBody:
+    """Decode a JSON apply request in any accepted spelling; raises the same errors as `msgspec.json.decode`."""
+    try:
+        return msgspec.json.decode(raw, type=ApplyBody)
+    except msgspec.ValidationError:
+        verbatim = msgspec.json.Decoder(float_hook=str).decode(raw)
+
+    def literal(keys: Keys) -> str:
+        value: Any = reduce(getitem, keys, verbatim)
+        return value if isinstance(value, str) else str(value).lower()
+
+    try:
+        return msgspec.convert(Normalizer(literal).normalize(msgspec.json.decode(raw), ApplyBody), ApplyBody)
+    except BadPolicy as error:
+        path = "".join(f"[{key}]" if isinstance(key, int) else f".{key[:100]}" for key in error.keys)
+        raise msgspec.ValidationError(f"{error} - at `${path}`") from error
+
+
+def _expand_shell(command: object, keys: Keys) -> object:
+    match command:
+        case str() | list():
+            raise BadPolicy(keys, _COMMAND_HINT)
+        case {"shell": _, "argv": _}:
+            raise BadPolicy((*keys, "shell"), "specify either shell or argv, not both")
+        case {"shell": str(line), **rest} if line.strip() and "\0" not in line:
+            return {"argv": [*SHELL, line], **rest}
+        case {"shell": _}:
+            raise BadPolicy((*keys, "shell"), 'expected a command line without NUL bytes, such as "a | b"')
+        case {"argv": str()}:
+            raise BadPolicy((*keys, "argv"), _COMMAND_HINT)
+        case _:
+            return command
+
+
+def _duration(value: object, field: str, keys: Keys) -> int:
+    """Parse a duration into the unit that the field's name ends with."""
+    if not isinstance(value, str) and not (isinstance(value, int | float) and abs(value) < 10**15):
+        raise BadPolicy(keys, 'expected a duration such as "30s" or "1h30m"')
+    try:
+        duration_ms = parse_duration_ms(str(value), min_ms=0 if field in _MAY_BE_ZERO else 1)
+    except BadDuration as error:
+        raise BadPolicy(keys, f"{abbreviate(str(value))}: {error}") from error
+    count, remainder = divmod(duration_ms, MS_PER[field.rpartition("_")[2]])
+    if remainder:
+        raise BadPolicy(keys, "must be a multiple of 1s")
+    return count
+
+
+@cache
+def _nested_structs(struct: type[Struct]) -> dict[str, type[Struct] | None]:
+    """Map each field to the struct that it holds, alone or in a list."""
+    return {each.encode_name: _struct_in(inspect.type_info(each.type)) for each in msgspec.structs.fields(struct)}
+
+
+def _struct_in(info: inspect.Type) -> type[Struct] | None:
+    match info:
+        case inspect.StructType(cls=struct):
+            return struct
+        case inspect.VarTupleType(item_type=item):
+            return _struct_in(item)
+        case inspect.UnionType(types=types):
+            return next(filter(None, map(_struct_in, types)), None)
+        case _:
+            return None
