@@ -235,35 +235,38 @@ def _calendar(arguments: Namespace) -> Exit:
 
 
 def _import(arguments: Namespace) -> Exit:
-    """Write what another program runs; how much of it has to be looked at stands on standard error."""
+    """Print another scheduler's jobs as a schedule file, and the job counts on standard error."""
     from fencepost.schedules.importing import files, formats, host  # noqa: PLC0415 - no other command waits for them
     from fencepost.schedules.importing.job import Defaults  # noqa: PLC0415 - the same
 
     namespace = arguments.namespace and schedule_name(f"{arguments.namespace}/x", "namespace").namespace
-    names_users = arguments.system or files.names_users(arguments.file)
-    zone, pool, shadow = host.timezone(os.environ), arguments.pool, arguments.shadow
-    defaults = Defaults(namespace, arguments.tz, names_users, zone, shadow, pool, host.is_user)
-    text = files.read(arguments.file, has_users=names_users)
+    system = False if arguments.user else arguments.system or files.is_system_crontab(arguments.file) or None
+    defaults = Defaults(
+        namespace=namespace,
+        timezone=arguments.tz,
+        system=system,
+        host_timezone=host.timezone(os.environ),
+        shadow=arguments.shadow,
+        pool=arguments.pool,
+        is_user=cache(host.is_user),
+        is_program=cache(host.is_program),
+        instances=tuple(arguments.instance or ()),
+    )
+    source = files.read_source(arguments.file, system=bool(system), encoding=arguments.encoding)
     try:
-        written = formats.schedule_files(text, arguments.format, defaults, time.time_ns() // 1_000_000)
+        written = formats.schedule_files(source, arguments.format, defaults, time.time_ns() // 1_000_000)
     except Mistake as fault:
         raise Mistake(f"{arguments.file}: {fault}") from fault
     if arguments.into is not None:
         files.write_into(arguments.into, written.files)
     elif len(written.files) > 1:
-        most = f"its {written.schedules} schedules are more than `fencepost apply` takes at once"
-        raise Mistake(f"{arguments.file}: {most}; --into DIR writes {len(written.files)} files into a new folder")
+        most = f"{written.active} schedules exceed the limits of one `fencepost apply`"
+        raise Mistake(f"{arguments.file}: {most}; --into DIR writes {len(written.files)} files to a new directory")
     else:
         if isinstance(sys.stdout, io.TextIOWrapper):
-            sys.stdout.reconfigure(
-                encoding="utf-8", errors="backslashreplace"
-            )  # as TOML is, whatever the terminal takes
+            sys.stdout.reconfigure(encoding="utf-8", errors="backslashreplace")  # TOML is UTF-8 in any locale
         _say(written.files[0])
-    if written.comments:
-        jobs = written.schedules + written.comments
-        _warn(
-            f"{written.schedules} of {jobs} jobs became schedules; the others stand in the file as comments that say why"
-        )
+    _warn(written.summary)
     return Exit.DONE
 
 

@@ -171,7 +171,7 @@ def _add_import(commands: Commands) -> None:
         type=Path,
         help=f"{sources}; a .timer file, a directory of timers, or /etc/cron.d; - for standard input",
     )
-    formats = ["crontab", "systemd", "kubernetes", "dkron"]
+    formats = ["crontab", "supercronic", "anacrontab", "systemd", "kubernetes", "dkron"]
     other.add_argument("--format", choices=formats, help="input format (default: detected from the content)")
     other.add_argument(
         "--namespace",
@@ -190,7 +190,11 @@ def _add_import(commands: Commands) -> None:
         default="default",
         help="worker pool that runs the schedules (default: default)",
     )
-    other.add_argument("--system", action="store_true", help="read a system crontab, which has a user column")
+    scope = other.add_mutually_exclusive_group()
+    scope.add_argument("--system", action="store_true", help="read a crontab with a user column, or system units")
+    scope.add_argument("--user", action="store_true", help="read a crontab without a user column, or user units")
+    other.add_argument("--instance", metavar="NAME", action="append", help="instance of a template timer; repeatable")
+    other.add_argument("--encoding", metavar="NAME", help="encoding of the input, such as latin-1 (default: UTF-8)")
     other.add_argument(
         "--shadow", action="store_true", help="set shadow = true: record occurrences without launching them"
     )

@@ -1,16 +1,18 @@
-"""What `fencepost import` makes of a text, as `fencepost apply` reads it, and when that runs."""
+"""Runs the importer, loads its output as `fencepost apply` does, and lists occurrences."""
 
+import tomllib
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from itertools import islice
 from pathlib import Path
 
+from fencepost.errors import Mistake
 from fencepost.models.requests import ScheduleBody
 from fencepost.runner.calendar import occurrences, timing_of
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.importing.formats import Format, schedule_files
-from fencepost.schedules.importing.job import Defaults
+from fencepost.schedules.importing.job import Defaults, Source
 from fencepost.schedules.schedule_file import load_schedules
 
 NOW = "2026-10-28 23:30:00"
@@ -24,14 +26,33 @@ class Imported:
     def comments(self) -> str:
         return "\n".join(line for line in self.text.splitlines() if line.startswith("#"))
 
+    def job_comments(self) -> str:
+        """Return the comments after the file's header."""
+        return Imported(self.text.partition("\n\n")[2], {}).comments()
+
+    def only(self) -> ScheduleBody:
+        assert len(self.schedules) == 1, self.job_comments()
+        return next(iter(self.schedules.values()))
+
+    def draft(self) -> dict:
+        """Return the only job, which must be commented out, as it parses once uncommented."""
+        assert not self.schedules
+        lines = self.text.partition("then uncomment:\n")[2].splitlines()
+        (schedule,) = tomllib.loads("\n".join(line.removeprefix("# ") for line in lines))["schedule"]
+        return schedule
+
 
 def imported(
-    folder: Path, text: str, *, form: Format | None = None, defaults: Defaults | None = None, now: str = NOW
+    folder: Path, text: str | Source, *, form: Format | None = None, defaults: Defaults | None = None, now: str = NOW
 ) -> Imported:
-    (written,) = schedule_files(text, form, defaults or Defaults(), at_ms(now)).files
+    source = Source({"": text}) if isinstance(text, str) else text
+    (written,) = schedule_files(source, form, defaults or Defaults(), at_ms(now)).files
     path = folder / "schedules.toml"
     path.write_text(written)
-    found = load_schedules(path).schedules if "\n[[schedule]]" in written else ()
+    try:
+        found = load_schedules(path).schedules if "\n[[schedule]]" in written else ()
+    except Mistake as error:
+        raise AssertionError(f"apply rejects the imported file: {error}") from error
     return Imported(written, {each.name: each for each in found})
 
 
@@ -40,7 +61,7 @@ def at_ms(text: str) -> int:
 
 
 def runs(schedule: ScheduleBody, after: str = NOW, count: int = 3) -> list[str]:
-    """Return its next instants that run, UTC."""
+    """Return the next occurrences that run, in UTC."""
     when = timing_of(spec_of(schedule, Calendars(), ""), at_ms(after))
     found = (each.at_ms for each in occurrences(when, at_ms(after)) if each.skipped is None)
     return [f"{datetime.fromtimestamp(each / 1000, UTC):%Y-%m-%d %H:%M:%S}" for each in islice(found, count)]

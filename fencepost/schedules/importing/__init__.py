@@ -1,1 +1,1 @@
-"""What other programs run by the clock, as schedule files."""
+"""Converts the jobs of other schedulers to schedule files."""

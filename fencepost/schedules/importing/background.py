@@ -1,46 +1,37 @@
-"""What a line for a shell leaves in the background: cron lets it run on, and here it is ended with its run. Pure."""
+"""Finds background processes in a shell command. cron lets them continue; Fencepost kills them with the run. Pure."""
 
 import re
 from typing import Final
 
-_NO_COMMAND: Final = re.compile(
-    r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\(\((?:[^()]|\([^()]*\))*\)\)|(?P<comment>(?<!\S)\#.*)""", re.DOTALL
+from fencepost.schedules.importing.job import Review
+
+_INERT: Final = re.compile(
+    r"""\\.|'[^']*'|"(?:\\.|[^"\\])*"|\$\(\((?:[^()]|\([^()]*\))*\)\)|(?P<comment>(?<!\S)\#[^\n]*)""", re.DOTALL
 )
-"""A letter behind a backslash, quoted text, arithmetic, or a comment: an `&` there leaves nothing in the background."""
-_LEAVES: Final = re.compile(r"(?<![&<>|])&(?![&>])")
-_WAITS: Final = re.compile(r"(?<![\w./-])wait(?![\w./-])")
-_SETSID: Final = re.compile(r"(?<![\w.-])setsid\s+(?!-\w*w|--wait)")
-_REDIRECT_WITH_IT: Final = ("bash", "zsh")
+"""Escapes, quoted text, arithmetic and comments, in which `&` is not an operator."""
+_BACKGROUND: Final = re.compile(r"(?<![&<>|])&(?![&>])")
+_WAIT: Final = re.compile(r"(?<![\w./-])wait(?![\w./-])")
+_SETSID: Final = re.compile(r"(?<![\w.-])setsid\s++(?!-\w*w|--wait)")
+_KILLED: Final = "a command in the background, where it is killed when the job exits"
 
 
-def in_foreground(line: str, shell: str) -> tuple[str, tuple[str, ...], tuple[str, ...]]:
-    """Return a line without the `&` at its end, what is to be said of that, and why it must not run even so.
-
-    What the line ran in the background is its job then. With any other `&` nobody but a person knows what is meant.
-    """
-    shown = _commands(line)
-    notes: tuple[str, ...] = ()
-    found = list(_LEAVES.finditer(shown))
-    if len(found) == 1 and not shown[found[0].end() :].strip(" \t)}"):
-        before, after = line[: found[0].start()].rstrip(), shown[found[0].end() :].strip()
+def in_foreground(line: str, shell: str, review: Review) -> str:
+    """Return the command without its trailing `&`. Any other background process blocks the job."""
+    masked = _mask(line)
+    found = list(_BACKGROUND.finditer(masked))
+    if len(found) == 1 and not masked[found[0].end() :].strip(" \t)}"):
+        before, after = line[: found[0].start()].rstrip(), masked[found[0].end() :].strip()
         line = f"{before}; {after}" if after else before
-        notes = ("its & is left out: what a line leaves in the background is ended with the line here",)
-    why = _ended_early(_commands(line), shell)
-    return line, notes, (why,) if why else ()
+        review.note("removed the trailing &, because background processes are killed when the job exits")
+    elif found and not _WAIT.search(masked, found[-1].end()):
+        review.block(f"& leaves {_KILLED}; add `wait`, or quote a literal &")
+    if "&>" in masked and not shell.endswith(("bash", "zsh")):
+        review.block(f"in some shells &> leaves {_KILLED}; use > FILE 2>&1")
+    if _SETSID.search(masked):
+        review.block(f"setsid leaves {_KILLED}; use setsid --wait")
+    return line
 
 
-def _ended_early(shown: str, shell: str) -> str | None:
-    """Return what would be ended before its work is done, and what to write instead; None if nothing would."""
-    if "&>" in shown and not shell.endswith(_REDIRECT_WITH_IT):
-        return "some shells read &> as an & that leaves the command in the background, where it is ended: write > FILE 2>&1"
-    found = list(_LEAVES.finditer(shown))
-    if found and not _WAITS.search(shown, found[-1].end()):
-        return "an & leaves a command in the background, which is ended with the line here: add `wait`, or quote an & that is text"
-    if _SETSID.search(shown):
-        return "setsid leaves a command in the background, which is ended with the line here: write setsid --wait"
-    return None
-
-
-def _commands(line: str) -> str:
-    """Return a line of the same length in which only commands are left to read."""
-    return _NO_COMMAND.sub(lambda text: (" " if text["comment"] else "_") * len(text[0]), line)
+def _mask(line: str) -> str:
+    """Blank out inert text, preserving offsets."""
+    return _INERT.sub(lambda text: (" " if text["comment"] else "_") * len(text[0]), line)

@@ -1,136 +1,203 @@
-"""What a crontab runs, line by line. Pure."""
+"""Translates crontabs and anacrontabs, line by line. Pure."""
 
 import re
 import shlex
 from collections.abc import Iterator
-from typing import Final
+from dataclasses import replace
+from typing import Any, Final, Literal
 
 from fencepost.config.nearest import quoted
-from fencepost.errors import Mistake
-from fencepost.models.requests import ScheduleBody
+from fencepost.models.requests import CatchUpBody, ScheduleBody
+from fencepost.schedules.importing import cron_time, cron_users
 from fencepost.schedules.importing.background import in_foreground
-from fencepost.schedules.importing.job import Defaults, Job, Left
+from fencepost.schedules.importing.cron_time import Entry
+from fencepost.schedules.importing.job import DAY_S, Defaults, Job, Rejected, Review, Source, jitter_window_s
+from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit, split_lines
 from fencepost.schedules.importing.program_name import program_name
 from fencepost.worker.protocol import CommandTarget
 
-_HEAD: Final = """\
-# cron starts a job whatever still runs of it. Here an instant is skipped while the run before it is open;
-# write overlap = "allow" where that is not what you want.
-# cron starts nothing that it missed. Here the latest missed instant still runs, up to an hour late;
-# write catch_up = { policy = "none" } where that is not what you want.
-# cron starts a job in the home folder of its user, where `> file` lands, too. Here both are where its worker was started:
-# with `fencepost dev` the folder where you typed that, with a service /; write command.cwd = "/home/…" where that matters.
-# cron ends nothing that a job leaves in the background. Here that is ended with the job.
-# cron mails what a job writes. `fencepost logs RUN` has it here, and [[notify]] tells of failures."""
+Dialect = Literal["crontab", "supercronic", "anacrontab"]
 
-_VARIABLE: Final = re.compile(r"\s*([A-Za-z_][A-Za-z0-9_]*)\s*=\s*(.*?)\s*$")
-_JOB: Final = re.compile(r"\s*(@\w+|(?:\S+\s+){4}\S+)\s+(.*\S)\s*$")
-_SYSTEM_JOB: Final = re.compile(r"\s*(@\w+|(?:\S+\s+){4}\S+)\s+(\S+)\s+(.*\S)\s*$")
+HEADER: Final = """\
+# An occurrence is skipped while the previous run is unfinished; set overlap = "allow" to match cron.
+# The latest missed occurrence still runs, by default up to an hour late; set catch_up.policy = "none" to match cron.
+# cron starts jobs in the user's home directory. Commands with a visible relative path change to it first, but others
+# start in the worker's directory; set command.cwd = "/home/NAME" to change that.
+# Jobs without command.user run as the worker's user. Background processes are killed when the job exits.
+# Output is not mailed. Read it with `fencepost logs RUN`, and add a [[notify]] rule for failures."""
+
+_VARIABLE: Final = re.compile(r"([A-Za-z_]\w*+)\s*+=\s*+(.*)", re.ASCII)
 _QUOTED: Final = re.compile(r"""^(["'])(.*)\1$""")
 _COMMAND: Final = re.compile(r"((?:[^%\\]|\\.?)*)(?:%(.*))?")
-"""A command, and its standard input behind the first % that no backslash precedes."""
-_PAIR: Final = re.compile(r"\\(.)")
-_PERCENT: Final = re.compile(r"\\?%")
+_OPTIONS: Final = re.compile(r"(?:-[nqs]+[ \t]+)+")
+_RELATIVE_PATH: Final = re.compile(
+    r"""(?:^|[\s;&|(=])["']?(?:[.*]|\w[\w-]*+[/.*])|(?:[<>]|\b(?:cd|find|rm(?: -\w++)*+) ) *+["']?\w"""
+)
+"""A false match is harmless: it only makes the job start where cron starts it."""
 _SHELL: Final = "/bin/sh"
-BEGINS: Final = "\0"
-"""Begins the line that names a crontab, where a text holds several: what one of them sets is not set in the next."""
+_NOT_EXPORTED: Final = frozenset({"CRON_TZ", "MAILTO", "RANDOM_DELAY", "SHELL", "START_HOURS_RANGE"})
+_DAEMON_SETTINGS: Final = (
+    *("MAILFROM", "CONTENT_TYPE", "CONTENT_TRANSFER_ENCODING", "NO_MAIL_OUTPUT"),
+    *("MLS_LEVEL", "XDG_SESSION_CLASS", "CRON_WITHIN", "PREFERRED_HOUR"),
+)
 
 
-def head(text: str) -> str:
-    """Return the head of the schedule files. It names whom cron mails: no schedule does."""
-    variables = [each for line in text.split("\n") if (each := _VARIABLE.match(line))]
-    mailed = dict.fromkeys(_QUOTED.sub(r"\2", each[2]) for each in variables if each[1] == "MAILTO")
-    words = "is not taken over: write a [[notify]] whose command mails."
-    lines = [f"\n# MAILTO={quoted(each)} {words}" for each in mailed if each]
-    return _HEAD + "".join(lines)
-
-
-def jobs(text: str, defaults: Defaults) -> Iterator[Job | Left]:
-    """Yield what each line with a job comes to.
-
-    Raises:
-        Mistake: a line names a user, and nobody said that they do.
-    """
-    crontab, file, before = _Crontab(defaults), "", 0
-    for number, line in enumerate(text.split("\n"), 1):
-        if line.startswith(BEGINS):
-            crontab, file, before = _Crontab(defaults), f"{line.removeprefix(BEGINS)} ", number
+def jobs(source: Source, dialect: Dialect, defaults: Defaults) -> Iterator[Job | Rejected]:
+    """Translate each job line. Variables apply only within their own file."""
+    for path, text in source.files.items():
+        if re.fullmatch(r"[\w-]*", path.rpartition("/")[2], re.ASCII):
+            yield from _Crontab(text, dialect, defaults).jobs(path)
         else:
-            yield from crontab.take(f"{file}line {number - before}", line)
+            yield Rejected(path, "Debian's cron ignores this file name; if your cron reads it, import it separately")
+
+
+def _active_lines(text: str, dialect: Dialect) -> Iterator[tuple[int, str]]:
+    """Yield numbered lines without blanks and comments. Only anacron supports continuation lines."""
+    lines = enumerate(split_lines(text), 1)
+    for number, raw in lines:
+        line = raw.strip()
+        entry = cron_time.parse_entry(line) if line.endswith("\\") else None
+        while line.endswith("\\") and (dialect == "anacrontab" or (entry and entry.anacron_id)):
+            line = line[:-1] + next(lines, (0, ""))[1].rstrip()
+            check_limit(len(line), MAX_LINE_CHARS, "characters per line")
+        if line and not line.startswith("#"):
+            yield number, line
 
 
 class _Crontab:
-    """What the lines so far have set."""
+    """One file, with its detected dialect and the variables set so far."""
 
-    def __init__(self, defaults: Defaults) -> None:
-        self._namespace, self._timezone = defaults.namespace or "cron", defaults.clock
-        self._clock = defaults.clock
-        self._system, self._is_user = defaults.system, defaults.is_user
-        self._env: dict[str, str] = {}
+    def __init__(self, text: str, dialect: Dialect, defaults: Defaults) -> None:
+        lines = list(_active_lines(text, dialect))
+        check_limit(len(lines), MAX_JOBS, "jobs and variables")
+        self._lines = [(number, line, cron_time.parse_entry(line)) for number, line in lines]
+        entries = [entry for _, _, entry in self._lines if entry and not entry.anacron_id]
+        self._dialect, self._defaults = dialect, defaults
+        self._variables: dict[str, str] = {}
+        self._notes: list[str] = []
+        self._supercronic = dialect == "supercronic"
+        if self._supercronic:
+            self._defaults = replace(defaults, system=False)
+        elif defaults.system is None and cron_users.has_user_column([each.rest for each in entries]):
+            self._defaults = replace(defaults, system=True)
+            self._notes.append("detected a user column; import with --user if that is wrong")
+        elif not defaults.system:
+            self._supercronic = any(len(each.fields) == cron_time.WITH_SECONDS_AND_YEAR for each in entries)
 
-    def take(self, place: str, line: str) -> Iterator[Job | Left]:
-        """Yield the job of a line, if it has one."""
-        if not line.strip() or line.lstrip().startswith("#"):
-            return
-        variable = _VARIABLE.match(line)
-        if variable is not None:
-            self._set(variable[1], _QUOTED.sub(r"\2", variable[2]))
-            return
-        origin = f"{place}: {line.strip()}"
-        job = (_SYSTEM_JOB if self._system else _JOB).match(line)
-        if job is None:
-            yield Left(origin, "it is no line of a crontab")
-            return
-        when, user, command = job[1], job[2] if self._system else None, job[job.lastindex or 2]
-        first, *more = command.split(maxsplit=1)
-        if not self._system and more and not more[0].startswith("-") and self._is_user(first):
-            raise Mistake(
-                f"{place}: {first} is a user here and no program: "
-                "--system reads lines that name users; if it is a program, write its path"
-            )
-        if when == "@reboot":
-            yield Left(origin, "a schedule has no start of a machine; a systemd unit has")
-        else:
-            yield self._job(origin, " ".join(when.split()), user, command)
+    def jobs(self, path: str) -> Iterator[Job | Rejected]:
+        lines = self._lines
+        if self._supercronic:  # its variables apply to the whole file
+            lines = sorted(lines, key=lambda each: _VARIABLE.fullmatch(each[1]) is None)
+        for number, line, entry in lines:
+            origin = f"{path} line {number}: {line}"
+            if variable := _VARIABLE.fullmatch(line):
+                self._variables[variable[1]] = _QUOTED.sub(r"\2", variable[2])
+            elif entry and (entry.anacron_id or self._dialect != "anacrontab"):
+                yield self._translate(origin, entry)
+            else:
+                columns = "period, delay, name" if self._dialect == "anacrontab" else "five time fields"
+                yield Rejected(origin, f"invalid line; expected NAME=value, or {columns} and a command")
 
-    def _set(self, name: str, value: str) -> None:
-        if name == "CRON_TZ":
-            self._timezone = value
-        else:  # TZ too: cron hands it to the job, and plans by the clock of the machine
-            self._env[name] = value
-
-    def _job(self, origin: str, when: str, user: str | None, text: str) -> Job:
-        shell = self._env.get("SHELL", _SHELL)
-        written, given = _parts(text)
-        command, notes, off = in_foreground(written, shell)
-        if self._timezone != self._clock:
-            notes = (
-                *notes,
-                f"CRON_TZ is its timezone, as for cronie; Debian's cron ignores that, and means {self._clock}",
-            )
-        argv = (shell, "-c", command)
-        if given is not None:
-            argv = (_SHELL, "-c", f"printf '%s\\n' {shlex.quote(given)} | {shlex.join(argv)}")
+    def _translate(self, origin: str, entry: Entry) -> Job:
+        review = Review([*self._notes])
+        is_cron = not (entry.anacron_id or self._supercronic or len(entry.fields) > cron_time.STANDARD_FIELDS)
+        user, text = (
+            (None, entry.rest) if entry.anacron_id else cron_users.split_user(entry.rest, self._defaults, review)
+        )
+        text = _strip_options(text, review)
+        text, stdin = _split_stdin(text) if is_cron else (text, None)
+        if stdin is not None:
+            review.note("text after % is standard input, as in cron; for a literal %, import with --format supercronic")
+        if text.endswith(" \\"):
+            review.block("cron does not support continuation lines; write the whole command")
+        shell, home = self._variables.get("SHELL", _SHELL), self._variables.get("HOME") if is_cron else None
+        command = script = in_foreground(text, shell, review)
+        if not home and not command.startswith(("cd /", "cd ~", "cd $")) and _RELATIVE_PATH.search(command):
+            if is_cron:
+                script = f"cd || exit; {command}"
+            else:
+                review.note("relative paths start at the worker's directory unless you set command.cwd")
+        self._review_variables(review)
         schedule = ScheduleBody(
-            namespace=self._namespace,
-            name=program_name(command) or "job",
-            cron=when,
-            timezone=self._timezone,
+            namespace=self._defaults.namespace or "cron",
+            name=entry.anacron_id or program_name(command) or "job",
+            timezone=self._variables.get("CRON_TZ") or self._defaults.source_timezone,
+            **self._timing(entry, review, is_cron=is_cron),
             command=CommandTarget(
-                argv=argv,
-                env={name: value for name, value in self._env.items() if name not in {"MAILTO", "SHELL"}},
-                cwd=self._env.get("HOME"),
+                argv=_argv(shell, script, stdin),
+                env={name: value for name, value in self._variables.items() if name not in _NOT_EXPORTED},
+                cwd=home or None,
                 user=user,
             ),
         )
-        return Job(origin, schedule, notes, off)
+        return Job(origin, schedule, review, identity=_argv(shell, command, stdin))
+
+    def _timing(self, entry: Entry, review: Review, *, is_cron: bool) -> dict[str, Any]:
+        start_hours = self._variables.get("START_HOURS_RANGE")
+        if entry.anacron_id:
+            timing = cron_time.anacron_timing(entry, start_hours, review)
+        elif is_cron:
+            timing = cron_time.cron_timing(entry, review)
+        else:
+            if self._dialect != "supercronic":
+                review.note("read as supercronic syntax: [second] minute hour day month weekday [year]")
+                cron_time.review_dialect(entry.fields, review)
+                if self._defaults.system:
+                    review.block("a system crontab has five time fields, but this line has more")
+            timing = cron_time.supercronic_timing(entry.fields, review)
+        if start_hours and not entry.anacron_id:
+            review.note("START_HOURS_RANGE applies only to anacron jobs")
+        jitter_s = min(DAY_S, timing.get("jitter_ms", 0) // 1000 + self._random_delay_s(review))
+        if jitter_s:
+            timing = {
+                "catch_up": CatchUpBody(window_s=jitter_window_s(jitter_s)),
+                **timing,
+                "jitter_ms": jitter_s * 1000,
+            }
+        return timing
+
+    def _random_delay_s(self, review: Review) -> int:
+        minutes = self._variables.get("RANDOM_DELAY") or "0"
+        if not re.fullmatch(r"[0-9]{1,4}", minutes) or int(minutes) * 60 > DAY_S:
+            review.note(f"RANDOM_DELAY={minutes} is ignored: expected 0 to 1440 minutes")
+            return 0
+        if int(minutes):
+            review.note(f"RANDOM_DELAY={minutes} became jitter, which varies per run, so jobs may start out of order")
+        return int(minutes) * 60
+
+    def _review_variables(self, review: Review) -> None:
+        variables, host_zone = self._variables, self._defaults.source_timezone
+        zone = variables.get("CRON_TZ") or host_zone
+        if zone != host_zone and not self._supercronic:
+            review.note(f"CRON_TZ is applied as in cronie; Debian's cron ignores it and uses {host_zone}")
+        if variables.get("TZ", zone) != zone:
+            review.note(f"TZ affects only the command; the schedule uses {zone}")
+        if variables.get("MAILTO"):
+            review.note(f"MAILTO={quoted(variables['MAILTO'])} is not imported; add a [[notify]] rule")
+        if settings := [name for name in _DAEMON_SETTINGS if name in variables]:
+            review.note(f"passed to the command, with no other effect: {', '.join(settings)}")
 
 
-def _parts(text: str) -> tuple[str, str | None]:
-    """Return the command of a line, and what cron writes to its standard input, without the last line's end."""
+def _strip_options(text: str, review: Review) -> str:
+    """Remove cronie's and the BSDs' options: -n (mail on failure), -q (do not log) and -s (do not overlap)."""
+    if options := _OPTIONS.match(text):
+        review.note(f"dropped {options[0].strip()}: runs are always logged, do not overlap, and send no mail")
+        text = text[options.end() :]
+    if text.startswith("-"):
+        review.block(f"unknown cron option {text.split()[0]}; remove it from the command")
+    return text
+
+
+def _split_stdin(text: str) -> tuple[str, str | None]:
+    """Split at the first unescaped `%` into command and standard input, without its final newline."""
     parts = _COMMAND.fullmatch(text)
     assert parts is not None
-    command = _PAIR.sub(lambda pair: "%" if pair[1] == "%" else pair[0], parts[1])
+    command = re.sub(r"\\(.)", lambda pair: "%" if pair[1] == "%" else pair[0], parts[1])
     if not parts[2]:
         return command, None
-    return command, _PERCENT.sub(lambda found: "\n" if found[0] == "%" else "%", parts[2]).removesuffix("\n")
+    return command, re.sub(r"\\?%", lambda found: "\n" if found[0] == "%" else "%", parts[2]).removesuffix("\n")
+
+
+def _argv(shell: str, command: str, stdin: str | None) -> tuple[str, ...]:
+    argv = (shell, "-c", command)
+    return argv if stdin is None else (_SHELL, "-c", f"printf '%s\\n' {shlex.quote(stdin)} | {shlex.join(argv)}")

@@ -1,8 +1,6 @@
-"""What the jobs of dkron run, as `GET /v1/jobs` lists them. Pure."""
+"""Translates dkron jobs, as returned by `GET /v1/jobs`. Pure."""
 
-import json
 import re
-import shlex
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
@@ -12,25 +10,37 @@ from msgspec import Struct
 from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
 from fencepost.schedules.importing.background import in_foreground
-from fencepost.schedules.importing.job import Defaults, Job, Left, NoEqual
+from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected, Review, Untranslatable
+from fencepost.schedules.importing.limits import MAX_JOBS, MAX_LINE_CHARS, check_limit
 from fencepost.worker.protocol import CommandTarget
 
-HEAD: Final = """\
-# A command gets none of the variables that dkron's own process has, but PATH, HOME, LANG and TZ of its worker.
-# dkron kills what runs longer than its timeout. Here it gets SIGTERM, and SIGKILL 10 s later.
-# A retry waits for 1 s here, and each later one twice as long; write retry.backoff where that matters."""
+HEADER: Final = """\
+# Commands do not inherit the dkron agent's environment; they get the worker's PATH, HOME, LANG and TZ.
+# On timeout, dkron sends SIGKILL. Fencepost sends SIGTERM, then SIGKILL 10 s later.
+# Retries wait 1 s, doubling each time; retry.backoff changes that."""
 
-_PUNCTUATION: Final = ";&|<>"
-_SPREAD: Final = (60, 60, 24, 28, 12, 7)
-"""Of how many values `~` picks one, for each of the six fields; a day and a month count from 1."""
-_FROM_ONE: Final = frozenset({3, 4})
-_REQUEST_S: Final = 30
-_DIGITS: Final = re.compile(r"[0-9]+")
+_HARMLESS: Final = frozenset(
+    {"id", "displayname", "owner", "metadata", "status", "next"}
+    | {"success_count", "error_count", "last_success", "last_error"}
+)
+_TOKEN: Final = re.compile(
+    r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]|\\.)*+)"|(?P<bare>(?:[^ \t\r\n'"\\;&|<>()`]|\\.)++)"""
+    r"|(?P<space>[ \t\r\n]+)|.",
+    re.DOTALL,
+)
+_HASH_RANGES: Final = (60, 60, 24, 28, 12, 7)
+"""The number of values that `~` chooses from in each field."""
+_ONE_BASED_FIELDS: Final = frozenset({3, 4})
+_HTTP_TIMEOUT_S: Final = 30
 _TRUE: Final = frozenset({"1", "t", "T", "TRUE", "true", "True"})
-_FILES: Final = {"tlsCertificateFile": "--cert", "tlsCertificateKeyFile": "--key", "tlsRootCAsFile": "--cacert"}
-_EXPECTING: Final = """\
+_TLS_OPTIONS: Final = {"tlsCertificateFile": "--cert", "tlsCertificateKeyFile": "--key", "tlsRootCAsFile": "--cacert"}
+_CONFIG_KEYS: Final = {
+    "shell": {"command", "shell", "env", "cwd", "timeout", "su"},
+    "http": {"method", "url", "headers", "body", "timeout", "expectCode", "tlsNoVerifyPeer", "debug", *_TLS_OPTIONS},
+}
+_CHECK_STATUS: Final = """\
 code=$(curl -o /dev/stderr -w '%{http_code}' "$@") || exit
-case $code in WANTED) ;; *) echo "answered with $code" >&2; exit 1;; esac"""
+case $code in WANTED) ;; *) echo "unexpected HTTP status $code" >&2; exit 1;; esac"""
 
 
 class _Job(Struct):
@@ -43,6 +53,8 @@ class _Job(Struct):
     tags: dict[str, str] | None = None
     retries: int = 0
     parent_job: str = ""
+    dependent_jobs: list[str] | None = None
+    owner_email: str | None = None
     concurrency: str = ""
     processors: dict[str, Any] | None = None
     ephemeral: bool = False
@@ -50,156 +62,190 @@ class _Job(Struct):
     expires_at: str | None = None
 
 
-def jobs(listed: list[Any], defaults: Defaults) -> Iterator[Job | Left]:
-    """Yield what each job comes to; one that runs after another one comes after it."""
-    parents = {each.get("name"): each.get("parent_job") for each in listed if isinstance(each, dict)}
-    for each in sorted(listed, key=lambda one: _depth(one.get("name") if isinstance(one, dict) else None, parents)):
-        origin = f"job {each.get('name') if isinstance(each, dict) else each}"
+def jobs(listed: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
+    """Translate each job, parents before their dependents."""
+    check_limit(len(listed), MAX_JOBS, "jobs")
+    by_parent: dict[str, list[Job]] = {}
+    for number, raw in enumerate(listed, 1):
         try:
-            yield _translated(origin, msgspec.convert(each, _Job), defaults)
-        except (msgspec.ValidationError, NoEqual) as fault:
-            yield Left(origin, str(fault))
+            job = msgspec.convert(raw, _Job)
+        except (msgspec.ValidationError, UnicodeEncodeError) as error:
+            name = raw.get("name") if isinstance(raw, dict) else None
+            yield Rejected(f"job {name if isinstance(name, str) else number}", f"invalid dkron job: {error}")
+            continue
+        review = Review()
+        for key, value in raw.items():
+            if value and key not in _HARMLESS and key not in _Job.__struct_fields__:
+                review.block(f"the field {key} is not translated; check whether the job needs it")
+        by_parent.setdefault(job.parent_job, []).append(_translate(job, defaults, review))
+    level = by_parent.pop("", [])
+    while level:
+        yield from level
+        level = [child for parent in level for child in by_parent.pop(parent.schedule.name, ())]
+    for orphans in by_parent.values():
+        yield from orphans
 
 
-def _depth(name: object, parents: Mapping[object, object]) -> int:
-    """Return after how many others a job runs; of a circle, which nothing starts, that is as many as there are."""
-    depth = 0
-    while depth < len(parents) and (name := parents.get(name)):
-        depth += 1
-    return depth
-
-
-def _translated(origin: str, job: _Job, defaults: Defaults) -> Job:
-    off = ["it is disabled"] if job.disabled else []
-    if job.ephemeral:
-        off.append("it is deleted after its first success: delete it by hand, or write max_runs")
-    config, notes = job.executor_config or {}, tuple(_notes(job))
-    if job.executor == "shell" and config.get("shell") in _TRUE:
-        line, said, why = in_foreground(config.get("command", ""), "/bin/sh")
-        config, notes, off = {**config, "command": line}, (*said, *notes), [*off, *why]
+def _translate(job: _Job, defaults: Defaults, review: Review) -> Job:
+    _review_settings(job, review)
+    _review_tags(job.tags or {}, review)
     schedule = ScheduleBody(
         namespace=defaults.namespace or "dkron",
         name=job.name,
-        **({"after": job.parent_job} if job.parent_job else _timing(job, defaults.clock)),
+        **({"after": job.parent_job} if job.parent_job else _timing(job, defaults.source_timezone, review)),
         start=job.starts_at,
         end=job.expires_at,
         overlap=None if job.concurrency == "forbid" else "allow",
         max_concurrent=None if job.concurrency == "forbid" else 1_000,
         catch_up=CatchUpBody(policy="none"),
         retry=RetryBody(job.retries + 1) if job.retries else RetryBody(),
-        command=_command(job.name, job.executor, config),
+        command=_command(job, review),
     )
-    return Job(origin, schedule, notes, tuple(off))
+    return Job(f"job {job.name}", schedule, review)
 
 
-def _notes(job: _Job) -> Iterator[str]:
+def _review_settings(job: _Job, review: Review) -> None:
+    if job.disabled:
+        review.block("the job is disabled")
+    if job.ephemeral:
+        review.block("an ephemeral job is deleted after its first success; set max_runs or delete it yourself")
+    if job.concurrency not in {"", "allow", "forbid"}:
+        review.block(f"unknown concurrency {job.concurrency!r}; set `overlap`")
     if job.parent_job:
-        yield f"there it also runs after a run of {job.parent_job} that somebody asked for"
-    tags = job.tags or {}
-    counts = [int(count) for each in tags.values() if (count := each.partition(":")[2]).isdigit()]
-    if 1 not in counts:
-        yield f"there it runs on {min(counts) if counts else 'all'} nodes with its tags at once, here on one worker"
-    if tags:
-        yield f"tags {', '.join(f'{name}={value}' for name, value in tags.items())}: name a pool that such workers serve"
+        review.note(f"runs only after scheduled runs of {job.parent_job}; dkron also ran it after manual ones")
+    if job.parent_job and job.schedule:
+        review.note(f"the schedule {job.schedule} is ignored because the job has a parent")
+    if job.dependent_jobs:
+        review.note(f"dependent_jobs must be imported from the same file: {', '.join(job.dependent_jobs)}")
+    if job.owner_email:
+        review.note(f"owner_email {job.owner_email} is not mailed; add a [[notify]] rule")
     if job.processors:
-        yield f"its output goes to {', '.join(job.processors)} there; `fencepost logs RUN` has it here"
-    if job.timezone and job.schedule.startswith("@"):
-        yield f"dkron reads {job.schedule} on the clock of its server, whatever timezone says"
+        review.note(f"processors are not applied ({', '.join(job.processors)}); read output with `fencepost logs RUN`")
 
 
-def _timing(job: _Job, timezone: str) -> dict[str, Any]:
-    text = job.schedule
+def _review_tags(tags: Mapping[str, str], review: Review) -> None:
+    counts = [int(match[1]) for each in tags.values() if (match := re.search(r":([0-9]{1,9})\Z", each))]
+    if not counts:
+        review.note("dkron ran this on all nodes that match; it now runs on one worker")
+    elif min(counts) != 1:
+        review.block(f"dkron ran this on {min(counts)} nodes; a schedule runs on one worker")
+    if tags:
+        review.note(f"tags {', '.join(f'{name}={value}' for name, value in tags.items())}: select workers with `pool`")
+
+
+def _timing(job: _Job, timezone: str, review: Review) -> dict[str, Any]:
+    text = "0 * * * * *" if job.schedule == "@minutely" else job.schedule
     if text == "@manually":
-        raise NoEqual("it runs only when somebody asks for it; a schedule has a time")
+        review.block("@manually has no equivalent; set `cron` and shadow = true, and start it with `fencepost trigger`")
+        return {"cron": PLACEHOLDER}
     if text.startswith("@at "):
         return {"at": text.removeprefix("@at ").strip()}
-    if text == "@minutely":
-        text = "0 * * * * *"
     if not text.startswith("@"):
-        timezone = job.timezone or timezone
-        text = _spread(job.name, text)
-    return {"timezone": timezone, **go_time.timing(text, timezone)}
+        timezone, text = job.timezone or timezone, _resolve_hashes(job.name, text)
+    elif job.timezone:
+        review.note(f"dkron evaluates {text} in its server's time zone, not in {job.timezone}")
+    return go_time.timing(text, timezone, len(_HASH_RANGES), review)
 
 
-def _spread(name: str, text: str) -> str:
-    """Return an expression in which each `~` is the number that dkron takes for it, which follows from the job's name."""
+def _resolve_hashes(name: str, text: str) -> str:
+    """Replace each `~` with the value that dkron derives from the job's name."""
     total = sum(map(ord, name))
     zone, fields = [], text.split()
     if fields and "TZ=" in fields[0]:
         zone = [fields.pop(0)]
-    for i, size in enumerate(_SPREAD[: len(fields)]):
-        fields[i] = fields[i].replace("~", str(total % size + (i in _FROM_ONE)))
+    for i, size in enumerate(_HASH_RANGES[: len(fields)]):
+        fields[i] = fields[i].replace("~", str(total % size + (i in _ONE_BASED_FIELDS)))
     return " ".join([*zone, *fields])
 
 
-def _command(name: str, executor: str, config: Mapping[str, str]) -> CommandTarget:
-    match executor:
-        case "shell":
-            return _shell(name, config)
-        case "http":
-            return CommandTarget(_request(config))
-        case _:
-            raise NoEqual(f"executor {executor!r} has no equal; a command or a webhook has to do its work")
+def _command(job: _Job, review: Review) -> CommandTarget:
+    config = job.executor_config or {}
+    if job.executor not in _CONFIG_KEYS:
+        review.block(f"executor {job.executor!r} has no equivalent; use a command or a webhook")
+        return CommandTarget((PLACEHOLDER,))
+    for key, value in config.items():
+        check_limit(len(value), MAX_LINE_CHARS, "characters per executor_config value")
+        if value and key not in _CONFIG_KEYS[job.executor]:
+            review.block(f"executor_config.{key} is not translated; handle it in the command")
+    try:
+        return _shell_command(job.name, config, review) if job.executor == "shell" else CommandTarget(_curl(config))
+    except Untranslatable as error:
+        review.block(str(error))
+        return CommandTarget((PLACEHOLDER,))
 
 
-def _shell(name: str, config: Mapping[str, str]) -> CommandTarget:
-    for key in ("payload", "mem_limit"):
-        if config.get(key):
-            raise NoEqual(f"{key} has no equal: the command has to see to that itself")
+def _shell_command(name: str, config: Mapping[str, str], review: Review) -> CommandTarget:
     command = config.get("command", "")
-    variables = [each.partition("=") for each in config.get("env", "").split(",") if "=" in each]
+    if not command.strip():
+        raise Untranslatable("executor_config.command is empty")
+    variables = [each.partition("=") for each in config.get("env", "").split(",") if each]
+    if not all(equals for _, equals, _ in variables):
+        review.note("env is split at every comma, as in dkron; parts without = are dropped")
     user, _, group = config.get("su", "").partition(":")
     if group:
-        raise NoEqual(f"it runs in the group {group}; a command here has the groups of its user")
-    limit = config.get("timeout")
+        review.block(f"the group {group} is not applied; the command runs with its user's groups")
+    has_shell = config.get("shell") in _TRUE
     return CommandTarget(
-        argv=("/bin/sh", "-c", command) if config.get("shell") in _TRUE else _words(command),
-        env={**{variable: value for variable, _, value in variables}, "ENV_JOB_NAME": name},
+        argv=("/bin/sh", "-c", in_foreground(command, "/bin/sh", review)) if has_shell else _split(command, review),
+        env={**{variable: value for variable, equals, value in variables if equals}, "ENV_JOB_NAME": name},
         cwd=config.get("cwd") or None,
-        timeout_ms=round(go_time.seconds(limit) * 1000) if limit else None,
+        timeout_ms=round(go_time.parse_duration_s(config.get("timeout") or "0") * 1000) or None,
         user=user or None,
     )
 
 
-def _words(command: str) -> tuple[str, ...]:
-    """Return the words of a command that no shell reads; dkron drops what follows the first `;`, `&`, `|`, `<` or `>`."""
-    split = shlex.shlex(command, posix=True, punctuation_chars=_PUNCTUATION)
-    split.commenters = ""
-    try:
-        words = tuple(split)
-    except ValueError as fault:
-        raise NoEqual(f"its command cannot be split into words: {fault}") from fault
-    if any(set(word) <= set(_PUNCTUATION) for word in words):
-        raise NoEqual("without a shell dkron runs its command only up to the first of ; & | < >; say what is meant")
-    return words
+def _split(command: str, review: Review) -> tuple[str, ...]:
+    """Split a command as go-shellwords does: at whitespace only, with backslash escapes except in single quotes."""
+    words: list[list[str]] = [[]]
+    for token in _TOKEN.finditer(command):
+        match token.lastgroup:
+            case None:
+                review.block(
+                    f"without a shell, dkron truncates, rejects or does not interpret a command at {token[0]}; "
+                    "the version below uses a shell"
+                )
+                return ("/bin/sh", "-c", command)
+            case "space":
+                words.append([])
+            case "single":
+                words[-1].append(token["single"])
+            case kind:
+                parts = re.split(r"(?s)\\(.)", token[kind])
+                if {"n", "t"}.intersection(parts[1::2]):
+                    review.block(
+                        r"\n and \t are letters or control characters, depending on the dkron build; check argv"
+                    )
+                words[-1] += parts
+    return tuple("".join(parts) for parts in words if parts)
 
 
-def _request(config: Mapping[str, str]) -> tuple[str, ...]:
-    """Return the same request as a command."""
-    if config.get("expectBody"):
-        raise NoEqual("expectBody has no equal: a command has to look at the answer")
-    url = config.get("url", "")
+def _curl(config: Mapping[str, str]) -> tuple[str, ...]:
+    """Return a curl command that sends the HTTP executor's request."""
+    url, timeout = config.get("url", ""), config.get("timeout") or str(_HTTP_TIMEOUT_S)
     if not url.lower().startswith(("http://", "https://")):
-        raise NoEqual(f"{url!r} is no address of HTTP, and curl would take it for something else")
+        raise Untranslatable(f"invalid URL {url!r}; expected http:// or https://")
+    if not re.fullmatch(r"[0-9]+", timeout):
+        raise Untranslatable(f"invalid timeout {timeout!r}; expected a number of seconds")
     try:
-        headers = [str(each) for each in json.loads(config.get("headers") or "[]") if each]
-    except (ValueError, TypeError) as fault:
-        raise NoEqual("its headers are no list") from fault
+        headers = [each for each in msgspec.json.decode(config.get("headers") or "[]", type=list[str]) if each]
+    except (msgspec.DecodeError, UnicodeError) as error:
+        raise Untranslatable("invalid headers; expected a JSON array of strings") from error
     if any(each.startswith("@") for each in headers):
-        raise NoEqual("a header begins with @, which for curl names a file of headers")
-    method, body = config.get("method", "GET"), config.get("body", "")
-    options = ["-sSL", "--globoff", "--max-time", config.get("timeout") or str(_REQUEST_S)]
-    options += [] if method == ("POST" if body else "GET") else ["-X", method]
+        raise Untranslatable("a header begins with @, which curl would read as a file name")
+    method, body = config.get("method") or "GET", config.get("body", "")
+    options = ["-sSL", "--globoff", "--max-time", timeout]
+    if method != ("POST" if body else "GET"):
+        options += ["--head"] if method == "HEAD" else ["-X", method]
     if body:
         headers += [] if any(each.lower().startswith("content-type:") for each in headers) else ["Content-Type:"]
         options += ["--data-raw", body]
     options += [word for each in headers for word in ("-H", each)]
     options += ["--insecure"] if config.get("tlsNoVerifyPeer") in _TRUE else []
-    options += [word for key, option in _FILES.items() if config.get(key) for word in (option, config[key])]
+    options += [word for key, option in _TLS_OPTIONS.items() if config.get(key) for word in (option, config[key])]
     request = (*options, "--url", url)
     wanted = [code.strip() for code in config.get("expectCode", "").split(",") if code.strip()]
     if not wanted:
         return ("curl", *request)
-    if any(_DIGITS.fullmatch(code) is None for code in wanted):  # they become part of a script
-        raise NoEqual("its expectCode is no list of numbers")
-    return ("/bin/sh", "-c", _EXPECTING.replace("WANTED", "|".join(wanted)), "curl", *request)
+    if not all(re.fullmatch(r"[0-9]+", code) for code in wanted):  # they become part of a script
+        raise Untranslatable("invalid expectCode; expected comma-separated status codes")
+    return ("/bin/sh", "-c", _CHECK_STATUS.replace("WANTED", "|".join(wanted)), "curl", *request)

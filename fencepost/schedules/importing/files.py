@@ -1,96 +1,109 @@
-"""Reads what another program runs from where a person has it, and writes schedule files that are more than one."""
+"""Reads import sources from disk and writes multi-file output."""
 
-import re
 import sys
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from fencepost.errors import Failure, Mistake
-from fencepost.schedules.importing.crontab import BEGINS
+from fencepost.schedules.importing import unit_names
+from fencepost.schedules.importing.encoding import decode
+from fencepost.schedules.importing.job import Source
+from fencepost.schedules.importing.limits import MAX_INPUT_BYTES, check_limit
 
 STDIN = Path("-")
-_LOADED = re.compile(r"[\w:.\\@-]+(/[^/\n]+)?", re.ASCII)
-"""What systemd loads; `a (1).service`, as a download is called, is no unit."""
-_READ_BY_CRON = re.compile(r"[\w-]+", re.ASCII)
-"""Debian's cron leaves out a name with a dot, such as `backup.disabled` and `php.dpkg-old`."""
 
 
-def read(path: Path, *, has_users: bool = False) -> str:
-    """Return a file's text; of a folder, or of a timer, the units in the form of `systemctl cat`; `-` is standard input.
+def read_source(path: Path, *, system: bool = False, encoding: str | None = None) -> Source:
+    """Read a file, standard input (`-`), a timer with its related units, or a directory.
 
     Args:
-        has_users: whether the lines of a crontab name users; then a folder without a timer is one of crontabs.
+        system: a directory without timers contains system crontabs.
 
     Raises:
-        Mistake: it cannot be read, or is no text, or a folder without a timer whose crontabs are those of users.
+        Mistake: the input is unreadable, too large, or a directory of unknown content.
     """
+    reader = _Reader(encoding)
     try:
-        if path == STDIN:
-            return _text(sys.stdin.buffer.read())
-        if path.is_dir() and has_users and not any(path.glob("*.timer")):
-            return _crontabs(path)
-        if path.is_dir():
-            return _units(path, "*.timer")
-        if path.suffix == ".timer" and path.exists():
-            return _units(path.parent, path.name)
-        return _text(path.read_bytes())
-    except OSError as fault:
-        raise Mistake(f"{fault.filename or path}: {fault.strerror}") from fault
-    except UnicodeDecodeError as fault:
-        raise Mistake(f"{path}: it is no text in UTF-8") from fault
+        if path.suffix == ".timer" and (path.exists() or path.with_name(unit_names.template_of(path.name)).exists()):
+            return _read_units(path.absolute().parent, [path.name], reader)
+        if path == STDIN or not path.is_dir():
+            return Source({"": reader.read(path)})
+        timers = [each.name for each in _timer_files(path)]
+        if timers:
+            return _read_units(path.absolute(), timers, reader)
+        if system:
+            return Source({str(each): reader.read(each) for each in sorted(path.glob("[!.]*")) if each.is_file()})
+    except OSError as error:
+        raise Mistake(f"{error.filename or path}: {error.strerror}") from error
+    raise Mistake(
+        f"{path}: no .timer files found; pass --system for a directory of system crontabs such as /etc/cron.d, "
+        "or import user crontabs one at a time, each with its own --namespace"
+    )
 
 
-def names_users(path: Path) -> bool:
-    """Return whether cron reads a user in each line of a file, or of those in a folder, because of where it lies."""
-    return path.absolute() == Path("/etc/crontab") or Path("/etc/cron.d") in {path.absolute(), path.absolute().parent}
+def is_system_crontab(path: Path) -> bool:
+    """Return whether the location implies a user column, also in a tree copied from another host."""
+    last = path.absolute().parts[-2:]
+    return last == ("etc", "crontab") or "cron.d" in last
 
 
 def write_into(folder: Path, texts: Sequence[str]) -> None:
-    """Write schedule files into a new folder.
+    """Write schedule files into a new directory.
 
     Raises:
-        Failure: it is there already, or cannot be written.
+        Failure: the directory exists or cannot be written.
     """
     try:
         folder.mkdir()
         for number, text in enumerate(texts, 1):
             (folder / f"schedules-{number}.toml").write_text(text + "\n", encoding="utf-8")
-    except OSError as fault:
-        raise Failure(f"{fault.filename or folder}: {fault.strerror}; name a new folder") from fault
+    except OSError as error:
+        raise Failure(f"{error.filename or folder}: {error.strerror}; specify a new directory") from error
 
 
-def _crontabs(folder: Path) -> str:
-    """Return the crontabs that cron reads in a folder, each behind a line that names it."""
-    found = sorted(path for path in folder.iterdir() if path.is_file() and _READ_BY_CRON.fullmatch(path.name))
-    return "\n".join(f"{BEGINS}{path}\n{_text(path.read_bytes())}" for path in found)
+class _Reader:
+    """Reads files against one shared size limit."""
+
+    def __init__(self, encoding: str | None) -> None:
+        self._encoding, self._total = encoding, 0
+
+    def read(self, path: Path) -> str:
+        if path == STDIN:
+            raw = sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
+        else:
+            with path.open("rb") as file:
+                raw = file.read(MAX_INPUT_BYTES + 1)
+        self._total += len(raw)
+        try:
+            check_limit(self._total, MAX_INPUT_BYTES, "bytes")
+            return decode(raw, self._encoding)
+        except Mistake as error:
+            raise Mistake(f"{path}: {error}") from error
 
 
-def _units(folder: Path, timers: str) -> str:
-    """Return the timers of a folder with all its services and drop-ins."""
-    if not any(folder.glob(timers)):
-        words = (
-            "if it holds crontabs whose lines name users, as /etc/cron.d does, say --system; import others one by one"
-        )
-        raise Mistake(f"{folder}: no .timer lies in it; {words}, each with a --namespace of its own")
-    forms = (timers, "*.service", f"{timers}.d/*.conf", "*.service.d/*.conf")
-    found = [path for form in forms for path in folder.glob(form) if path.is_file()]  # a masked unit is none
-    named = {path: path.relative_to(folder).as_posix() for path in sorted(found, key=_rank)}
-    return "\n\n".join(f"# /{name}\n{_settings(path)}" for path, name in named.items() if _LOADED.fullmatch(name))
+def _timer_files(folder: Path) -> Iterator[Path]:
+    """Yield the timers defined or enabled in a directory. Aliases are omitted, or their job would run twice."""
+    for path in sorted([*folder.glob("*.timer"), *folder.glob("*.wants/*.timer")]):
+        target = path.readlink().name if path.is_symlink() else path.name
+        is_alias = target not in {path.name, unit_names.template_of(path.name)} and (folder / target).is_file()
+        if unit_names.is_valid(path.name) and not is_alias:
+            yield path
 
 
-def _settings(path: Path) -> str:
-    """Return a unit's file without its comments: one can look like the line that says where a file begins."""
-    lines = _text(path.read_bytes()).split("\n")
-    return "\n".join(line for line in lines if not line.lstrip().startswith(("#", ";")))
-
-
-def _rank(path: Path) -> tuple[bool, str]:
-    """Units come before what is dropped into them."""
-    return path.suffix == ".conf", str(path)
-
-
-def _text(raw: bytes) -> str:
-    """Return a text without a byte order mark, and with a line feed alone at each end of a line, wherever it was saved."""
-    is_wide = raw.startswith((BOM_UTF16_LE, BOM_UTF16_BE))
-    return raw.decode("utf-16" if is_wide else "utf-8-sig").replace("\r\n", "\n")
+def _read_units(folder: Path, timers: list[str], reader: _Reader) -> Source:
+    """Read all units and drop-ins that can affect the timers, in order of precedence."""
+    files: dict[str, str] = {}
+    enabled: list[str] = []
+    for directory in map(Path, unit_names.search_path(str(folder))):
+        for pattern in ("*.timer", "*.service", "*timer.d/[!.]*.conf", "*service.d/[!.]*.conf"):
+            for path in sorted(directory.glob(pattern)):
+                if path.is_file():
+                    files[str(path)] = reader.read(path)
+                elif path.is_char_device():  # masked by a link to /dev/null
+                    files[str(path)] = ""
+        for key in ("Wants", "Requires"):
+            for link in sorted(directory.glob(f"*.service.{key.lower()}/*")):
+                files[f"{link.parent.with_suffix('.d')}/{link.name}.conf"] = f"[Unit]\n{key}={link.name}"
+        enabled += [each.name for each in _timer_files(directory)]
+    selected = set(timers)
+    return Source(files, tuple(sorted(selected.union(n for n in enabled if unit_names.template_of(n) in selected))))

@@ -1,81 +1,69 @@
-"""Cron expressions and lengths of time as Go's `robfig/cron` and `time` read them; Kubernetes and dkron use both. Pure."""
+"""Cron expressions and durations in the syntax of Go's `robfig/cron` and `time`, used by Kubernetes and dkron. Pure."""
 
 import re
 from typing import Any, Final
 
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.expression import parse
-from fencepost.schedules.importing.job import NoEqual
+from fencepost.schedules.importing.job import PLACEHOLDER, Review, Untranslatable
 
 _ZONE: Final = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)", re.DOTALL)
-_LENGTH: Final = re.compile(r"([0-9]+(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h)")
+_DURATION: Final = re.compile(r"([0-9]{1,19}(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h)")
 _S_PER: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-_FIELDS: Final = (5, 6)  # with the second in front
-_ANY: Final = frozenset({"*", "?", "*/1", "?/1"})
+_WITH_SECONDS: Final = 6
+_ANY: Final = frozenset({"*", "*/1"})
 
 
-def timing(text: str, timezone: str) -> dict[str, Any]:
-    """Return when a job runs, as members of a `ScheduleBody`.
-
-    Readings that the clock jumps over do not run, and those that it shows twice run twice.
+def timing(text: str, timezone: str, field_count: int, review: Review) -> dict[str, Any]:
+    """Return the trigger fields of a `ScheduleBody`. Times in a DST gap are skipped; those in a fold run twice.
 
     Args:
-        text: an expression of five or six fields, or a name such as `@daily`, with a time zone in front or without.
-        timezone: the one that counts if the text has none.
-
-    Raises:
-        NoEqual: it is no such expression.
+        text: a cron expression or a name such as `@daily`, optionally preceded by `TZ=ZONE`.
+        timezone: applies if the text has no zone.
+        field_count: how many fields the source scheduler requires.
     """
     zoned = _ZONE.fullmatch(text.strip())
     timezone, text = (zoned[1], zoned[2]) if zoned else (timezone, text.strip())
-    if text.startswith("@every "):
-        return {"every_s": max(1, int(seconds(text.removeprefix("@every "))))}
-    cron = text if text.startswith("@") else _fields(text)
     try:
-        follows_the_hand = parse(cron).wildcard
-    except BadExpression as fault:
-        raise NoEqual(str(fault)) from fault
-    changes = {} if follows_the_hand or timezone == "UTC" else {"dst_gap": "skip", "dst_fold": "both"}
-    return {"cron": cron, "timezone": timezone, **changes}
+        if text.startswith("@every "):
+            return {"every_s": max(1, int(parse_duration_s(text.removeprefix("@every ")))), "timezone": timezone}
+        cron = text if text.startswith("@") else _translate_fields(text, field_count, review)
+        dst = {} if parse(cron).wildcard or timezone == "UTC" else {"dst_gap": "skip", "dst_fold": "both"}
+    except (BadExpression, Untranslatable) as error:
+        review.block(f"schedule {text!r}: {error}")
+        return {"cron": PLACEHOLDER, "timezone": timezone}
+    return {"cron": cron, "timezone": timezone, **dst}
 
 
-def seconds(text: str) -> float:
-    """Return a length of time such as `1h30m`.
+def parse_duration_s(text: str) -> float:
+    """Parse a duration such as `1h30m`. Raises `Untranslatable` if it is invalid."""
+    if not re.fullmatch(f"0|(?:{_DURATION.pattern}){{1,20}}", text):
+        raise Untranslatable(f"invalid duration {text!r}")
+    return sum(float(number) * _S_PER[unit] for number, unit in _DURATION.findall(text))
 
-    Raises:
-        NoEqual: it is none.
+
+def explicit_steps(field: str, first: int, last: int) -> str:
+    """Rewrite the open-ended steps of a day field as ranges: `*/2` becomes `1-31/2`.
+
+    Fencepost, like cron, requires both day fields to match if either starts with `*`. The Go parsers do so only for a
+    bare `*`.
     """
-    parts = _LENGTH.findall(text)
-    if not parts or "".join(number + unit for number, unit in parts) != text:
-        raise NoEqual(f"{text!r} is no length of time")
-    return sum(float(number) * _S_PER[unit] for number, unit in parts)
+    items = []
+    for item in field.split(","):
+        start, slash, step = item.partition("/")
+        items.append(f"{first if start == '*' else start}-{last}/{step}" if slash and "-" not in start else item)
+    return "*" if "*" in items else ",".join(items)
 
 
-def _fields(text: str) -> str:
-    """Return the same expression for our calendar.
-
-    There a day has to match both fields if one of them *begins* with `*`. Here it has to if one of them names every day.
-    """
+def _translate_fields(text: str, field_count: int, review: Review) -> str:
     fields = text.replace("?", "*").split()
-    if len(fields) not in _FIELDS:
-        raise NoEqual(f"{text!r} has {len(fields)} fields")
+    problem = f"expected {field_count} fields, found {len(fields)}"
+    if len(fields) not in {_WITH_SECONDS - 1, _WITH_SECONDS}:
+        raise Untranslatable(problem)
+    if len(fields) != field_count:
+        review.block(f"schedule {text!r}: {problem}; check whether the first is seconds or minutes")
     *clock, day, month, weekday = fields
-    if clock[0] == "0" and len(fields) == max(_FIELDS):
+    if clock[0] == "0" and len(fields) == _WITH_SECONDS:
         del clock[0]
-    return " ".join([*clock, _days(day, "1", "31"), month, _days(weekday, "0", "6")])
-
-
-def _days(field: str, first: str, last: str) -> str:
-    items = field.split(",")
-    if not _ANY.isdisjoint(items):
-        return "*"
-    return ",".join(_item(item, first, last) for item in items)
-
-
-def _item(item: str, first: str, last: str) -> str:
-    start, slash, step = item.partition("/")
-    if not slash:
-        return item
-    if start == "*":
-        return f"{first}-{last}/{step}"
-    return item if "-" in start else f"{start}-{last}/{step}"
+    day, weekday = (each if _ANY.isdisjoint(each.split(",")) else "*" for each in (day, weekday))
+    return " ".join([*clock, explicit_steps(day, 1, 31), month, explicit_steps(weekday, 0, 6)])

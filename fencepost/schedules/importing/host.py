@@ -1,4 +1,4 @@
-"""What this host knows that the file of another program may leave unsaid: whose clock, which users."""
+"""Facts about the importing host: its time zone, accounts and programs."""
 
 import pwd
 import shutil
@@ -9,14 +9,14 @@ from zoneinfo import available_timezones
 
 
 def timezone(environ: Mapping[str, str], etc: Path = Path("/etc")) -> str | None:
-    """Return the IANA name of the host's time zone, or None where nothing tells it."""
+    """Return the IANA name of the host's time zone, or None if it is unknown."""
     zones = available_timezones()
     name = next((name for name in _timezones(environ, etc) if name in zones), None)
     return "UTC" if name == "Etc/UTC" else name
 
 
 def _timezones(environ: Mapping[str, str], etc: Path) -> Iterator[str]:
-    """Yield what may name the zone; a link is what the C library reads, and a file beside it may be out of date."""
+    """Yield candidate names. The C library follows /etc/localtime; /etc/timezone may be stale."""
     yield environ.get("TZ", "").removeprefix(":").rpartition("/zoneinfo/")[2]
     with suppress(OSError):
         yield str((etc / "localtime").readlink()).rpartition("zoneinfo/")[2]
@@ -25,7 +25,12 @@ def _timezones(environ: Mapping[str, str], etc: Path) -> Iterator[str]:
 
 
 def is_user(word: str) -> bool:
-    """Return whether a word names a user of this host and none of its programs."""
+    """Return whether an account of this name exists."""
     with suppress(KeyError, ValueError):
-        return bool(pwd.getpwnam(word)) and shutil.which(word) is None
+        return bool(pwd.getpwnam(word))
     return False
+
+
+def is_program(word: str) -> bool:
+    """Return whether a program of this name is on the PATH."""
+    return shutil.which(word) is not None

@@ -1,83 +1,129 @@
-"""What a translation of another program's file comes to, one job after the other."""
+"""The input, options and results that all importers share."""
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from typing import Final
 
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Mistake
-from fencepost.models.requests import ScheduleBody
+from fencepost.models.requests import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL
 from fencepost.runner.ids import NAME
 
+DAY_S: Final = 86_400
+MAX_CATCH_UP_S: Final = 30 * DAY_S
+PLACEHOLDER: Final = "EDIT-ME"
+"""Marks a value that the user must supply in a commented-out schedule."""
 
-class NoEqual(ValueError):
-    """Something of a job cannot be said here; the text says what, and why."""
+
+class Untranslatable(ValueError):
+    """Part of a job is invalid or has no equivalent; the message gives the reason."""
+
+
+@dataclass(frozen=True, slots=True)
+class Source:
+    """The text to import.
+
+    Attributes:
+        files: content by path. A single file or standard input has the path "".
+        timers: the timers to import, if `files` are systemd units read from disk.
+    """
+
+    files: dict[str, str]
+    timers: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Defaults:
-    """What the person and this host say of a file that does not say it itself.
+    """Command-line options and host facts that supply what the source omits.
 
     Raises:
-        Mistake: what the person says is no time zone, or no name of a pool.
+        Mistake: the time zone or pool name is invalid.
 
     Attributes:
-        namespace: of the schedules; None for what the file calls one, or else `cron`.
-        timezone: whose clock its times are of, an IANA name; None where the person does not say.
-        system: of a crontab: a line names a user before its command, as in /etc/crontab.
-        host_timezone: the IANA name of this host's zone; None where nothing tells it.
-        shadow: the schedules plan and launch nothing, while their jobs still run where they ran.
-        pool: of the schedules: only its workers run them.
-        is_user: whether a word is a user of this host, and no program.
+        namespace: None for the Kubernetes namespace or the source scheduler's name.
+        timezone: IANA name given with --tz.
+        system: True for a system crontab or system units, False for a user's, None to detect it.
+        host_timezone: IANA name of this host's zone, if known.
+        is_user: whether an account exists on this host.
+        is_program: whether a program is on this host's PATH.
+        instances: instance names for systemd template timers.
     """
 
     namespace: str | None = None
     timezone: str | None = None
-    system: bool = False
+    system: bool | None = None
     host_timezone: str | None = None
     shadow: bool = False
     pool: str = DEFAULT_POOL
     is_user: Callable[[str], bool] = lambda _: False
+    is_program: Callable[[str], bool] = lambda _: False
+    instances: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
-        """Refuse what no schedule can have: it would make a comment of each job."""
+        """Reject options that would invalidate every job."""
         if NAME.fullmatch(self.pool) is None:
-            raise Mistake(f"--pool: {quoted(self.pool)} is not a name: {NAME_FORM}")
+            raise Mistake(f"--pool: invalid name {quoted(self.pool)}: {NAME_FORM}")
         try:
             if self.timezone is not None:
                 zone(self.timezone)
-        except BadExpression as fault:
-            raise Mistake(f"--tz: {fault}") from fault
+        except BadExpression as error:
+            raise Mistake(f"--tz: {error}") from error
 
     @property
-    def clock(self) -> str:
-        """The zone of times that name none, in a file of this host."""
+    def source_timezone(self) -> str:
+        """The zone of times that do not specify one."""
         return self.timezone or self.host_timezone or "UTC"
+
+
+@dataclass(slots=True)
+class Review:
+    """How a schedule differs from its source job.
+
+    Attributes:
+        notes: differences with which the schedule can run.
+        blockers: material differences, for which the schedule is commented out.
+    """
+
+    notes: list[str] = field(default_factory=list)
+    blockers: list[str] = field(default_factory=list)
+
+    def note(self, text: str) -> None:
+        """Add a comment beside the schedule."""
+        self.notes.append(text)
+
+    def block(self, reason: str) -> None:
+        """Comment out the schedule."""
+        self.blockers.append(reason)
 
 
 @dataclass(frozen=True, slots=True)
 class Job:
-    """A job that has an equal.
+    """A translated job.
 
     Attributes:
-        origin: what it is in its file, for a person.
-        schedule: its equal; the name is what it is called there, and need neither be one here nor be free.
-        notes: what is otherwise here.
-        off: why it must not run as it stands; the schedule file holds it as a comment then.
+        origin: its location in the source.
+        schedule: still has the source's job name, which may be invalid or duplicated.
+        identity: hashed to distinguish jobs with the same name; defaults to the command's argv.
     """
 
     origin: str
     schedule: ScheduleBody
-    notes: tuple[str, ...] = ()
-    off: tuple[str, ...] = ()
+    review: Review
+    identity: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
-class Left:
-    """A job that has no equal, and why."""
+class Rejected:
+    """A source entry from which no schedule can be drafted."""
 
     origin: str
-    why: str
+    reason: str
+
+
+def jitter_window_s(jitter_s: float) -> int:
+    """Return a catch-up window that does not cap the jitter, and leaves the usual time to find a worker."""
+    return CatchUpBody().window_s + round(jitter_s)

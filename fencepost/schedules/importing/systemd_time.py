@@ -1,18 +1,16 @@
-"""Calendar expressions and lengths of time as systemd reads them.
-
-Source: systemd.time(7), and `systemd-analyze calendar`, against which the tests hold this.
-"""
+"""Calendar expressions and time spans, as in systemd.time(7). Pure."""
 
 import re
 from dataclasses import dataclass
 from itertools import product
+from math import prod
 from typing import Final
 
 from fencepost.models.requests import TriggerBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.fields import DAY, WEEKDAY, values
 from fencepost.runner.ids import instant_text
-from fencepost.schedules.importing.job import NoEqual
+from fencepost.schedules.importing.job import Untranslatable
 
 _NAMED: Final = {
     "minutely": "*-*-* *:*:00",
@@ -22,21 +20,24 @@ _NAMED: Final = {
     "monthly": "*-*-01 00:00:00",
     "quarterly": "*-01,04,07,10-01 00:00:00",
     "semiannually": "*-01,07-01 00:00:00",
+    "semi-annually": "*-01,07-01 00:00:00",
     "biannually": "*-01,07-01 00:00:00",
     "bi-annually": "*-01,07-01 00:00:00",
     "yearly": "*-01-01 00:00:00",
+    "anually": "*-01-01 00:00:00",  # systemd accepts this spelling
     "annually": "*-01-01 00:00:00",
 }
 _DATE: Final = re.compile(r"(?:(?P<year>[^-~]+)-)?(?P<month>[^-~]+)(?P<from_end>[-~])(?P<day>[^-~]+)")
-_ITEM: Final = re.compile(r"([0-9]+)(?:\.\.([0-9]+))?(?:/([0-9]+))?")
-_DAYS_OF_WEEK: Final = re.compile(
-    r"(mon|tue|wed|thu|fri|sat|sun)[a-z]*(?:(?:\.\.|-)(mon|tue|wed|thu|fri|sat|sun)[a-z]*)?"
-)
+_ITEM: Final = re.compile(r"([0-9]{1,4})(?:\.\.([0-9]{1,4}))?(?:/0*([1-9][0-9]{0,3}))?")
+_WEEKDAY: Final = r"(mon(?:day)?|tue(?:sday)?|wed(?:nesday)?|thu(?:rsday)?|fri(?:day)?|sat(?:urday)?|sun(?:day)?)"
+_DAYS_OF_WEEK: Final = re.compile(rf"{_WEEKDAY}(?:(?:\.\.|-){_WEEKDAY})?")
+_WEEK: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
+_MAX_TIMESTAMPS: Final = 1_000
 _WEEKS: Final = {1: range(1, 8), 2: range(8, 15), 3: range(15, 22), 4: range(22, 29), 5: range(29, 32)}
 _LAST_WEEK: Final = frozenset(range(1, 8))
 _CENTURY: Final = 100
 
-_LENGTH: Final = re.compile(r"([0-9]+(?:\.[0-9]+)?)\s*([a-zA-Zµμ]*)\s*")
+_DURATION: Final = re.compile(r"((?<![0-9])[0-9]{1,19}(?:\.[0-9]+)?|\.[0-9]+)\s*([a-zA-Zµμ]*)\s*")
 _S_PER: Final = {
     **dict.fromkeys(("us", "usec", "µs", "μs"), 1e-6),
     **dict.fromkeys(("ms", "msec"), 1e-3),
@@ -52,11 +53,11 @@ _S_PER: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Calendar:
-    """One calendar expression.
+    """A translated calendar expression.
 
     Attributes:
-        timezone: the one that it names, or None.
-        exclude: weekdays on which the trigger does not count, as `exclude` has them; empty for none.
+        timezone: the zone in the expression, if any.
+        exclude: weekdays to exclude, in the syntax of the `exclude` key.
     """
 
     trigger: TriggerBody
@@ -64,62 +65,63 @@ class Calendar:
     exclude: str = ""
 
 
-def seconds(text: str) -> float:
-    """Return a length of time such as `1h 30min`; a number alone is seconds.
-
-    Raises:
-        NoEqual: it is none, or has no end.
-    """
-    parts = _LENGTH.findall(text)
-    if not parts or _LENGTH.sub("", text) or any(unit not in _S_PER for _, unit in parts):
-        raise NoEqual(f"{text!r} is no length of time")
+def parse_duration_s(text: str) -> float:
+    """Parse a time span such as `1h 30min`. Raises `Untranslatable` if it is invalid or infinite."""
+    parts = _DURATION.findall(text)
+    if not parts or _DURATION.sub("", text) or any(unit not in _S_PER for _, unit in parts):
+        raise Untranslatable(f"invalid time span {text!r}")
     return sum(float(number) * _S_PER[unit] for number, unit in parts)
 
 
-def calendar(text: str) -> Calendar:
-    """Return what an expression such as `Mon..Fri *-*-* 08..18:00/15 Europe/Berlin` means.
+def parse_calendar(text: str) -> Calendar:
+    """Translate an expression such as `Mon..Fri *-*-* 08..18:00/15 Europe/Berlin`.
 
     Raises:
-        NoEqual: it is none, or has no equal.
+        Untranslatable: the expression is invalid or has no equivalent.
     """
-    if text.startswith("@") and text[1:].isdigit():
-        return Calendar(TriggerBody(at=instant_text(int(text[1:]) * 1000)), None)
-    words = text.split()
-    if words and words[0].lower() in _NAMED:
+    if epoch := re.fullmatch(r"@([0-9]{1,10})(?i: UTC)?", text):
+        return Calendar(TriggerBody(at=instant_text(int(epoch[1]) * 1000)), None)
+    words = text.split() or ["?"]
+    timezone = words.pop() if len(words) > 1 and words[-1][0].isalpha() else None
+    if timezone and timezone.upper() == "UTC":
+        timezone = "UTC"
+    if words[0].lower() in _NAMED:
         words[:1] = _NAMED[words[0].lower()].split()
-    weekdays = _weekdays(words.pop(0)) if words and _is_weekdays(words[0]) else ""
-    timezone = words.pop() if words and words[-1][0].isalpha() else None
+    weekdays = _weekdays(words.pop(0)) if _is_weekdays(words[0]) else ""
     clock = words.pop() if words and ":" in words[-1] else "0:0"
     date = _DATE.fullmatch(words.pop() if words else "*-*-*")
     parts = clock.split(":")
     if words or date is None or len(parts) not in {2, 3}:
-        raise NoEqual(f"{text!r} is no calendar expression")
-    hour, minute, second = (_items(part) for part in (*parts, "0")[:3])
-    year, month = date["year"] or "*", _items(date["month"])
+        raise Untranslatable(f"invalid calendar expression {text!r}")
+    hour, minute, second = (_cron_field(part) for part in (*parts, "0")[:3])
+    year, month = date["year"] or "*", _cron_field(date["month"])
     if year != "*":
-        return Calendar(_instants(text, weekdays, date, (hour, minute, second)), timezone)
-    day, weekday, exclude = _day(date["day"], weekdays, from_end=date["from_end"] == "~")
+        return Calendar(_timestamps(text, weekdays, date, (hour, minute, second)), timezone)
+    day, weekday, exclude = _day_fields(date["day"], weekdays, from_end=date["from_end"] == "~" and date["day"] != "*")
     cron = " ".join([*([] if second == "0" else [second]), minute, hour, day, month, weekday])
     return Calendar(TriggerBody(cron=cron), timezone, exclude)
 
 
 def _is_weekdays(word: str) -> bool:
-    return all(_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().split(","))
+    return all(_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().removesuffix(",").split(","))
 
 
 def _weekdays(word: str) -> str:
-    """Return days of the week as a cron field has them."""
-    found = (_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().split(","))
-    return ",".join(f"{each[1]}-{each[2]}" if each[2] else each[1] for each in found if each)
+    """Translate weekdays to a cron field."""
+    found = (_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().removesuffix(",").split(","))
+    ranges = [(each[1][:3], (each[2] or each[1])[:3]) for each in found if each]
+    if any(_WEEK.index(first) > _WEEK.index(last) for first, last in ranges):
+        raise Untranslatable(f"invalid weekday range {word!r}; systemd's week runs from Mon to Sun")
+    return ",".join(first if first == last else f"{first}-{last}" for first, last in ranges)
 
 
-def _items(text: str) -> str:
-    """Return a part of an expression as a cron field has it."""
+def _cron_field(text: str) -> str:
+    """Translate a numeric component to a cron field."""
     if text == "*":
         return text
     found = [_ITEM.fullmatch(item) for item in text.split(",")]
     if None in found:
-        raise NoEqual(f"{text!r} cannot be said in whole numbers")
+        raise Untranslatable(f"unsupported calendar component {text!r}; expected integers, ranges or steps")
     return ",".join(
         str(int(each[1])) + (f"-{int(each[2])}" if each[2] else "") + (f"/{int(each[3])}" if each[3] else "")
         for each in found
@@ -127,10 +129,10 @@ def _items(text: str) -> str:
     )
 
 
-def _day(text: str, weekdays: str, *, from_end: bool) -> tuple[str, str, str]:
-    """Return day of month, day of week, and the weekdays to exclude: a day has to match both, and cron's fields are an or."""
-    days = _items(text)
-    before_end = _before_end(text) if from_end else frozenset[int]()
+def _day_fields(text: str, weekdays: str, *, from_end: bool) -> tuple[str, str, str]:
+    """Return day field, weekday field and excluded weekdays. systemd requires both to match; cron, either."""
+    days = _cron_field(text)
+    before_end = _days_from_end(text) if from_end else frozenset[int]()
     if from_end:
         days = ",".join("L" if each == 1 else f"L-{each - 1}" for each in sorted(before_end))
     if not weekdays or days == "*":
@@ -138,8 +140,8 @@ def _day(text: str, weekdays: str, *, from_end: bool) -> tuple[str, str, str]:
     try:
         wanted = {each % 7 for each in values(WEEKDAY, weekdays)}
         numbers = frozenset[int]() if from_end else values(DAY, days)
-    except BadExpression as fault:
-        raise NoEqual(str(fault)) from fault
+    except BadExpression as error:
+        raise Untranslatable(str(error)) from error
     if before_end == _LAST_WEEK:
         return "*", ",".join(f"{WEEKDAY.words[each]}L" for each in sorted(wanted)), ""
     weeks = [n for n, week in _WEEKS.items() if numbers.issuperset(week)]
@@ -148,8 +150,8 @@ def _day(text: str, weekdays: str, *, from_end: bool) -> tuple[str, str, str]:
     return days, "*", ",".join(WEEKDAY.words[each] for each in range(7) if each not in wanted)
 
 
-def _before_end(text: str) -> frozenset[int]:
-    """Return which days are meant, 1 being the last one of the month; `7/1` is the 7th to last and each one after it."""
+def _days_from_end(text: str) -> frozenset[int]:
+    """Return days counted from the end of the month, 1 being the last. `7/1` is the last seven days."""
     found = set[int]()
     for each in _ITEM.finditer(text):
         first, last, step = int(each[1]), int(each[2] or each[1]), int(each[3] or 1)
@@ -157,14 +159,19 @@ def _before_end(text: str) -> frozenset[int]:
     return frozenset(found)
 
 
-def _instants(text: str, weekdays: str, date: re.Match[str], clock: tuple[str, str, str]) -> TriggerBody:
-    """Return the instants of an expression that names its year; each part has to be a number or a list of them."""
-    parts = [part.split(",") for part in (date["year"], _items(date["month"]), _items(date["day"]), *clock)]
+def _timestamps(text: str, weekdays: str, date: re.Match[str], clock: tuple[str, str, str]) -> TriggerBody:
+    """Return the timestamps of an expression with a year, whose components must be numbers or lists."""
+    parts = [
+        part.split(",")
+        for part in (_cron_field(date["year"]), _cron_field(date["month"]), _cron_field(date["day"]), *clock)
+    ]
     if weekdays or date["from_end"] == "~" or not all(item.isdigit() for part in parts for item in part):
-        raise NoEqual(f"{text!r} names a year; a schedule can name whole instants (at), or run in every year")
-    return TriggerBody(at=tuple(_reading(*map(int, each)) for each in product(*parts)))
+        raise Untranslatable(f"{text!r} recurs within specific years; use `cron` with `start` and `end`")
+    if prod(map(len, parts)) > _MAX_TIMESTAMPS:
+        raise Untranslatable(f"{text!r} has more than {_MAX_TIMESTAMPS} occurrences; use `cron` with `start` and `end`")
+    return TriggerBody(at=tuple(_local_timestamp(*map(int, each)) for each in product(*parts)))
 
 
-def _reading(year: int, month: int, day: int, hour: int, minute: int, second: int) -> str:
-    full = year if year >= _CENTURY else year + (2000 if year < 70 else 1900)  # noqa: PLR2004 - as POSIX has it
+def _local_timestamp(year: int, month: int, day: int, hour: int, minute: int, second: int) -> str:
+    full = year if year >= _CENTURY else year + (2000 if year < 70 else 1900)  # noqa: PLR2004 - the POSIX pivot year
     return f"{full:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}"

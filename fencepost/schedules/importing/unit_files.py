@@ -1,175 +1,149 @@
-"""Units of systemd as `systemctl cat` prints them, and their command lines as systemd reads them.
-
-Source: systemd.syntax(7), systemd.unit(5), systemd.service(5).
-"""
+"""Parses systemd unit files and merges templates and drop-ins, as in systemd.syntax(7) and systemd.unit(5). Pure."""
 
 import re
-from collections.abc import Mapping
-from dataclasses import dataclass, field
+from collections import defaultdict
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import PurePosixPath
 from typing import Final
 
 from fencepost.errors import Mistake
-from fencepost.schedules.importing.job import NoEqual
+from fencepost.schedules.importing import unit_names
+from fencepost.schedules.importing.job import Untranslatable
+from fencepost.schedules.importing.limits import MAX_LINE_CHARS, MAX_VALUES, check_limit, split_lines
 
-_HEADER: Final = re.compile(r"# /(?:.*/)?(?P<name>[^/\s]+\.(?:timer|service))(?P<drop_in>\.d/[^/]+\.conf)?")
-_SECTION: Final = re.compile(r"\[(\w+)\]")
-_SPECIFIER: Final = re.compile(r"%(.)")
-_WORD: Final = re.compile(r"""(?:[^\s"'\\]|\\.|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*')+""", re.DOTALL)
-_QUOTED: Final = re.compile(r""""((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|((?:[^"'\\]|\\.)+)""", re.DOTALL)
-_ESCAPE: Final = re.compile(r"\\(x[0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U000[0-9a-fA-F]{5}|[0-7]{3}|[abfnrtvs\\\"'])")
-_ESCAPED: Final = re.compile(r"\\(.)", re.DOTALL)
-_LETTERS: Final = {"a": "\a", "b": "\b", "f": "\f", "n": "\n", "r": "\r", "t": "\t", "v": "\v", "s": " "}
-_VARIABLE: Final = re.compile(r"\$(?:\$|\{([A-Za-z_]\w*)\})")
-_WHOLE_VARIABLE: Final = re.compile(r"\$([A-Za-z_]\w*)")
+Setting = tuple[str, str, str]
+"""Section, key and value. A line that is not an assignment has an empty key."""
+
+_HEADER: Final = re.compile(
+    r"# (/(?:.*/)?(?:[^/\s]+\.(?:timer|service)|(?:[^/\s]+\.)?(?:timer|service)\.d/[^/]+\.conf))"
+)
+_TRUE: Final = frozenset({"1", "yes", "y", "true", "t", "on"})
+FALSE: Final = frozenset({"0", "no", "n", "false", "f", "off"})
 
 
-@dataclass
+@dataclass(frozen=True)
 class Unit:
-    """What a unit's file and its drop-ins say.
-
-    Attributes:
-        settings: section, key and value, in order.
-    """
+    """A unit file merged with its drop-ins. Specifiers are not expanded."""
 
     name: str
-    settings: list[tuple[str, str, str]] = field(default_factory=list)
+    path: str
+    settings: list[Setting]
 
-    @property
-    def instance(self) -> str:
-        """What stands between `@` and the suffix; nothing for a template, and for what is none."""
-        return self.name.rpartition(".")[0].partition("@")[2]
-
-    def all(self, section: str, *keys: str) -> list[str]:
-        """Return what some keys say, in order; an empty value takes back all before it."""
-        found: list[str] = []
+    def assignments(self, section: str, *keys: str) -> list[tuple[str, str]]:
+        """Return the keys and values of directives that share one list, which an empty value resets."""
+        found: list[tuple[str, str]] = []
         for where, key, value in self.settings:
             if where == section and key in keys:
-                found = [*found, self._named(value)] if value else []
+                if value:
+                    found.append((key, value))
+                else:
+                    found.clear()
         return found
 
-    def last(self, section: str, *keys: str) -> str | None:
-        """Return what the last of some keys says, or None."""
-        return next(reversed(self.all(section, *keys)), None)
+    def values(self, section: str, *keys: str) -> list[str]:
+        """Return the effective values of a list directive."""
+        return [value for _, value in self.assignments(section, *keys)]
 
-    def keys(self, section: str) -> list[str]:
-        """Return the keys of a section, each once."""
-        return list(dict.fromkeys(key for where, key, _ in self.settings if where == section))
+    def value(self, section: str, *keys: str) -> str:
+        """Return the effective value of a single-valued directive, or ""."""
+        return next(reversed(self.values(section, *keys)), "")
 
-    def _named(self, value: str) -> str:
-        """Return a value with its specifiers replaced; raises NoEqual for one that only the host knows."""
-        stem = self.name.rpartition(".")[0]
-        known = {
-            "%": "%",
-            "n": self.name,
-            "N": stem,
-            "p": stem.partition("@")[0],
-            "i": self.instance,
-            "I": _unescaped(self.instance),
-        }
+    def is_true(self, section: str, key: str) -> bool:
+        """Return whether a boolean directive is enabled."""
+        return self.value(section, key).lower() in _TRUE
 
-        def replaced(found: re.Match[str]) -> str:
-            if found[1] not in known:
-                raise NoEqual(f"{found[0]} in {value!r} is something that only its host knows")
-            return known[found[1]]
-
-        return _SPECIFIER.sub(replaced, value)
+    def has_section(self, section: str) -> bool:
+        """Return whether the section contains any directive."""
+        return any(where == section for where, _, _ in self.settings)
 
 
-def units(text: str) -> dict[str, Unit]:
-    """Return the units of a text, by name; before the first `# /path/NAME` they belong to one without a name.
+class UnitFiles:
+    """An index of unit files and drop-ins. The first of several unit files with the same name wins."""
+
+    def __init__(self, files: Mapping[str, str]) -> None:
+        """Parse the files, which are keyed by path."""
+        self._units: dict[str, Unit] = {}
+        self._drop_ins: dict[str, list[tuple[PurePosixPath, list[Setting]]]] = defaultdict(list)
+        self._merged_settings = 0
+        for name, text in files.items():
+            path, settings = PurePosixPath(name), list(_parse(text))
+            if path.suffix == ".conf":
+                self._drop_ins[path.parent.name.removesuffix(".d")].append((path, settings))
+            else:
+                self._units.setdefault(path.name, Unit(path.name, name, settings))
+
+    def timers(self) -> list[str]:
+        """Return the names of all timers; one without a header has the name ""."""
+        return [name for name, unit in self._units.items() if name.endswith(".timer") or unit.has_section("Timer")]
+
+    def configured_instances(self) -> list[str]:
+        """Return the timer instances that have their own drop-ins."""
+        return [name for name in self._drop_ins if name.endswith(".timer") and unit_names.split(name)[1]]
+
+    def load(self, name: str) -> Unit | None:
+        """Return the merged unit, or None if it has no file. Raises `Untranslatable` if it is masked or misnamed."""
+        if name and not unit_names.is_valid(name):
+            raise Untranslatable(f"invalid unit name {name!r}")
+        unit = self._units.get(name) or self._units.get(unit_names.template_of(name))
+        if unit is None:
+            return None
+        if not unit.settings:
+            raise Untranslatable(f"{name} is masked or empty")
+        # Drop-ins apply in file name order. Among equal file names only the one with the highest precedence applies.
+        candidates = sorted(
+            (path.name, "." not in owner, unit_names.precedence(str(path.parent.parent)), rank, settings)
+            for rank, owner in enumerate(unit_names.drop_in_names(name))
+            for path, settings in self._drop_ins.get(owner, ())
+        )
+        chosen: dict[str, list[Setting]] = {}
+        for candidate in candidates:
+            chosen.setdefault(candidate[0], candidate[-1])
+        merged = [*unit.settings, *(setting for settings in chosen.values() for setting in settings)]
+        self._merged_settings += len(merged) + len(candidates)
+        check_limit(self._merged_settings, MAX_VALUES, "directives after merging drop-ins")
+        return Unit(name, unit.path, merged)
+
+
+def split_listing(text: str) -> dict[str, str]:
+    """Split `systemctl cat` output into files by path. Text before the first header has the path "".
 
     Raises:
-        Mistake: a unit is there twice, or a comment in one looks like the beginning of another: its commands would mix.
+        Mistake: the boundaries between units are ambiguous.
     """
-    found: dict[str, Unit] = {}
-    unit, section = found.setdefault("", Unit("")), ""
-    continued, after_header = "", False
-    for line in text.split("\n"):
-        header = None if after_header else _HEADER.fullmatch(line.rstrip())  # a file's own first line begins no other
-        after_header = header is not None
-        if header is not None:
-            name = header["name"]
-            if name in found and not header["drop_in"]:
-                raise Mistake(f"{name} begins in it twice; give the folder of the units, or each unit once")
-            unit, section = found.setdefault(name, Unit(name)), ""
-        if line.lstrip().startswith(("#", ";")):
-            continue
-        whole = continued + line.strip()
-        if whole.endswith("\\"):
-            continued = whole[:-1] + " "
-            continue
-        continued = ""
-        named = _SECTION.fullmatch(whole)
-        if named is not None:
-            section = named[1]
-        elif "=" in whole:
-            key, _, value = whole.partition("=")
-            unit.settings.append((section, key.strip(), value.strip()))
-    return {name: each for name, each in found.items() if each.settings}
-
-
-def commands(line: str) -> list[list[str]]:
-    """Return the words of each command of a line, with their variables; a `;` alone stands between two."""
-    found: list[list[str]] = [[]]
-    for raw in _words(line):
-        if raw == ";":
-            found.append([])
+    parts: list[tuple[str, list[str]]] = [("", [])]
+    for line in split_lines(text):
+        path, lines = parts[-1]
+        is_first_line = bool(path) and not lines  # many units start with their own path as a comment
+        if not is_first_line and (header := _HEADER.fullmatch(line.rstrip())):
+            parts.append((header[1], []))
         else:
-            found[-1].append(";" if raw == "\\;" else _unquoted(raw))
-    return [each for each in found if each]
+            lines.append(line)
+    seen: dict[str, str] = {}
+    advice = "import their directory or the output of `systemctl cat`"
+    for path, lines in parts:
+        counts = [sum(line.strip() == section for line in lines) for section in ("[Timer]", "[Service]")]
+        if max(counts) > 1 and (min(counts) or not path):
+            raise Mistake(f"several units are joined without their file names; {advice}")
+        name, content = path if path.endswith(".conf") else path.rpartition("/")[2], "\n".join(lines).strip()
+        if seen.setdefault(name, content) != content:
+            raise Mistake(f"two different units are named {name}; {advice}")
+    return {path: "\n".join(lines) for path, lines in parts}
 
 
-def assignments(lines: list[str]) -> dict[str, str]:
-    """Return the variables of `Environment=` lines."""
-    pairs = (_unquoted(word).partition("=") for line in lines for word in _words(line))
-    return {name: value for name, _, value in pairs}
-
-
-def expanded(word: str, env: Mapping[str, str]) -> list[str]:
-    """Return a word of a command line with the variables in it: `$NAME` alone becomes as many words as its value has.
-
-    Raises:
-        NoEqual: a variable is none of the unit's own.
-    """
-
-    def value(name: str) -> str:
-        if name not in env:
-            raise NoEqual(f"its command names ${name}, which the unit does not set")
-        return env[name]
-
-    whole = _WHOLE_VARIABLE.fullmatch(word)
-    if whole is not None:
-        return [_split_off(each) for each in _words(value(whole[1]))]
-    return [_VARIABLE.sub(lambda found: value(found[1]) if found[1] else "$", word)]
-
-
-def _split_off(word: str) -> str:
-    """Return a word of a variable's value without its quotes; a backslash there stands for what follows it, and no code."""
-    return "".join(_ESCAPED.sub(r"\1", "".join(parts)) for parts in _QUOTED.findall(word))
-
-
-def _words(line: str) -> list[str]:
-    """Return the words of a line as they are written."""
-    if _WORD.sub("", line).strip():
-        raise NoEqual(f"a quote in {line!r} has no end")
-    return _WORD.findall(line)
-
-
-def _unquoted(word: str) -> str:
-    """Return a word without its quotes and escapes."""
-    return "".join(_unescaped_text("".join(parts)) for parts in _QUOTED.findall(word))
-
-
-def _unescaped_text(text: str) -> str:
-    def letter(found: re.Match[str]) -> str:
-        code = found[1]
-        if len(code) == 1:
-            return _LETTERS.get(code, code)
-        return chr(int(code, 8) if code.isdigit() else int(code[1:], 16))
-
-    return _ESCAPE.sub(letter, text)
-
-
-def _unescaped(instance: str) -> str:
-    """Return an instance's name as it was before systemd-escape: `-` was `/`."""
-    return _unescaped_text(instance.replace("-", "/"))
+def _parse(text: str) -> Iterator[Setting]:
+    section = continued = ""
+    for raw in [*split_lines(text), ""]:
+        if raw.lstrip().startswith(("#", ";")):
+            continue
+        line = continued + raw
+        if (len(line) - len(line.rstrip("\\"))) % 2:
+            continued = line[:-1] + " "
+            check_limit(len(continued), MAX_LINE_CHARS, "characters per line")
+            continue
+        continued, line = "", line.strip()
+        key, equals, value = line.partition("=")
+        if line.startswith("[") and line.endswith("]"):
+            section = line[1:-1]
+        elif line:
+            yield (section, key.strip(), value.strip()) if equals else (section, "", line)

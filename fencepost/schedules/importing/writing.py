@@ -1,12 +1,11 @@
-"""Writes the jobs of another program as schedule files, each of which `fencepost apply` takes. Pure."""
+"""Validates and names translated jobs, and renders them as files that `fencepost apply` accepts. Pure."""
 
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
 from hashlib import sha256
-from itertools import count
 from typing import Final
 
 import msgspec
@@ -16,151 +15,200 @@ from fencepost.errors import Mistake
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.requests import ScheduleBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
-from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.file_text import entry_text
-from fencepost.schedules.importing.job import Defaults, Job, Left
+from fencepost.schedules.importing.encoding import guess_legacy_bytes
+from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected
+from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, check_limit
 from fencepost.schedules.schedule_file import IN_A_FILE
 
-LONGEST_NAME: Final = 60
-"""So that a number fits behind it."""
-DIGITS: Final = 6
-"""Of a command's digest: few enough to type."""
+MAX_NAME_CHARS: Final = 60
+"""Leaves space for a numeric suffix."""
+DIGEST_CHARS: Final = 6
 
 
 @dataclass(frozen=True, slots=True)
-class Written:
-    """The schedule files, and how many schedules stand in them.
+class Output:
+    """The schedule files and job counts of an import.
 
     Attributes:
-        comments: how many more stand there as comments that say why.
+        active: schedules that `apply` will create.
+        noted: active schedules with a comment on how they differ from the source.
+        commented: jobs that appear only as comments.
     """
 
     files: list[str]
-    schedules: int
-    comments: int
+    active: int
+    noted: int
+    commented: int
+
+    @property
+    def summary(self) -> str:
+        """The counts, for standard error."""
+        total = self.active + self.commented
+        return f"imported {self.active} of {total} jobs ({self.noted} with notes); {self.commented} commented out"
 
 
-def write(head: str, found: Iterable[Job | Left], now_ms: int, defaults: Defaults) -> Written:
-    """Return the jobs as schedule files: one, unless they are more than one apply takes.
+def render(header: str, found: Iterable[Job | Rejected], now_ms: int, defaults: Defaults) -> Output:
+    """Render one schedule file, or several if the jobs exceed the limits of one `apply`.
 
     Args:
-        head: for the top of each file: lines of comment, and what the schedules need.
-        now_ms: milliseconds since the epoch, UTC: what would run only before this is none of the schedules.
-        defaults: say which pool the schedules have, and whether they launch anything.
+        header: the start of every file.
+        now_ms: a job with no occurrence after this time is commented out.
 
     Raises:
-        Mistake: there is no job.
+        Mistake: there are no jobs, or they exceed a limit.
     """
-    jobs = list(found)
+    jobs = _collect(found)
     names = _Names(jobs)
-    entries = [_entry(each, names, now_ms, defaults) for each in jobs]
-    if not entries:
-        raise Mistake("nothing in it is a job")
-    files, room, bytes_left = [[head]], MAX_SCHEDULES, MAX_BYTES - len(head.encode())
-    for is_schedule, text in entries:
-        length = len(text.encode()) + 2
-        if room < is_schedule or bytes_left < length:
-            files, room, bytes_left = [*files, [head]], MAX_SCHEDULES, MAX_BYTES - len(head.encode())
+    capacity = MAX_BYTES - len(header.encode()) - 1
+    files, slots, space = [[header]], MAX_SCHEDULES, capacity
+    active = noted = 0
+    for job in jobs:
+        is_active = False
+        if isinstance(job, Rejected):
+            text = _comment(job.origin, f"Not imported: {job.reason}")
+        else:
+            text = _render_job(job, names, now_ms, defaults)
+            is_active = not job.review.blockers
+            active, noted = active + is_active, noted + bool(is_active and job.review.notes)
+        size = len(text.encode()) + 2
+        check_limit(size, capacity, "bytes per job")
+        if slots < is_active or space < size:
+            files, slots, space = [*files, [header]], MAX_SCHEDULES, capacity
         files[-1].append(text)
-        room, bytes_left = room - is_schedule, bytes_left - length
-    taken = sum(is_schedule for is_schedule, _ in entries)
-    return Written(["\n\n".join(each) for each in files], taken, len(entries) - taken)
+        slots, space = slots - is_active, space - size
+    return Output(["\n\n".join(each) for each in files], active, noted, len(jobs) - active)
 
 
-def _entry(found: Job | Left, names: "_Names", now_ms: int, defaults: Defaults) -> tuple[bool, str]:
-    """Return whether a job becomes a schedule, and what the file says of it."""
-    if isinstance(found, Left):
-        return False, _comment(found.origin, f"is not taken over: {found.why}")
-    follows = found.schedule.after
-    if follows is not None and names.taken_over(found.schedule.namespace, follows) is None:
-        return False, _comment(found.origin, f"is not taken over: it runs after {follows}, which is no schedule here")
-    named, notes = names.named(found.schedule)
-    schedule = msgspec.structs.replace(named, shadow=defaults.shadow, pool=defaults.pool)
-    fault = _fault(schedule, now_ms)
-    if fault is not None:
-        return False, _comment(found.origin, f"is not taken over: {fault}")
-    notes = (*found.notes, *notes)
+def _collect(found: Iterable[Job | Rejected]) -> list[Job | Rejected]:
+    """Consume the jobs, stopping as soon as they exceed a limit."""
+    jobs: list[Job | Rejected] = []
+    total = 0
+    for job in found:
+        try:
+            size = len(msgspec.json.encode(job))
+        except UnicodeEncodeError:
+            jobs.append(Rejected(job.origin, "the job or its file name contains invalid Unicode"))
+            continue
+        total += size
+        check_limit(size, MAX_BYTES, "bytes per job")
+        check_limit(total, MAX_OUTPUT_BYTES, "bytes of translated jobs")
+        jobs.append(_review_encoding(job) if isinstance(job, Job) else job)
+        check_limit(len(jobs), MAX_JOBS, "jobs")
+    if not jobs:
+        raise Mistake("no jobs found")
+    return jobs
+
+
+def _review_encoding(job: Job) -> Job:
+    """Block a command with bytes that are not UTF-8: converted, a path would refer to a different file."""
+    command = job.schedule.command
+    assert command is not None
+    guessed = msgspec.structs.replace(
+        command,
+        argv=tuple(map(guess_legacy_bytes, command.argv)),
+        env={
+            guess_legacy_bytes(name): guess_legacy_bytes(value) if isinstance(value, str) else value
+            for name, value in command.env.items()
+        },
+        cwd=command.cwd and guess_legacy_bytes(command.cwd),
+        user=command.user and guess_legacy_bytes(command.user),
+    )
+    if guessed == command:
+        return job
+    job.review.block(
+        "the command is not UTF-8 and is shown as Windows-1252; check that its file names exist in UTF-8, "
+        "or import again with --encoding"
+    )
+    return replace(job, schedule=msgspec.structs.replace(job.schedule, command=guessed))
+
+
+def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> str:
+    """Complete a job's review and return its comments and schedule."""
+    source, review = job.schedule, job.review
+    after = source.after and names.active.get((source.namespace, source.after))
+    if source.after and not after:
+        review.block(f"this job runs after {source.after}, which is missing or commented out")
+        after = _valid_name(source.after)
+    name = names.assign(job)
+    schedule = msgspec.structs.replace(source, name=name, after=after, shadow=defaults.shadow, pool=defaults.pool)
+    awaits_timing = review.blockers and schedule.cron == PLACEHOLDER
+    if not awaits_timing and (error := _validation_error(schedule, now_ms)):
+        review.block(error)
     if schedule.command is not None and schedule.command.user is not None:
-        notes = (*notes, f"each worker's file has to allow the user {schedule.command.user}")
+        review.note(f"workers must list {schedule.command.user} in `users`")
     text = entry_text("schedule", schedule)
-    if found.off:
-        why = [*found.off, *notes, "See to that, and take the # away:"]
-        return False, "\n".join([_comment(found.origin, *why), *(f"# {line}" for line in text.splitlines())])
-    names.take_over(found.schedule, schedule.name)
-    return True, "\n".join([_comment(found.origin, *notes), text])
+    if review.blockers:
+        reasons = [f"Needs review: {each}" for each in review.blockers]
+        comment = _comment(job.origin, *reasons, *review.notes, "Resolve the above, then uncomment:")
+        return "\n".join([comment, *(f"# {line}" for line in text.splitlines())])
+    names.active[source.namespace, source.name] = name
+    return "\n".join([_comment(job.origin, *review.notes), text])
 
 
-def _fault(schedule: ScheduleBody, now_ms: int) -> str | None:
-    """Return why a voter would refuse a schedule, or None."""
+def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
+    """Return why a voter would reject a schedule, or None."""
     try:
         spec = spec_of(msgspec.convert(msgspec.to_builtins(schedule), ScheduleBody), Calendars(), "")
         if schedule.after is not None:
-            return None  # another schedule says when
+            return None
         when = timing_of(spec, now_ms, now_ms)
         check_timing(when, now_ms)
-    except (msgspec.ValidationError, BadExpression, UnicodeEncodeError) as fault:
-        return str(fault)
-    except BadPolicy as fault:
-        key = ".".join(IN_A_FILE.get(str(each), str(each)) for each in fault.keys if isinstance(each, str))
-        return str(fault) if str(fault).startswith(key) else f"{key}: {fault}"
-    return None if next_run(when, now_ms) else "its time has passed"
+    except (msgspec.ValidationError, BadExpression) as error:
+        return str(error)
+    except BadPolicy as error:
+        key = ".".join(IN_A_FILE.get(str(each), str(each)) for each in error.keys if isinstance(each, str))
+        return str(error) if str(error).startswith(key) else f"{key}: {error}"
+    return None if next_run(when, now_ms) else "the schedule has no future occurrence"
 
 
 def _comment(*lines: str) -> str:
-    """Return lines as a comment; nothing in them ends one, or moves a terminal's cursor."""
-    return "\n".join("# " + "".join(each if each.isprintable() else " " for each in line).strip() for line in lines)
+    """Return distinct lines as TOML comments, without characters that could end one or control a terminal."""
+    return "\n".join(
+        "# " + "".join(each if each.isprintable() else " " for each in guess_legacy_bytes(line)).strip()
+        for line in dict.fromkeys(lines)
+    )
 
 
-def _plain(name: str) -> str:
-    """Return what comes nearest to a job's name, and is one that a schedule can have."""
+def _valid_name(name: str) -> str:
+    """Return the closest valid schedule name."""
     bare = "".join(each for each in unicodedata.normalize("NFKD", name) if not unicodedata.combining(each))
-    return re.sub(r"[^a-z0-9._-]+", "-", bare.lower())[:LONGEST_NAME].strip("._-") or "job"
+    return re.sub(r"[^a-z0-9._-]+", "-", bare.lower())[:MAX_NAME_CHARS].strip("._-") or "job"
 
 
 class _Names:
-    """The names of schedules: of what a job is called, and where several are called alike, of what each runs.
+    """Assigns unique names. Collisions get a hash of the command, so names survive reordering the source.
 
-    So each keeps its name when the file is made again after a job came or went: a disabled schedule stays the same job.
+    Attributes:
+        active: the name of each active schedule, by namespace and source name.
     """
 
-    def __init__(self, found: Iterable[Job | Left]) -> None:
-        self._called = Counter(
-            (each.schedule.namespace, _plain(each.schedule.name)) for each in found if isinstance(each, Job)
+    def __init__(self, jobs: Iterable[Job | Rejected]) -> None:
+        self._uses = Counter(
+            (job.schedule.namespace, _valid_name(job.schedule.name))
+            for job in jobs
+            if isinstance(job, Job) and job.schedule.cron != PLACEHOLDER
         )
-        self._taken: set[tuple[str, str]] = set()
-        self._taken_over: dict[tuple[str, str], str] = {}
+        self._assigned = Counter[tuple[str, str]]()
+        self.active: dict[tuple[str, str], str] = {}
 
-    def named(self, schedule: ScheduleBody) -> tuple[ScheduleBody, tuple[str, ...]]:
-        """Return the schedule under a free name, and what a person has to know of that."""
-        namespace, plain = schedule.namespace, _plain(schedule.name)
-        notes: tuple[str, ...] = ()
-        called = plain
-        if self._called[namespace, plain] > 1 and schedule.command is not None:
-            digest = sha256("\0".join(schedule.command.argv).encode(errors="surrogatepass")).hexdigest()[:DIGITS]
-            called = f"{plain[: LONGEST_NAME - DIGITS - 1]}-{digest}"
-            notes = (f"named by its command, as several are called {plain}",)
-        name = next(each for each in self._like(called) if (namespace, each) not in self._taken)
-        if name != called:
-            notes = (
-                f"numbered by its place, as it runs the same as {called}: see which is which when you import again",
-            )
-        assert NAME.fullmatch(name)
-        self._taken.add((namespace, name))
-        after = None if schedule.after is None else self.taken_over(namespace, schedule.after)
-        return msgspec.structs.replace(schedule, name=name, after=after), notes
-
-    def take_over(self, job: ScheduleBody, name: str) -> None:
-        """Take note of the name of the schedule that a job has become."""
-        self._taken_over[job.namespace, job.name] = name
-
-    def taken_over(self, namespace: str, job: str) -> str | None:
-        """Return the name of the schedule that a job has become; None if it is none."""
-        return self._taken_over.get((namespace, job))
-
-    @staticmethod
-    def _like(plain: str) -> Iterator[str]:
-        yield plain
-        yield from (f"{plain}-{n}" for n in count(2))
+    def assign(self, job: Job) -> str:
+        """Reserve a name, and explain any suffix in the job's notes."""
+        namespace, base = job.schedule.namespace, _valid_name(job.schedule.name)
+        if job.schedule.cron == PLACEHOLDER and self._uses[namespace, base]:
+            base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS]}-draft"  # an @reboot twin must not rename the active job
+        elif self._uses[namespace, base] > 1 and job.schedule.command is not None:
+            job.review.note(f"the name includes a hash of the command because several jobs are named {base}")
+            digest = sha256("\0".join(job.identity or job.schedule.command.argv).encode()).hexdigest()
+            base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS - 1]}-{digest[:DIGEST_CHARS]}"
+        name = base
+        while (namespace, name) in self._assigned:
+            self._assigned[namespace, base] += 1
+            name = f"{base}-{self._assigned[namespace, base]}"
+        if name != base:
+            job.review.note(f"numbered by position because {base} is taken; check the number when importing again")
+        self._assigned[namespace, name] = 1
+        return name

@@ -1,4 +1,4 @@
-"""What cron lets run on in the background is not ended here before its work is done, or a person is asked first."""
+"""Imported commands that start background processes."""
 
 import json
 import subprocess
@@ -20,14 +20,14 @@ def dkron(command: str) -> str:
     "line", [f"{WORK} &", f"nohup sh -c '{WORK}' >/dev/null 2>&1 &  # in peace", f"(cd / && {WORK} &)"]
 )
 @pytest.mark.parametrize("form", ["crontab", "dkron"])
-def test_a_line_that_ends_in_an_ampersand_ends_after_its_work(tmp_path: Path, form: str, line: str) -> None:
+def test_trailing_ampersand_is_removed(tmp_path: Path, form: str, line: str) -> None:
     line = line.format(tmp_path / "result")
     found = imported(tmp_path, dkron(line) if form == "dkron" else f"@daily {line}\n")
     (schedule,) = found.schedules.values()
     assert schedule.command is not None
     subprocess.run(schedule.command.argv, check=True)
     assert (tmp_path / "result").read_text() == "done\n"
-    assert "its & is left out" in found.comments()
+    assert "removed the trailing &" in found.comments()
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_a_line_that_ends_in_an_ampersand_ends_after_its_work(tmp_path: Path, fo
         "setsid a",
     ],
 )
-def test_what_else_stays_in_the_background_is_a_comment_that_says_so(tmp_path: Path, line: str) -> None:
+def test_other_background_processes_block_the_job(tmp_path: Path, line: str) -> None:
     found = imported(tmp_path, f"@daily {line}\n")
     assert found.schedules == {}
     assert "in the background" in found.comments().partition("# line 1:")[2]
@@ -64,13 +64,13 @@ def test_what_else_stays_in_the_background_is_a_comment_that_says_so(tmp_path: P
         "setsid --wait a",
     ],
 )
-def test_a_line_that_leaves_nothing_there_stays_as_it_is(tmp_path: Path, line: str) -> None:
+def test_foreground_commands_are_unchanged(tmp_path: Path, line: str) -> None:
     (schedule,) = imported(tmp_path, f"@daily {line}\n").schedules.values()
     assert schedule.command is not None
     assert schedule.command.argv[2] == line.replace(r"\%", "%")
 
 
-def test_a_shell_that_redirects_both_outputs_at_once_may(tmp_path: Path) -> None:
+def test_bash_may_redirect_both_streams(tmp_path: Path) -> None:
     (schedule,) = imported(tmp_path, "SHELL=/bin/bash\n@daily a &> b &\n").schedules.values()
     assert schedule.command is not None
-    assert schedule.command.argv == ("/bin/bash", "-c", "a &> b")
+    assert schedule.command.argv == ("/bin/bash", "-c", "cd || exit; a &> b")

@@ -1,4 +1,4 @@
-"""A job of dkron becomes a schedule that runs when and how it runs there, or a comment that says why not."""
+"""Importing dkron jobs."""
 
 import json
 import shutil
@@ -47,12 +47,12 @@ def listed(*, executor: str = "shell", config: dict[str, str] | None = None, **m
     }
 
 
-def test_a_job_says_the_same_here(tmp_path: Path) -> None:
+def test_policies(tmp_path: Path) -> None:
     found = job(tmp_path, timezone="Europe/Berlin", retries=2, concurrency="forbid", expires_at="2027-01-01T00:00:00Z")
     schedule = found.schedules["one"]
     assert (schedule.cron, schedule.timezone, schedule.end) == ("30 2 * * *", "Europe/Berlin", "2027-01-01T00:00:00Z")
     assert (schedule.overlap, schedule.retry, schedule.catch_up) == (None, RetryBody(3), CatchUpBody(policy="none"))
-    assert "name a pool" in found.comments()
+    assert "with `pool`" in found.comments()
     allowed: Overlap | None = job(tmp_path).schedules["one"].overlap
     assert allowed == "allow"
 
@@ -80,11 +80,11 @@ def test_intervals(tmp_path: Path, schedule: str, expected: int) -> None:
         ("0 0 ~ ~ * *", "2026-11-15 10:00:00"),
     ],
 )
-def test_it_runs_when_dkron_runs_it(tmp_path: Path, schedule: str, expected: str) -> None:
+def test_occurrences(tmp_path: Path, schedule: str, expected: str) -> None:
     assert runs(job(tmp_path, schedule=schedule).schedules["one"], count=1) == [expected]
 
 
-def test_a_command_is_read_as_there(tmp_path: Path) -> None:
+def test_shell_executor(tmp_path: Path) -> None:
     plain = {"command": "/bin/say 'two words' \"$HOME\"", "env": "A=1,B=x=y", "cwd": "/srv", "timeout": "1h30m"}
     command = job(tmp_path, config=plain).schedules["one"].command
     assert command is not None
@@ -99,28 +99,32 @@ def test_a_command_is_read_as_there(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("more", "why"),
     [
-        ({"disabled": True}, "it is disabled"),
+        ({"disabled": True}, "is disabled"),
         ({"ephemeral": True}, "after its first success"),
-        ({"parent_job": "first", "schedule": ""}, "it runs after first, which is no schedule here"),
-        ({"schedule": "@manually"}, "only when somebody asks"),
-        ({"schedule": "@at 2020-01-01T00:00:00Z"}, "its time has passed"),
+        ({"parent_job": "first", "schedule": ""}, "runs after first, which is missing"),
+        ({"schedule": "@manually"}, "@manually"),
+        ({"schedule": "@at 2020-01-01T00:00:00Z"}, "no future occurrence"),
         ({"executor": "kafka"}, "executor 'kafka'"),
         ({"config": {"command": "a && b"}}, "without a shell"),
         ({"config": {"command": "a", "payload": "aGk="}}, "payload"),
         ({"executor": "http", "config": {"url": "http://a", "expectCode": "200,$(touch X)000"}}, "expectCode"),
         ({"executor": "http", "config": {"url": "http://a", "headers": '["@/etc/passwd"]'}}, "begins with @"),
-        ({"executor": "http", "config": {"url": "file:///etc/passwd"}}, "no address of HTTP"),
+        ({"executor": "http", "config": {"url": "file:///etc/passwd"}}, "invalid URL"),
         ({"schedule": "never"}, "'never'"),
+        ({"new_field": 1}, "new_field"),
+        ({"config": {"command": "a", "new_key": "1"}}, "new_key"),
+        ({"config": {"command": "a $(b c)"}}, "without a shell"),
+        ({"tags": {"role": "web:3"}}, "3 nodes"),
         ({"retries": "many"}, "retries"),
     ],
 )
-def test_what_has_no_equal_is_a_comment(tmp_path: Path, more: dict[str, Any], why: str) -> None:
+def test_untranslatable_jobs_are_commented_out(tmp_path: Path, more: dict[str, Any], why: str) -> None:
     found = job(tmp_path, **more)
     assert not found.schedules
     assert why in found.comments()
 
 
-def test_what_runs_after_another_job_does_so_here(tmp_path: Path) -> None:
+def test_dependent_jobs(tmp_path: Path) -> None:
     last = listed(name="last", parent_job="Load_DB 2", schedule="")
     second = listed(name="Load_DB 2", parent_job="first", schedule="")
     orphan = listed(name="orphan", parent_job="off", schedule="")
@@ -132,10 +136,10 @@ def test_what_runs_after_another_job_does_so_here(tmp_path: Path) -> None:
         "last": "load_db-2",
     }
     assert found.schedules["last"].cron is None
-    assert "it runs after off, which is no schedule here" in found.comments()
+    assert "runs after off, which is missing" in found.comments()
 
 
-def test_a_job_of_every_node_says_that_one_worker_runs_it(tmp_path: Path) -> None:
+def test_multi_node_jobs_are_reported(tmp_path: Path) -> None:
     assert "on all nodes" in job(tmp_path, tags=None).comments()
     assert "on 3 nodes" in job(tmp_path, tags={"role": "web:3"}).comments()
     assert "nodes" not in job(tmp_path).comments()
@@ -145,7 +149,7 @@ def test_a_job_of_every_node_says_that_one_worker_runs_it(tmp_path: Path) -> Non
 @pytest.mark.parametrize(
     ("method", "body", "expects"), [("GET", "", ""), ("POST", "@all", "201,202"), ("PUT", "x=1", "200")]
 )
-def test_a_request_is_the_same_request(tmp_path: Path, method: str, body: str, expects: str) -> None:
+def test_http_executor(tmp_path: Path, method: str, body: str, expects: str) -> None:
     with ScriptedVoter(answers(201, "made")) as server:
         headers = json.dumps(["X-Team: billing"])
         config = {
@@ -164,3 +168,15 @@ def test_a_request_is_the_same_request(tmp_path: Path, method: str, body: str, e
     assert "content-type" not in heard.headers
     assert "made" in done.stdout + done.stderr
     assert (done.returncode == 0) == (expects != "200")
+
+
+@pytest.mark.parametrize(
+    ("command", "argv"),
+    [
+        ("rm -rf /srv/build@2/tmp", ("rm", "-rf", "/srv/build@2/tmp")),
+        ("get http://a:1/b,c +%F файл #x", ("get", "http://a:1/b,c", "+%F", "файл", "#x")),
+        (r"""a ';' \; "" b\ c "\$d"'\e'""", ("a", ";", ";", "", "b c", "$d\\e")),
+    ],
+)
+def test_commands_split_at_whitespace_only(tmp_path, command, argv):
+    assert job(tmp_path, config={"command": command}).only().command.argv == argv

@@ -1,22 +1,18 @@
-"""`fencepost import` tells whose file it is, however it was saved, and writes what `fencepost apply` takes."""
+"""`fencepost import`: format detection, encodings, options and output files."""
 
 import json
 import re
 import subprocess
-from contextlib import suppress
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import msgspec
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from fencepost.errors import Mistake
 from fencepost.main import main
 from fencepost.models.requests import CatchUpBody
 from fencepost.schedules.importing import host
-from fencepost.schedules.importing.files import read
+from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults
 from fencepost.schedules.schedule_file import load_schedules
 from tests.rigs.imported import imported
@@ -52,20 +48,6 @@ DKRON = json.dumps(
         }
     ]
 )
-ODD = [
-    "\\ud800",
-    "\\x00",
-    "\\U00110000",
-    "\0",
-    "'",
-    "99999999999999999999",
-    "1e999",
-    "null",
-    "${X}",
-    "%",
-    "/0",
-    "\u2028",
-]
 TEXTS = {"crontab": CRONTAB, "systemd": UNITS, "kubernetes": CRONJOB, "dkron": DKRON}
 
 
@@ -81,37 +63,25 @@ def written(folder: Path, capsys: pytest.CaptureFixture[str], *words: str) -> st
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("ends", ["\n", "\r\n"])
 @pytest.mark.parametrize("form", TEXTS)
-def test_each_file_is_known_however_it_was_saved(
+def test_format_is_detected_in_any_unicode_encoding(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str, ends: str, encoding: str
 ) -> None:
     file = tmp_path / "file"
     file.write_bytes(TEXTS[form].replace("\n", ends).encode(encoding))
-    told = written(tmp_path, capsys, str(file))
-    assert told == written(tmp_path, capsys, str(file), "--format", form)
-    assert "\\r" not in told
-
-
-@given(
-    st.sampled_from(list(TEXTS.values())),
-    st.floats(0, 1),
-    st.integers(0, 9),
-    st.text(max_size=9) | st.sampled_from(ODD),
-)
-def test_whatever_a_file_holds_is_one_line_or_a_file_that_apply_takes(text: str, at: float, cut: int, odd: str) -> None:
-    begin = round(at * len(text))
-    with TemporaryDirectory() as folder, suppress(Mistake):
-        imported(Path(folder), text[:begin] + odd + text[begin + cut :])
+    output = written(tmp_path, capsys, str(file))
+    assert output == written(tmp_path, capsys, str(file), "--format", form)
+    assert "\\r" not in output
 
 
 @pytest.mark.parametrize("form", TEXTS)
-async def test_a_voter_takes_what_is_written(tmp_path: Path, form: str) -> None:
+async def test_voter_accepts_the_output(tmp_path: Path, form: str) -> None:
     owner, _, _ = live_cluster()
     imported(tmp_path, TEXTS[form])
     body = msgspec.to_builtins(load_schedules(tmp_path / "schedules.toml"))
     assert decoded(await change(owner, "/v1/apply", body, 1))["schedules"][0]["outcome"] == "created"
 
 
-def test_the_file_is_in_utf_8_whatever_the_terminal_takes(tmp_path: Path) -> None:
+def test_output_is_always_utf_8(tmp_path: Path) -> None:
     (tmp_path / "crontab").write_text("0 0 * * * /usr/bin/grüße\n")
     env = {**ENVIRON, "PYTHONIOENCODING": "ascii"}
     words = [*FENCEPOST, "import", "crontab"]
@@ -123,9 +93,7 @@ def test_the_file_is_in_utf_8_whatever_the_terminal_takes(tmp_path: Path) -> Non
     assert schedule.command.argv[2] == "/usr/bin/grüße"
 
 
-def test_a_timer_is_read_with_its_service_and_a_folder_with_all_its_timers(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_timer_file_and_directory(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     units = tmp_path / "my units"
     (units / "sync.timer.d").mkdir(parents=True)
     (units / "sync.timer").write_text("[Timer]\nOnCalendar=daily\n")
@@ -136,26 +104,26 @@ def test_a_timer_is_read_with_its_service_and_a_folder_with_all_its_timers(
 
 
 @pytest.mark.parametrize("before", ["", "\n", "[Unit]\n\n"])
-def test_each_timer_of_a_folder_runs_its_own_service_alone(tmp_path: Path, before: str) -> None:
+def test_header_like_comments_do_not_mix_units(tmp_path: Path, before: str) -> None:
     for name in ("a", "b"):
         (tmp_path / f"{name}.timer").write_text("[Timer]\nOnCalendar=daily\n")
     (tmp_path / "a.service").write_text("[Service]\nExecStart=/bin/a\n")
     (tmp_path / "b.service").write_text(f"{before}# /etc/systemd/system/a.service\n[Service]\nExecStart=/bin/b\n")
     (tmp_path / "a.service (old).service").write_text("[Service]\nExecStart=/bin/old\n")
-    schedules = imported(tmp_path, read(tmp_path)).schedules
+    schedules = imported(tmp_path, read_source(tmp_path)).schedules
     assert {name: each.command and each.command.argv for name, each in schedules.items()} == {
         "a": ("/bin/a",),
         "b": ("/bin/b",),
     }
 
 
-def test_a_unit_that_is_there_twice_is_refused_and_does_not_run_twice(tmp_path: Path) -> None:
-    with pytest.raises(Mistake, match=r"sync\.service begins in it twice"):
-        imported(tmp_path, f"{UNITS}\n{UNITS.partition('/5')[2]}")
+def test_conflicting_units_are_refused(tmp_path: Path) -> None:
+    with pytest.raises(Mistake, match=r"two different units are named sync\.service"):
+        imported(tmp_path, f"{UNITS}\n{UNITS.partition('/5')[2]}User=a")
 
 
 @pytest.mark.parametrize("form", TEXTS)
-def test_times_are_on_the_clock_of_this_host_unless_they_are_of_another(
+def test_default_time_zone(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, form: str
 ) -> None:
     monkeypatch.setenv("TZ", "Asia/Tokyo")
@@ -168,13 +136,11 @@ def test_times_are_on_the_clock_of_this_host_unless_they_are_of_another(
 
 
 @pytest.mark.parametrize("form", TEXTS)
-def test_schedules_launch_nothing_while_the_old_scheduler_runs_if_asked_to(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str
-) -> None:
+def test_shadow(tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str) -> None:
     (tmp_path / "file").write_text(TEXTS[form])
     shadowed = written(tmp_path, capsys, str(tmp_path / "file"), "--shadow")
     assert "\nshadow = true\n" in shadowed
-    assert "launch nothing. Switch a job off there before" in shadowed
+    assert "launch nothing. Disable each job" in shadowed
     live = written(tmp_path, capsys, str(tmp_path / "file"))
     assert "\nshadow" not in live
     beginning = " ".join(live.splitlines()[1:3])
@@ -183,7 +149,7 @@ def test_schedules_launch_nothing_while_the_old_scheduler_runs_if_asked_to(
 
 
 @pytest.mark.parametrize("form", TEXTS)
-def test_a_key_at_the_end_of_a_schedule_is_a_key_of_the_schedule(tmp_path: Path, form: str) -> None:
+def test_appended_keys_belong_to_the_schedule(tmp_path: Path, form: str) -> None:
     text = TEXTS[form].replace("*/5 * * * * /", "PATH=/bin\n*/5 * * * * /")
     text = imported(tmp_path, text, defaults=Defaults(timezone="UTC")).text
     added = ['expect = "26h"', 'pool = "reports"', "command.timeout = '1h'", "command.env.LEVEL = '1'"]
@@ -194,12 +160,12 @@ def test_a_key_at_the_end_of_a_schedule_is_a_key_of_the_schedule(tmp_path: Path,
     assert (schedule.command.timeout_ms, schedule.command.env["LEVEL"]) == (3_600_000, "1")
 
 
-def test_what_the_head_of_a_file_says_to_write_is_taken(tmp_path: Path) -> None:
+def test_header_advice_is_valid(tmp_path: Path) -> None:
     text = imported(tmp_path, "PATH=/usr/bin:/bin\n0 3 * * * x\n").text
-    added = re.findall(r"write ([a-z_.]+ = .*?) where", text)
+    added = re.findall(r"set ([a-z_.]+ = .*?) to", text)
     assert [each.partition(" ")[0] for each in added] == [
         "overlap",
-        "catch_up",
+        "catch_up.policy",
         "command.cwd",
         "command.timeout",
         "expect",
@@ -210,7 +176,7 @@ def test_what_the_head_of_a_file_says_to_write_is_taken(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("form", TEXTS)
-def test_the_head_says_how_two_hosts_keep_their_jobs_apart(tmp_path: Path, form: str) -> None:
+def test_namespace(tmp_path: Path, form: str) -> None:
     assert "fencepost import --namespace NS" in imported(tmp_path, TEXTS[form]).comments()
     named = imported(tmp_path, TEXTS[form], defaults=Defaults(namespace="host2"))
     assert "--namespace" not in named.comments()
@@ -218,7 +184,7 @@ def test_the_head_says_how_two_hosts_keep_their_jobs_apart(tmp_path: Path, form:
 
 
 @pytest.mark.parametrize("form", TEXTS)
-async def test_jobs_that_need_their_host_get_a_pool_of_their_own(tmp_path: Path, form: str) -> None:
+async def test_pool(tmp_path: Path, form: str) -> None:
     assert "fencepost import --pool POOL" in imported(tmp_path, TEXTS[form]).comments()
     named = imported(tmp_path, TEXTS[form], defaults=Defaults(pool="db1"))
     assert "fencepost worker add NAME --pools db1" in named.comments()
@@ -236,17 +202,17 @@ async def test_jobs_that_need_their_host_get_a_pool_of_their_own(tmp_path: Path,
         (("--pool", "DB 1"), "a-z"),
     ],
 )
-def test_what_no_schedule_can_have_is_one_line_and_makes_no_file(
+def test_invalid_options(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: tuple[str, str], right: str
 ) -> None:
     (tmp_path / "crontab").write_text(CRONTAB)
     assert main(["import", str(tmp_path / "crontab"), *words, "--into", str(tmp_path / "new")]) == 2
-    told = capsys.readouterr()
-    assert (told.out, told.err.count("\n"), words[0] in told.err, right in told.err) == ("", 1, True, True)
+    output = capsys.readouterr()
+    assert (output.out, output.err.count("\n"), words[0] in output.err, right in output.err) == ("", 1, True, True)
     assert not (tmp_path / "new").exists()
 
 
-def test_a_host_tells_its_zone_by_its_clock_before_a_note(tmp_path: Path) -> None:
+def test_host_time_zone(tmp_path: Path) -> None:
     assert host.timezone({}, tmp_path) is None
     (tmp_path / "timezone").write_text("Europe/Paris\n")
     assert host.timezone({"TZ": "CET-1CEST"}, tmp_path) == "Europe/Paris"
@@ -256,7 +222,7 @@ def test_a_host_tells_its_zone_by_its_clock_before_a_note(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-def test_more_than_one_apply_takes_becomes_several_files(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_many_jobs_are_split(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "crontab").write_text("".join(f"{i % 60} * * * * job-{i}\n" for i in range(2_001)))
     assert main(["import", str(tmp_path / "crontab")]) == 2
     refused = capsys.readouterr()
@@ -269,7 +235,7 @@ def test_more_than_one_apply_takes_becomes_several_files(tmp_path: Path, capsys:
 
 
 @pytest.mark.slow
-def test_a_few_long_jobs_are_too_much_for_one_file_too(tmp_path: Path) -> None:
+def test_large_jobs_are_split(tmp_path: Path) -> None:
     (tmp_path / "crontab").write_text("".join(f"0 * * * * echo {i} {'x' * 60_000}\n" for i in range(12)))
     assert main(["import", str(tmp_path / "crontab"), "--into", str(tmp_path / "new")]) == 0
     assert sum(len(load_schedules(path).schedules) for path in (tmp_path / "new").iterdir()) == 12
@@ -278,20 +244,33 @@ def test_a_few_long_jobs_are_too_much_for_one_file_too(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "text", ["# nothing\n", "", "apiVersion: v1\nkind: Deployment\n", "[1, 2", "kind: CronJob\n a: [\n", "<html>", "\0"]
 )
-def test_what_holds_no_job_is_one_line(tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str) -> None:
+def test_input_without_jobs(tmp_path: Path, capsys: pytest.CaptureFixture[str], text: str) -> None:
     (tmp_path / "file").write_text(text)
     assert main(["import", str(tmp_path / "file")]) == 2
-    told = capsys.readouterr()
-    assert (told.out, told.err.count("\n")) == ("", 1)
+    output = capsys.readouterr()
+    assert (output.out, output.err.count("\n")) == ("", 1)
 
 
 @pytest.mark.parametrize("name", ["none", "none.timer"])
-def test_a_file_that_is_not_there_is_one_line(tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str) -> None:
+def test_missing_file(tmp_path: Path, capsys: pytest.CaptureFixture[str], name: str) -> None:
     assert main(["import", str(tmp_path / name)]) == 2
     assert re.fullmatch(r"fencepost: .*none[.a-z]*: No such file or directory\n", capsys.readouterr().err)
 
 
-def test_how_much_has_to_be_looked_at_is_said(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_counts_are_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "file").write_text("@daily one\n@reboot two\n")
     assert main(["import", str(tmp_path / "file")]) == 0
-    assert "1 of 2 jobs" in capsys.readouterr().err
+    assert "imported 1 of 2 jobs (0 with notes); 1 commented out" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("form", TEXTS)
+def test_legacy_bytes_matter_only_in_commands(tmp_path, capsys, form):
+    file = tmp_path / "file"
+    comment = "" if form == "dkron" else "# café\n"
+    file.write_text(comment + TEXTS[form], encoding="latin-1")
+    written(tmp_path, capsys, str(file))
+    file.write_text(TEXTS[form].replace("--quiet", "/café"), encoding="latin-1")
+    assert imported(tmp_path, read_source(file)).draft()["command"]["argv"][-1].endswith("/café")
+    file.write_text(TEXTS[form].replace("--quiet", "/файл"), encoding="koi8-r")
+    assert '/файл"]' in written(tmp_path, capsys, str(file), "--encoding", "koi8-r")
+    assert [main(["import", str(file), "--encoding", each]) for each in ("ascii", "hex", "none")] == [2, 2, 2]

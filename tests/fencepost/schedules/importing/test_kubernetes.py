@@ -1,4 +1,4 @@
-"""A CronJob becomes a schedule that starts, waits, skips and tries again as there, or a comment that says why not."""
+"""Importing Kubernetes CronJobs."""
 
 import json
 from pathlib import Path
@@ -71,7 +71,7 @@ def cronjob(
     )
 
 
-def test_a_list_as_kubectl_prints_it(tmp_path: Path) -> None:
+def test_kubectl_list(tmp_path: Path) -> None:
     found = imported(tmp_path, LIST)
     assert found.text.count("\n[[schedule]]") == 2
     assert "Secret ledger-db into secrets/billing/ledger-db.password" in found.comments()
@@ -87,7 +87,7 @@ def test_a_list_as_kubectl_prints_it(tmp_path: Path) -> None:
     assert staging.catch_up == CatchUpBody(window_s=30 * 86_400)
 
 
-def test_what_a_cronjob_says_is_said_here(tmp_path: Path) -> None:
+def test_policies_and_command(tmp_path: Path) -> None:
     (schedule,) = imported(
         tmp_path, LIST.partition("- apiVersion: batch/v1\n  kind: CronJob\n  metadata: {")[0]
     ).schedules.values()
@@ -113,14 +113,12 @@ def test_what_a_cronjob_says_is_said_here(tmp_path: Path) -> None:
         ("2012-07-10 03:35:00", "0 0 9 Apr-Oct ?", ["2012-08-09 04:00:00"]),
     ],
 )
-def test_an_expression_means_what_it_means_there(
-    tmp_path: Path, after: str, expression: str, expected: list[str]
-) -> None:
+def test_occurrences(tmp_path: Path, after: str, expression: str, expected: list[str]) -> None:
     (schedule,) = cronjob(tmp_path, schedule=expression, timeZone="America/New_York").schedules.values()
     assert runs(schedule, after, len(expected)) == expected
 
 
-def test_either_day_is_enough_unless_one_field_names_every_day(tmp_path: Path) -> None:
+def test_either_day_field_may_match(tmp_path: Path) -> None:
     (schedule,) = cronjob(tmp_path, schedule="0 0 */10 * wed").schedules.values()
     assert runs(schedule, "2026-12-01 12:00:00", 4) == [
         "2026-12-02 00:00:00",  # a Wednesday
@@ -133,9 +131,15 @@ def test_either_day_is_enough_unless_one_field_names_every_day(tmp_path: Path) -
 @pytest.mark.parametrize(
     ("container", "job", "spec", "why"),
     [
-        ({}, {}, {"suspend": True}, "it is suspended"),
+        ({}, {}, {"suspend": True}, "is suspended"),
+        ({}, {"parallelism": 0}, {}, "parallelism: 0"),
+        ({}, {"suspend": True}, {}, "suspend"),
+        ({}, {}, {"timezone": "Asia/Tokyo"}, "timezone is not translated"),
+        ({}, {}, {"schedule": "0 12 * * ? *"}, "expected 5 fields"),
+        ({"volumeMounts": [{"name": "a", "mountPath": "/data"}]}, {}, {}, "volumeMounts /data"),
+        ({"newField": 1}, {}, {}, "newField"),
         ({}, {"completions": 3}, {}, "completions: 3"),
-        ({"command": None, "args": ["--now"]}, {}, {}, "program-of-the-image"),
+        ({"command": None, "args": ["--now"]}, {}, {}, "entrypoint"),
         ({"envFrom": [{"configMapRef": {"name": "conf"}}]}, {}, {}, "envFrom"),
         (
             {"env": [{"name": "A", "valueFrom": {"configMapKeyRef": {"name": "conf", "key": "a"}}}]},
@@ -146,7 +150,7 @@ def test_either_day_is_enough_unless_one_field_names_every_day(tmp_path: Path) -
         ({"env": [{"name": "IP", "valueFrom": {"fieldRef": {"fieldPath": "status.podIP"}}}]}, {}, {}, "from its pod"),
     ],
 )
-def test_what_would_run_otherwise_is_a_comment(
+def test_material_differences_block_the_job(
     tmp_path: Path, container: dict[str, Any], job: dict[str, Any], spec: dict[str, Any], why: str
 ) -> None:
     found = cronjob(tmp_path, container, job, **spec)
@@ -155,11 +159,24 @@ def test_what_would_run_otherwise_is_a_comment(
     assert '\n# name = "one"' in found.text
 
 
-def test_two_containers_have_no_equal(tmp_path: Path) -> None:
+def test_several_containers(tmp_path: Path) -> None:
     pod = {"spec": {"template": {"spec": {"containers": [{"image": "a"}, {"image": "b"}]}}}}
-    assert "its pod has 2 containers" in cronjob(tmp_path, jobTemplate=pod).comments()
+    assert "pod has 2 containers" in cronjob(tmp_path, jobTemplate=pod).comments()
 
 
-def test_what_is_no_cronjob_is_said(tmp_path: Path) -> None:
+def test_invalid_cronjob(tmp_path: Path) -> None:
     text = "kind: CronJob\nmetadata: {name: half}\nspec: {schedule: 5}\n"
-    assert "# CronJob default/half\n# is not taken over: " in imported(tmp_path, text).text
+    assert "# CronJob default/half\n# Not imported: " in imported(tmp_path, text).text
+
+
+def test_pod_fields_are_translated_or_noted(tmp_path):
+    pod = {"containers": [{"command": ["a"], "resources": {}}], "dnsPolicy": "ClusterFirst"}
+    pod |= {"activeDeadlineSeconds": 600, "nodeSelector": {"disk": "ssd"}}
+    found = cronjob(tmp_path, job={"template": {"spec": pod}})
+    assert found.only().command.timeout_ms == 600_000
+    assert found.job_comments().endswith("# not translated: nodeSelector")
+
+
+def test_dates_times_and_aliases_in_yaml(tmp_path):
+    text = LIST.replace("[date]", "[&a date, 2024-02-30, 12:30, =, *a]")
+    assert imported(tmp_path, text).only().command.argv == ("date", "2024-02-30", "12:30", "=", "date")

@@ -1,10 +1,14 @@
-"""A timer and its service become a schedule that runs when systemd would start it, or a comment that says why not."""
+"""Importing systemd timers. test_systemd_analyze.py compares calendars and unit merging with systemd itself."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
 
+from fencepost.errors import Mistake
 from fencepost.models.requests import CatchUpBody
+from fencepost.schedules.importing.files import read_source
+from fencepost.schedules.importing.job import Defaults
 from tests.rigs.imported import Imported, imported, runs
 
 SERVICE = "[Service]\nType=oneshot\nExecStart=/usr/bin/true\n"
@@ -55,19 +59,19 @@ def timer(folder: Path, timer: str, service: str = SERVICE, name: str = "backup"
 
 
 @pytest.mark.parametrize("expression", CALENDAR)
-def test_it_runs_when_systemd_starts_it(tmp_path: Path, expression: str) -> None:
+def test_occurrences(tmp_path: Path, expression: str) -> None:
     (schedule,) = timer(tmp_path, f"OnCalendar={expression}").schedules.values()
     assert runs(schedule) == CALENDAR[expression]
 
 
 @pytest.mark.parametrize(("after", "expression", "expected"), CLOCK_CHANGES)
-def test_a_change_of_the_clock_means_the_same(tmp_path: Path, after: str, expression: str, expected: list[str]) -> None:
+def test_dst(tmp_path: Path, after: str, expression: str, expected: list[str]) -> None:
     (schedule,) = timer(tmp_path, f"OnCalendar={expression}").schedules.values()
     assert runs(schedule, after, 2) == expected
 
 
 @pytest.mark.parametrize("text", TIMESPANS)
-def test_lengths_of_time(tmp_path: Path, text: str) -> None:
+def test_time_spans(tmp_path: Path, text: str) -> None:
     (schedule,) = timer(tmp_path, f"OnBootSec=1min\nOnUnitActiveSec={text}").schedules.values()
     assert schedule.every_s == TIMESPANS[text]
 
@@ -75,13 +79,13 @@ def test_lengths_of_time(tmp_path: Path, text: str) -> None:
 @pytest.mark.parametrize(
     "expression", ["*-*-* 10:00:00.25", "2027-*-* 12:00", "tomorrow", "25:00", "*-02-30", "2020-01-01"]
 )
-def test_what_cannot_be_said_stays_as_a_comment(tmp_path: Path, expression: str) -> None:
+def test_unsupported_calendars_become_drafts(tmp_path: Path, expression: str) -> None:
     found = timer(tmp_path, f"OnCalendar={expression}")
     assert not found.schedules
-    assert "# backup.timer\n# is not taken over: " in found.text
+    assert "# backup.timer\n# Needs review: " in found.text
 
 
-def test_what_is_late_waits_or_is_delayed_does_so_here(tmp_path: Path) -> None:
+def test_persistent_and_random_delay(tmp_path: Path) -> None:
     one = timer(tmp_path, "OnCalendar=Mon 9:00\nOnCalendar=Fri 17:00\nPersistent=true\nRandomizedDelaySec=6000")
     schedule = one.schedules["backup"]
     assert runs(schedule) == ["2026-10-30 17:00:00", "2026-11-02 09:00:00", "2026-11-06 17:00:00"]
@@ -89,7 +93,7 @@ def test_what_is_late_waits_or_is_delayed_does_so_here(tmp_path: Path) -> None:
     assert timer(tmp_path, "OnCalendar=daily").schedules["backup"].catch_up == CatchUpBody(policy="none")
 
 
-def test_an_empty_value_takes_back_what_stood_before(tmp_path: Path) -> None:
+def test_empty_value_resets_a_list(tmp_path: Path) -> None:
     text = """\
 # /usr/lib/systemd/system/backup.timer
 [Timer]
@@ -103,7 +107,7 @@ OnCalendar=Sun 04:00
     assert runs(imported(tmp_path, text + SERVICE).schedules["backup"], count=1) == ["2026-11-01 04:00:00"]
 
 
-def test_a_command_gets_its_words_and_variables_as_there(tmp_path: Path) -> None:
+def test_command_and_environment(tmp_path: Path) -> None:
     service = r"""
 [Service]
 Environment="GREETING=good morning" LEVEL=3
@@ -128,7 +132,7 @@ Type=oneshot
     assert may_fail.argv[2].endswith(" last || :")
 
 
-def test_a_variable_alone_becomes_the_words_that_systemd_makes_of_it(tmp_path: Path) -> None:
+def test_variable_splitting(tmp_path: Path) -> None:
     # The example of systemd.service(5); systemd 252 drops the quotes of ONE where it reads Environment=.
     service = """[Service]\nEnvironment=ONE='one' "TWO='two two' too" THREE=\nExecStart=/bin/echo %s\n"""
     plain = timer(tmp_path, "OnCalendar=daily", service % "$ONE $TWO $THREE").schedules["backup"].command
@@ -139,7 +143,7 @@ def test_a_variable_alone_becomes_the_words_that_systemd_makes_of_it(tmp_path: P
     assert braced.argv == ("/bin/echo", "one", "'two two' too", "")
 
 
-def test_several_commands_run_one_after_the_other(tmp_path: Path) -> None:
+def test_commands_run_in_sequence(tmp_path: Path) -> None:
     lines = "ExecStartPre=/bin/a 'x y'\nExecStart=/bin/b\nExecStart=/bin/c ; /bin/d\nExecStartPost=/bin/e\n"
     command = timer(tmp_path, "OnCalendar=daily", f"[Service]\nType=oneshot\n{lines}").schedules["backup"].command
     assert command is not None
@@ -147,7 +151,7 @@ def test_several_commands_run_one_after_the_other(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("end", ["\\;", "';'", '";"'])
-def test_a_semicolon_in_quotes_belongs_to_the_command(tmp_path: Path, end: str) -> None:
+def test_quoted_semicolon(tmp_path: Path, end: str) -> None:
     line = f"[Service]\nExecStart=/usr/bin/find /tmp -exec rm {{}} {end}\n"
     command = timer(tmp_path, "OnCalendar=daily", line).schedules["backup"].command
     assert command is not None
@@ -157,42 +161,156 @@ def test_a_semicolon_in_quotes_belongs_to_the_command(tmp_path: Path, end: str) 
 @pytest.mark.parametrize(
     ("more_timer", "more_service", "why"),
     [
-        ("", "EnvironmentFile=/etc/default/backup", "EnvironmentFile=/etc/default/backup"),
+        ("", "EnvironmentFile=/etc/backup/*.env", "wildcard"),
+        ("", "[Unit]\nOnSuccess=b.service", "OnSuccess=b.service"),
+        ("", "[Unit]\nWants=c.service\nWants=", "Wants=c.service"),
+        ("", "NewDirective=1", "NewDirective=1"),
+        ("User=app", "", "[Timer] User=app"),
+        ("", "DynamicUser=yes", "DynamicUser=yes"),
+        ("", "StandardOutput=socket", "StandardOutput=socket"),
+        ("", "ExecStart=/bin/a %b", "%b"),
         ("", "ExecStopPost=/bin/clean", "ExecStopPost"),
         ("", "PassEnvironment=DB_URL", "PassEnvironment=DB_URL"),
         ("", "Group=adm", "Group=adm"),
         ("", "ExecStart=/bin/x ${ELSEWHERE}", "$ELSEWHERE"),
-        ("", "User=backup\nExecStartPre=+/bin/mkdir /run/backup", "runs as root there"),
+        ("", "User=backup\nExecStartPre=+/bin/mkdir /run/backup", "ran as root"),
         ("", "[Unit]\nConditionPathExists=/srv/primary", "ConditionPathExists=/srv/primary"),
         ("OnUnitInactiveSec=1h", "", "from the end of a run"),
     ],
 )
-def test_what_would_run_otherwise_is_a_comment_that_can_be_taken_up(
-    tmp_path: Path, more_timer: str, more_service: str, why: str
-) -> None:
+def test_material_differences_block_the_job(tmp_path: Path, more_timer: str, more_service: str, why: str) -> None:
     found = timer(tmp_path, f"OnCalendar=daily\n{more_timer}", SERVICE + more_service)
     assert not found.schedules
     assert why in found.comments()
-    text = found.text.partition("take the # away:\n")[2]
-    (tmp_path / "again").write_text(text)
-    assert text.startswith("# [[schedule]]\n")
+    assert found.draft()["name"] == "backup"
 
 
-def test_an_instance_of_a_template_knows_its_name(tmp_path: Path) -> None:
+def test_template_instance(tmp_path: Path) -> None:
     text = "# /lib/systemd/system/dump@.timer\n[Timer]\nOnCalendar=daily\n# /lib/systemd/system/dump@.service\n[Service]\nExecStart=/bin/dump %i %I\n"
-    assert "it is a template" in imported(tmp_path, text).comments()
+    assert "--instance" in imported(tmp_path, text).comments()
     (schedule,) = imported(tmp_path, text.replace("dump@.timer", "dump@15-main.timer")).schedules.values()
     assert schedule.command is not None
     assert schedule.command.argv == ("/bin/dump", "15-main", "15/main")
 
 
 @pytest.mark.parametrize("line", ["ExecStart=", "ExecStart=;", "ExecStart='a", "ExecStopPost=/bin/x"])
-def test_a_service_that_starts_nothing_is_said(tmp_path: Path, line: str) -> None:
+def test_service_without_a_command(tmp_path: Path, line: str) -> None:
     found = timer(tmp_path, "OnCalendar=daily", f"[Service]\n{line}\n")
     assert not found.schedules
-    assert "# backup.timer\n# is not taken over: " in found.text
+    assert "# backup.timer\n# Not imported: " in found.text
 
 
-def test_a_timer_without_its_service_says_what_to_give(tmp_path: Path) -> None:
+def test_missing_service(tmp_path: Path) -> None:
     text = "# /etc/systemd/system/a.timer\n[Timer]\nOnCalendar=daily\nUnit=b.service\n"
     assert "systemctl cat a.timer b.service" in imported(tmp_path, text).comments()
+
+
+def run_service(folder, lines, *, system=True):
+    text = f"[Timer]\nOnCalendar=daily\n[Service]\nType=oneshot\n{lines}\n"
+    command = imported(folder, text, defaults=Defaults(system=system)).only().command
+    env = {"HOME": str(folder), **command.env}
+    return subprocess.run(command.argv, env=env, cwd=command.cwd, capture_output=True, text=True, check=False)
+
+
+def test_defaults_are_accepted_and_minor_directives_noted(tmp_path):
+    lines = "UMask=77\nTimeoutStartSec=0s\nDynamicUser=no\nStandardInput=null\n"
+    noted = ["Nice=19", "PrivateTmp=yes", "LimitNOFILE=1:2", "Wants=network-online.target"]
+    found = timer(tmp_path, "OnCalendar=daily", SERVICE + lines + "\n".join(noted).replace("Wants", "[Unit]\nWants"))
+    command = found.only().command
+    assert (command.argv, command.umask, command.timeout_ms) == (("/usr/bin/true",), "077", None)
+    assert all(each in found.job_comments() for each in noted)
+
+
+def test_catch_up_window_does_not_cap_the_random_delay(tmp_path):
+    schedule = timer(tmp_path, "OnCalendar=daily\nRandomizedDelaySec=12h").only()
+    assert schedule.catch_up.window_s * 1000 > schedule.jitter_ms == 12 * 3_600_000
+
+
+def test_user_specifiers_are_resolved_at_run_time(tmp_path):
+    home = tmp_path / "a $b"
+    home.mkdir()
+    lines = "Environment=A=%C\nExecStart=printf %%s\\n %h/x %E ${A} a`b`\nExecStart=printenv A\nExecStart=pwd"
+    output = run_service(home, lines, system=False).stdout.replace(str(home), "~")
+    assert output.splitlines() == ["~/x", "~/.config", "~/.cache", "a`b`", "~/.cache", "~"]
+
+
+def test_directory_specifiers_need_a_known_scope(tmp_path):
+    text = "[Timer]\nOnCalendar=daily\n[Service]\nExecStart=/bin/a %E"
+    assert not imported(tmp_path, text).schedules
+    command = imported(tmp_path, f"# /home/app/.config/systemd/user/a.timer\n{text}").only().command
+    assert (command.argv, command.cwd) == (("/bin/a", "/home/app/.config"), "/home/app")
+
+
+@pytest.mark.parametrize(
+    ("content", "value"),
+    [  # the rules of EnvironmentFile= in systemd.exec(5)
+        ("A=two words; $HOME `id` #x", "two words; $HOME `id` #x"),
+        (' A = " padded " \r\n', " padded "),
+        ("A='say \"hi\"'\n", 'say "hi"'),
+        ("A=1\nA=YQ==\n", "YQ=="),
+        ("A=\n", ""),
+        ("#A=1\n;A=2\nexport A=3\nA\n", "unit"),
+    ],
+)
+def test_environment_file_is_parsed_and_not_executed(tmp_path, content, value):
+    (tmp_path / "env").write_text(content)
+    files = f"EnvironmentFile={tmp_path}/env\nEnvironmentFile=-{tmp_path}/none\nEnvironment=A=unit\n"
+    done = run_service(tmp_path, files + "ExecStart=printenv A\nExecStart=printf <%%s> ${A}")
+    assert (done.stdout, done.stderr) == (f"{value}\n<{value}>", "")
+
+
+def test_variable_from_a_file_is_split_without_globbing(tmp_path):
+    (tmp_path / "env").write_text("A=-v /*\n")
+    assert run_service(tmp_path, f"EnvironmentFile={tmp_path}/env\nExecStart=printf <%%s> $A $B").stdout == "<-v></*>"
+
+
+@pytest.mark.parametrize("content", [None, "A=hunter2\\\nb", 'A="hunter2\nB=b"', "A=-x 'hunter2 b'"])
+def test_missing_or_unsupported_environment_file_fails_before_the_command(tmp_path, content):
+    if content:
+        (tmp_path / "env").write_text(content)
+    done = run_service(tmp_path, f"EnvironmentFile={tmp_path}/env\nExecStart=echo ran $A")
+    assert (done.returncode != 0, done.stdout, "hunter2" in done.stderr) == (True, "", False)
+
+
+@pytest.mark.parametrize(
+    ("mode", "more", "content"),
+    [
+        ("truncate", "", "ab"),
+        ("append", "", "1234ab"),
+        ("file", "", "ab34"),
+        ("truncate", "StandardError=journal", "a"),
+    ],
+)
+def test_output_redirection(tmp_path, mode, more, content):
+    (tmp_path / "a log").write_text("1234")
+    run_service(tmp_path, f"StandardOutput={mode}:{tmp_path}/a log\n{more}\nExecStart=sh -c 'printf a; printf b >&2'")
+    assert (tmp_path / "a log").read_text() == content
+
+
+def test_units_joined_without_names_are_refused(tmp_path):
+    with pytest.raises(Mistake, match="systemctl cat"):
+        imported(tmp_path, f"[Timer]\nOnCalendar=daily\n{SERVICE}[Timer]\nOnCalendar=hourly\n{SERVICE}")
+
+
+def test_listing_of_several_instances_repeats_the_template(tmp_path):
+    text = "# /u/a@.timer\n[Timer]\nOnCalendar=daily\n\n# /u/a@.service\n[Service]\nExecStart=/bin/a %i\n\n" * 2
+    text += "# /u/service.d/o.conf\n[Service]\nUser=all\n\n# /u/a@y.service.d/o.conf\n[Service]\nUser=app\n"
+    found = imported(tmp_path, text, defaults=Defaults(instances=("x", "y"))).schedules.values()
+    assert [(*each.command.argv, each.command.user) for each in found] == [
+        ("/bin/a", "x", "all"),
+        ("/bin/a", "y", "app"),
+    ]
+
+
+def test_directory_with_enabled_instances_aliases_and_masks(tmp_path):
+    (tmp_path / "timers.target.wants").mkdir()
+    for name in ("a@", "b", "c"):
+        (tmp_path / f"{name}.timer").write_text(f"[Timer]\nOnCalendar=daily\nUnit={name}.service\n")
+    for name in ("a@", "b"):
+        (tmp_path / f"{name}.service").write_text(SERVICE)
+    (tmp_path / "timers.target.wants/a@x.timer").symlink_to("../a@.timer")
+    (tmp_path / "alias.timer").symlink_to("b.timer")
+    (tmp_path / "c.service").symlink_to("/dev/null")
+    found = imported(tmp_path, read_source(tmp_path))
+    assert list(found.schedules) == ["a-x", "b"]
+    assert "c.service is masked" in found.comments()

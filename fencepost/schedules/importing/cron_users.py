@@ -1,0 +1,52 @@
+"""Tells the user column of a system crontab from the first word of a command. Pure.
+
+The crontab may come from another host, so local accounts and programs are only supporting evidence.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Final
+
+from fencepost.schedules.importing.job import Defaults, Review
+
+_USER_COLUMN: Final = re.compile(r"(\w[\w.@-]*+\$?)[ \t]++((?:-[nqs]++[ \t]++)*+)(?!\d*+[<>])([^\s&|;#-].*)", re.ASCII)
+_ONLY_ACCOUNTS: Final = frozenset({"root", "www-data", "nobody", "apache", "wwwrun", "ubuntu", "ec2-user"})
+_ALSO_ACCOUNTS: Final = frozenset({"backup", "git", "mail", "mysql", "nginx", "postgres"})
+_PROGRAM: Final = re.compile(
+    r"(python|php|perl|ruby)[\d.]*|(ba|da|z)?sh|.+\.(sh|py|pl|php|rb)|cd|command|echo|eval|exec|export|for|if|printf|set"
+    r"|source|test|time|ulimit|umask|while|aws|bundle|cat|certbot|chmod|chown|chronic|cp|curl|date|docker|env|find|flock"
+    r"|ionice|java|kubectl|logger|logrotate|make|mkdir|mv|nice|node|nohup|npm|rclone|restic|rm|rsync|run-parts|service"
+    r"|setsid|sleep|ssh|su|sudo|systemctl|tar|timeout|touch|wget"
+)
+
+
+def has_user_column(commands: Sequence[str]) -> bool:
+    """Return whether every command starts with a possible user name, and at least one with an unmistakable one."""
+    users = [match[1] for each in commands if (match := _USER_COLUMN.fullmatch(each))]
+    return len(users) == len(commands) and not _ONLY_ACCOUNTS.isdisjoint(users)
+
+
+def split_user(text: str, defaults: Defaults, review: Review) -> tuple[str | None, str]:
+    """Split the text after the time fields into user and command. Ambiguity blocks the job."""
+    match = _USER_COLUMN.fullmatch(text)
+    if defaults.system:
+        if match and (not _PROGRAM.fullmatch(match[1]) or defaults.is_user(match[1]) or match[1] == "node"):
+            return match[1], match[2] + match[3]
+        review.block("this line seems to lack the user column; set command.user, or import a user crontab with --user")
+    elif defaults.system is None and match and _may_be_user(match, defaults):
+        review.block(
+            f"{match[1]} may be a user or a program; import again with --system if the crontab has a user column, "
+            "or with --user if it does not (assumed below)"
+        )
+    return None, text
+
+
+def _may_be_user(match: re.Match[str], defaults: Defaults) -> bool:
+    word, options, following = match[1], match[2], match[3].split(" ")[0]
+    if word in _ONLY_ACCOUNTS:
+        return True
+    if _PROGRAM.fullmatch(word):
+        return False
+    if options or (defaults.is_program(word) and (word in _ALSO_ACCOUNTS or defaults.is_user(word))):
+        return bool(re.search(r"[/=\[(]", following) or _PROGRAM.fullmatch(following)) or defaults.is_program(following)
+    return not defaults.is_program(word)

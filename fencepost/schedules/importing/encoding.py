@@ -1,0 +1,40 @@
+"""Decodes input whose encoding is not declared. Pure.
+
+Bytes that are not UTF-8 become private-use characters, which pass through every parser. They disappear with comments,
+and where they reach a schedule they identify the one job that needs review.
+"""
+
+import re
+from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+from typing import Final
+
+from fencepost.errors import Mistake
+
+_MARKED: Final = 0x10FE00
+_HIGH_BYTES: Final = range(0x80, 0x100)
+_MARK_SURROGATES: Final = {0xDC00 + byte: _MARKED + byte for byte in _HIGH_BYTES}
+_WINDOWS_1252: Final = {_MARKED + byte: bytes([byte]).decode("cp1252", "replace") for byte in _HIGH_BYTES}
+
+
+def decode(raw: bytes, encoding: str | None = None) -> str:
+    """Return text with Unix line endings and no byte order mark.
+
+    Raises:
+        Mistake: the encoding is unknown or does not match the data.
+    """
+    if encoding is None and raw.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):
+        encoding = "utf-16"
+    try:
+        text = raw.decode(encoding or "utf-8")
+    except LookupError as error:
+        raise Mistake(f"unknown --encoding {encoding!r}; examples: latin-1, cp1251, shift_jis") from error
+    except UnicodeError as error:
+        if encoding:
+            raise Mistake(f"invalid {encoding} text ({error}); specify the actual --encoding") from error
+        text = raw.decode("utf-8", "surrogateescape").translate(_MARK_SURROGATES)
+    return re.sub(r"\r\r?\n|\r\Z" if "\n" in text else "\r", "\n", text.removeprefix("\ufeff"))
+
+
+def guess_legacy_bytes(text: str) -> str:
+    """Replace the bytes that `decode` could not decode with their Windows-1252 characters."""
+    return text if text.isascii() else text.translate(_WINDOWS_1252)

@@ -1,0 +1,93 @@
+"""Accounts for every directive of a unit: translated, harmless, noted, or else blocking. Pure."""
+
+import re
+from collections.abc import Collection
+from typing import Final
+
+from fencepost.schedules.importing.job import Review
+from fencepost.schedules.importing.unit_files import FALSE, Unit
+from fencepost.schedules.importing.unit_words import Specifiers
+
+_TRANSLATED: Final = re.compile(
+    r"Timer\.(OnCalendar|On(Active|Boot|Startup|UnitActive|UnitInactive)Sec|Persistent|RandomizedDelaySec|Unit)"
+    r"|Service\.(Environment(File)?|ExecStart(Pre|Post)?|Group|LimitNOFILE|RuntimeMaxSec|Standard(Input|Output|Error)"
+    r"|Timeout(Start)?Sec|Type|UMask|User|WorkingDirectory)"
+)
+_HARMLESS: Final = re.compile(
+    r"Install\..+|X-.+|\w+\.X-.+|Unit\.(Description|Documentation|DefaultDependencies|RefuseManual(Start|Stop))"
+    r"|Timer\.(AccuracySec|RemainAfterElapse)|Service\.Syslog\w+"
+)
+_NOTED: Final = {
+    "ordering is not enforced": re.compile(r"Unit\.(After|Before|PartOf)"),
+    "use a [[notify]] rule instead": re.compile(r"Unit\.OnFailure"),
+    "priority and resource controls are not applied": re.compile(
+        r"Service\.(Nice|Slice|TimerSlackNSec|(CPU|IO|BlockIO|Limit|OOM|Tasks|Memory(?!Deny))\w+)"
+    ),
+    "sandboxing is not applied": re.compile(
+        r"Service\.((Protect|Private|Restrict|SystemCall|Device|IPAddress)\w+|(Read(Only|Write)|Inaccessible)\w+"
+        r"|NoNewPrivileges|LockPersonality|MemoryDenyWriteExecute|CapabilityBoundingSet|ProcSubset|RemoveIPC)"
+    ),
+    "not translated": re.compile(
+        r"Unit\.(StartLimit\w+|IgnoreOnIsolate)"
+        r"|Timer\.(FixedRandomDelay|WakeSystem|OnClockChange|OnTimezoneChange|DeferReactivation)"
+        r"|Service\.(Kill(Mode|Signal)|TimeoutStopSec|RestartSec|StartLimit\w+|Log(Level|RateLimit)\w+|IgnoreSIGPIPE)"
+    ),
+}
+_OFF_BY_DEFAULT: Final = frozenset({"DynamicUser", "RemainAfterExit", "Restart", "PermissionsStartOnly"})
+_DEPENDENCIES: Final = frozenset({"Wants", "Requires", "Requisite", "BindsTo", "Upholds", "Conflicts", "OnSuccess"})
+_BOOT_TARGET: Final = re.compile(
+    r"(network(-online)?|nss(-user)?-lookup|(local|remote)-fs|time-(set|sync)|basic|sysinit|multi-user|timers|shutdown)"
+    r"\.target"
+)
+"""Milestones of a running host, which start no work on a job's behalf."""
+_MAY_HOLD_SECRETS: Final = re.compile(r"(?i)SetCredential|StandardInput|Env")
+_ADVICE: Final = {
+    "Restart": "set retry.attempts instead",
+    "RemainAfterExit": "systemd does not start the service again while it remains active",
+}
+
+
+def review_directives(unit: Unit, sections: Collection[str], own_units: Collection[str], review: Review) -> None:
+    """Report every directive that is neither translated nor harmless.
+
+    Args:
+        sections: which of `Timer` and `Service` are translated from this unit.
+        own_units: the timer and its service, whose dependencies on each other are only noted.
+    """
+    noted: dict[str, list[str]] = {}
+    for (section, key), values in _effective_directives(unit).items():
+        name = f"{section}.{key}"
+        if _HARMLESS.fullmatch(name) or (section in sections and _TRANSLATED.fullmatch(name)):
+            continue
+        if key in _OFF_BY_DEFAULT and values[-1].lower() in FALSE:
+            continue
+        shown = f"{key}={'...' if _MAY_HOLD_SECRETS.match(key) else ' '.join(values)}"
+        if not key:
+            review.block(f"[{section}] has a line that is not a directive: {values[0]}")
+        elif section == "Unit" and key in _DEPENDENCIES:
+            names = Specifiers(unit, Review(), system=True).expand(" ".join(values)).split()
+            if all(each in own_units or _BOOT_TARGET.fullmatch(each) for each in names):
+                noted.setdefault("dependencies are not checked", []).append(shown)
+            else:
+                review.block(
+                    f"{shown}: other units are not started or checked; extend the command or chain with `after`"
+                )
+        elif key.startswith(("Condition", "Assert")):
+            review.block(f"{shown} is not checked; test for it in the command")
+        elif label := next((label for label, pattern in _NOTED.items() if pattern.fullmatch(name)), None):
+            noted.setdefault(label, []).append(shown)
+        else:
+            review.block(f"[{section}] {shown} is not translated; {_ADVICE.get(key, 'handle it in the command')}")
+    for label, directives in noted.items():
+        review.note(f"{label}: {', '.join(directives)}")
+
+
+def _effective_directives(unit: Unit) -> dict[tuple[str, str], list[str]]:
+    """Group values by section and key. An empty value resets a directive, except for dependencies."""
+    found: dict[tuple[str, str], list[str]] = {}
+    for section, key, value in unit.settings:
+        if value or key == "CapabilityBoundingSet":  # where empty means no capabilities
+            found.setdefault((section, key), []).append(value)
+        elif key not in _DEPENDENCIES:
+            found.pop((section, key), None)
+    return found
