@@ -7,19 +7,19 @@ x-part: &part
   # PID 1 must reap orphans and obey signals during startup. Voters and workers do neither.
   init: true
   restart: unless-stopped
-  stop_grace_period: 40s  # 30 s for what runs, 5 s for its last reports
-  logging: { driver: local }  # it deletes old logs, and Docker's default does not
+  stop_grace_period: 40s  # 30 s for running jobs, 5 s for their final reports
+  logging: { driver: local }  # rotates logs, unlike Docker's default
 
 x-voter: &voter
   <<: *part
   stdin_open: true  # for recovery commands (docs/recovery.md); attaching requires access to Docker
-  # It needs its folder and the network, and nothing else.
+  # A voter needs only its data directory and the network.
   read_only: true
   tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  # Healthy is a voter that can do its part. Compose restarts none that is not. What does, such as Swarm, must ask
-  # /healthz instead: a voter that waits for the others gains nothing by a restart.
+  # This checks readiness. Compose does not restart unhealthy containers; orchestrators that do, such as Swarm, must use
+  # /healthz instead, because restarting a voter that is waiting for its peers does not help.
   healthcheck:
     interval: 10s
     timeout: 5s
@@ -31,7 +31,7 @@ x-voter: &voter
       - |
         import http.client, ssl
         trusting = ssl.create_default_context(cafile="/etc/fencepost/credentials/ca.pem")
-        trusting.check_hostname = False  # the certificate names the voter, and this is its own loopback
+        trusting.check_hostname = False  # the certificate has the voter's name, not the loopback address
         voter = http.client.HTTPSConnection("127.0.0.1", 7401, timeout=4, context=trusting)
         voter.request("GET", "/readyz")
         raise SystemExit(voter.getresponse().status != 200)
@@ -57,16 +57,16 @@ services:
   worker1:
     <<: *part
     hostname: worker1
-    command: [worker, --config, /etc/fencepost-worker/worker.toml]  # --hand-over is not for containers: commands end with theirs
+    command: [worker, --config, /etc/fencepost-worker/worker.toml]  # no --hand-over: jobs die with the container
     volumes: ["worker1:/etc/fencepost-worker"]
-    depends_on: [node1, node2, node3]  # so it is stopped before them, and they hear how its work ended
+    depends_on: [node1, node2, node3]  # stops before the voters, so that they receive its final reports
 
-  # `docker compose run --rm init` makes the cluster, once. Each voter gets its own part of it and the worker no voter's.
+  # Run `docker compose run --rm init` once to create the cluster. Each volume gets only its own service's files.
   init:
     image: fencepost
     pull_policy: never
     profiles: [init]
-    user: root  # whose a new volume is
+    user: root  # new volumes are owned by root
     network_mode: none
     volumes: ["node1:/new/node1", "node2:/new/node2", "node3:/new/node3", "worker1:/new/worker1"]
     entrypoint: [sh, -euc]

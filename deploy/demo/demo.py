@@ -1,7 +1,7 @@
-"""`make demo`: a real three-voter cluster and a worker on loopback, live, with the owner killed midway.
+"""`make demo`: runs three voters and a worker on loopback, and kills the owner partway through.
 
-Everything happens in a temporary folder and on free loopback ports; nothing is left behind. Exit code 0 only if
-nothing was launched twice and nothing planned is unaccounted for.
+It uses a temporary directory and free ports, and cleans up after itself. It exits 0 only if no run was launched twice
+and every occurrence is accounted for.
 """
 
 import json
@@ -43,7 +43,7 @@ def free_base_port() -> int:
         ports = [base + offset + i for offset in (0, 100, 200) for i in (1, 2, 3)]
         if max(ports) < 65_536 and all(is_free(port) for port in ports):
             return base
-    raise SystemExit("demo: no nine free loopback ports found; close something and try again")
+    raise SystemExit("demo: could not find nine free loopback ports; free some and try again")
 
 
 def is_free(port: int) -> bool:
@@ -58,7 +58,7 @@ def is_free(port: int) -> bool:
 
 
 class Demo:
-    """The processes of one demo, by name, and the folder that they live in."""
+    """The demo's processes, by name, and their working directory."""
 
     def __init__(self, folder: Path) -> None:
         """Use `folder` for everything; it must be empty."""
@@ -67,7 +67,7 @@ class Demo:
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
 
     def call(self, *words: str, allow: tuple[int, ...] = (0,)) -> str:
-        """Run one `fencepost` client command to its end and return what it printed."""
+        """Run a `fencepost` command and return its output; exit unless its exit code is in `allow`."""
         done = subprocess.run(
             [FENCEPOST, *words],
             capture_output=True,
@@ -83,7 +83,7 @@ class Demo:
         return done.stdout
 
     def start(self, name: str) -> None:
-        """Start a voter or the worker; its log goes to a file, in a session of its own so that Ctrl-C is ours alone."""
+        """Start a voter or the worker with a log file, in its own session so that Ctrl-C does not reach it."""
         role = "worker" if name == "worker" else "runner"
         log = (self.folder / f"{name}.log").open("ab")
         with log:
@@ -97,14 +97,14 @@ class Demo:
             )
 
     def kill(self, name: str) -> None:
-        """End a process the hard way, as a power cut would."""
+        """Kill a process with SIGKILL and reap it."""
         self.processes[name].kill()
         self.processes[name].wait()
 
     def stop_all(self) -> None:
-        """End what is left, gently first; the worker before the voters so that its last reports are taken.
+        """Stop all processes with SIGTERM, then SIGKILL. The worker goes first, so that its last reports arrive.
 
-        From here on no Ctrl-C interrupts: an impatient second one must not leave processes behind.
+        Further signals are ignored, so that a second Ctrl-C cannot leave processes behind.
         """
         for signum in SIGNALS:
             signal.signal(signum, signal.SIG_IGN)
@@ -130,7 +130,7 @@ class Demo:
 
 
 class Watch(threading.Thread):
-    """Ask each voter's management listener who owns, 20 times a second, and add up the time when none did."""
+    """Polls the voters 20 times a second to track the owner and the total time without one."""
 
     def __init__(self, cluster: Path) -> None:
         """Read addresses and the operator's credential as any operator's tool would."""
@@ -143,7 +143,7 @@ class Watch(threading.Thread):
         self.ended = threading.Event()
 
     def ask(self, url: str) -> str | None:
-        """Return a voter's name if it says that it owns."""
+        """Return the voter's name if it reports being the owner."""
         request = urllib.request.Request(f"{url}/v1/status", headers={"Authorization": f"Bearer {self.token}"})
         try:
             with urllib.request.urlopen(request, timeout=0.3) as reply:
@@ -165,7 +165,7 @@ class Watch(threading.Thread):
 
 
 def wait_for_early_second() -> None:
-    """Wait until the wall clock stands early in a second, so that what follows falls into one second."""
+    """Wait for the start of a wall-clock second, so that the next command is likely to finish within it."""
     while not 0.1 < time.time() % 1 < 0.4:
         time.sleep(0.02)
 
@@ -180,7 +180,7 @@ def spanned(demo: Demo, *commands: tuple[str, ...]) -> tally.Span:
 
 
 def show(demo: Demo, watch: Watch, started: float, note: str) -> None:
-    """Print the live table: who owns, and the newest runs."""
+    """Print the current owner and the latest runs."""
     rows = tally.rows_from_json(demo.call("runs", "--json", "--limit", "12", allow=(0, 1)) or "[]")
     if sys.stdout.isatty():
         sys.stdout.write("\033[2J\033[H")
@@ -200,7 +200,7 @@ def show(demo: Demo, watch: Watch, started: float, note: str) -> None:
 def live(demo: Demo, watch: Watch, seconds: float | None) -> None:
     """Show runs until the time is up or Ctrl-C; kill the owner about a third of the way in, restart it later."""
     started = time.monotonic()
-    kill_at, victim, note = (seconds or 30.0) / 3, None, "Ctrl-C ends the demo"
+    kill_at, victim, note = (seconds or 30.0) / 3, None, "Ctrl-C stops the demo"
     restart_at = float("inf")
     while seconds is None or time.monotonic() - started < seconds:
         elapsed = time.monotonic() - started
@@ -210,14 +210,14 @@ def live(demo: Demo, watch: Watch, seconds: float | None) -> None:
             restart_at = elapsed + 4
         elif victim and elapsed > restart_at:
             demo.start(victim)
-            restart_at, note = float("inf"), f"{victim} was killed and is back"
+            restart_at, note = float("inf"), f"{victim} was killed and has restarted"
         show(demo, watch, started, note)
         time.sleep(1 if sys.stdout.isatty() else 3)
 
 
 def finish(demo: Demo, watch: Watch, applied: tally.Span) -> int:
-    """Disable all, let what runs come to its end, count, print the summary; return the exit code."""
-    print(f"\nending: planning is disabled, what runs may finish (at most {SETTLE_S:.0f} s) ...", flush=True)
+    """Disable the schedules, wait for running jobs, print the summary and return the exit code."""
+    print(f"\nstopping: disabling schedules and waiting up to {SETTLE_S:.0f} s for running jobs ...", flush=True)
     for name, process in list(demo.processes.items()):
         if process.poll() is not None:
             demo.start(name)
@@ -241,27 +241,29 @@ def finish(demo: Demo, watch: Watch, applied: tally.Span) -> int:
 
 
 def rows(demo: Demo, name: str) -> list[dict[str, object]]:
-    """Return the runs of one schedule, as the product tells them."""
+    """Return a schedule's runs as reported by `fencepost runs`."""
     return tally.rows_from_json(demo.call("runs", "--json", "--schedule", f"demo/{name}", "--limit", "1000"))
 
 
 def summary(total: tally.Tally, watch: Watch) -> int:
-    """Print the sums; return 0 only if nothing ran twice and nothing is unaccounted for."""
+    """Print the totals; return 0 only if no run was launched twice or is unaccounted for."""
     reasons = ", ".join(f"{reason} {n}" for reason, n in sorted(total.skipped.items())) or "none"
-    print("\nplanned and launched: counted from arithmetic and the side effects on disk; skipped: as the product says")
+    print(
+        "\nSummary (planned: computed independently; launched: from the jobs' log file; skipped: reported by Fencepost)"
+    )
     print(f"  planned          {total.planned}")
     print(f"  launched         {total.launched}")
     print(f"  skipped          {sum(total.skipped.values())} ({reasons})")
-    print(f"  still open       {total.still_open}")
+    print(f"  unfinished       {total.still_open}")
     print(f"  launched twice   {len(total.launched_twice)} {' '.join(total.launched_twice[:3])}")
     print(f"  unaccounted      {len(total.unaccounted)} {', '.join(total.unaccounted[:3])}")
-    print(f"  no owner served  {watch.unowned_s:.1f} s in all")
+    print(f"  without owner    {watch.unowned_s:.1f} s")
     return 0 if not total.launched_twice and not total.unaccounted else 1
 
 
 @contextmanager
 def running(folder: Path) -> Iterator[Demo]:
-    """Start the cluster and its worker; end every process on the way out, whatever happens."""
+    """Start the cluster and its worker, and always stop them on exit."""
     demo = Demo(folder)
     try:
         print("starting three voters and a worker on loopback ...", flush=True)
@@ -278,7 +280,7 @@ def main() -> int:
     """Run the demo and return its exit code."""
     wanted = os.environ.get("DEMO_SECONDS")
     if wanted and not (wanted.isascii() and wanted.isdigit() and 5 <= int(wanted) <= 86_400):
-        print(f"demo: DEMO_SECONDS must be a whole number of seconds from 5 to 86400, not {wanted!r}", file=sys.stderr)
+        print(f"demo: DEMO_SECONDS must be an integer from 5 to 86400, not {wanted!r}", file=sys.stderr)
         return 2
     seconds = float(wanted) if wanted else None
     for signum in SIGNALS:
@@ -295,7 +297,7 @@ def main() -> int:
                 watch.ended.set()
                 return code
         except KeyboardInterrupt:
-            print("\ndemo: ended before its summary", file=sys.stderr)
+            print("\ndemo: interrupted before the summary", file=sys.stderr)
             return 130
 
 

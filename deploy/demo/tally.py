@@ -1,6 +1,6 @@
-"""Count what was planned and what was launched, from arithmetic and the side effects on disk alone.
+"""Checks the demo's launches against independently computed occurrences.
 
-Imports nothing of the product: it is the outside view. Instants are whole seconds since the Unix epoch, UTC.
+It imports no Fencepost code. Times are integer Unix seconds.
 """
 
 import json
@@ -23,7 +23,7 @@ class Interval:
 
 @dataclass(frozen=True)
 class Span:
-    """When a request took effect: some moment between these two readings of the wall clock, seconds."""
+    """Wall-clock readings before and after a request."""
 
     before_s: float
     after_s: float
@@ -31,7 +31,7 @@ class Span:
 
 @dataclass
 class Tally:
-    """The sums that the summary prints, over all schedules."""
+    """Totals over all schedules."""
 
     planned: int = 0
     launched: int = 0
@@ -42,17 +42,17 @@ class Tally:
 
 
 def seconds(text: str) -> int:
-    """Return the instant of `YYYY-MM-DDTHH:MM:SSZ`."""
+    """Parse `YYYY-MM-DDTHH:MM:SSZ` into Unix seconds."""
     return int(datetime.strptime(text, "%Y-%m-%dT%H:%M:%SZ").replace(tzinfo=UTC).timestamp())
 
 
 def text(instant: int) -> str:
-    """Return `YYYY-MM-DDTHH:MM:SSZ` of an instant."""
+    """Format Unix seconds as `YYYY-MM-DDTHH:MM:SSZ`."""
     return datetime.fromtimestamp(instant, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
 
 
 def effects(path: Path) -> dict[str, Counter[tuple[int, str, int]]]:
-    """Return how often each (instant, run, attempt) of each schedule left its line on disk."""
+    """Count each schedule's logged launches by (scheduled time, run ID, attempt)."""
     seen: dict[str, Counter[tuple[int, str, int]]] = {}
     for line in path.read_text().splitlines() if path.exists() else ():
         name, scheduled_for, run_id, attempt = line.split()
@@ -61,11 +61,10 @@ def effects(path: Path) -> dict[str, Counter[tuple[int, str, int]]]:
 
 
 def planned(schedule: Interval, applied: Span, disabled: Span, witnessed: set[int]) -> set[int]:
-    """Return the planned instants of a schedule between its apply and its disable.
+    """Return a schedule's occurrences between its apply and its disable.
 
-    An interval is anchored at the apply instant rounded up to the second and first fires one interval later; a cron
-    job fires on whole minutes after the apply. Where the two readings around a request lie in different seconds, an
-    instant on that edge counts only if something was seen of it.
+    An interval is anchored at the apply time, rounded up to a second, and first fires one interval later. If a request
+    spans a second boundary, an occurrence on that boundary counts only if it is in `witnessed`.
     """
     step = 60 if schedule.cron_minute else schedule.every_s
     sure, doubtful = set(), set()
@@ -83,7 +82,7 @@ def planned(schedule: Interval, applied: Span, disabled: Span, witnessed: set[in
 
 
 def skipped_instants(rows: list[dict[str, object]], step: int) -> dict[int, str]:
-    """Return each skipped instant with its reason, ranges spelled out."""
+    """Return each skipped occurrence and its reason, with ranges expanded."""
     found: dict[int, str] = {}
     for row in rows:
         if row["state"] == "Skipped" and row["scheduled_for"]:
@@ -95,14 +94,14 @@ def skipped_instants(rows: list[dict[str, object]], step: int) -> dict[int, str]
 
 
 def open_instants(rows: list[dict[str, object]]) -> set[int]:
-    """Return the instants whose run has not come to an end."""
+    """Return the scheduled times of unfinished runs."""
     return {seconds(str(r["scheduled_for"])) for r in rows if r["scheduled_for"] and r["state"] not in TERMINAL}
 
 
 def count(
     schedules: list[Interval], applied: Span, disabled: Span, log: Path, rows_of: dict[str, list[dict[str, object]]]
 ) -> Tally:
-    """Hold the plan against the side effects, and only what left none against what the product says was skipped."""
+    """Match occurrences with logged launches, consulting Fencepost's records only for those never launched."""
     tally, seen = Tally(), effects(log)
     for schedule in schedules:
         lines = seen.get(schedule.name, Counter())

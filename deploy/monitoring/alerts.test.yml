@@ -1,5 +1,5 @@
-# `promtool test rules alerts.test.yml`: each kind of bad night, and quiet ones in which nobody is woken.
-# node1 is scraped as "a" and owns, node2 as "b". Times count from 1970, so a timestamp of 60 is that of the first minute.
+# `promtool test rules alerts.test.yml`: incidents that must alert, and normal operation that must not.
+# Instance "a" is node1, the owner, and "b" is node2. Time starts at the Unix epoch.
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 
@@ -165,7 +165,7 @@ tests:
             exp_annotations:
               summary: billing/close should have succeeded 5m 0s ago.
               description: >-
-                `fencepost why billing/close` says what became of each instant, and which command helps.
+                `fencepost why billing/close` shows the outcome of each occurrence and suggests a fix.
 
   - name: A schedule has failed, and nothing of it has succeeded since.
     interval: 15s

@@ -1,6 +1,6 @@
-# Alert rules for Prometheus. Each one means that a human must act, and says what to do.
+# Prometheus alerting rules. Each alert needs an operator's action and describes it.
 # Commands run on a voter's host, with FENCEPOST_CONFIG=/etc/fencepost/operator.toml.
-# `max without (instance)` takes several voters that tell of the same thing for one.
+# `max without (instance)` deduplicates a value that several voters report.
 groups:
   - name: fencepost
     rules:
@@ -10,12 +10,12 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No voter decides. Nothing new is started.
+          summary: The cluster has no owner. No new runs are starting.
           description: >-
-            What runs goes on; what falls due waits.
+            Running jobs continue; due runs wait.
             A majority of the voters must run and reach each other. On each voter's host: `systemctl status 'fencepost-runner@*'`,
-            and start those that are down. `fencepost doctor` says what is wrong on a host.
-            If the voters are well, Prometheus does not reach them: look at its targets.
+            and start those that are down. `fencepost doctor` diagnoses a host.
+            If the voters are healthy, Prometheus cannot reach them: check its targets.
 
       - alert: FencepostVoterAway
         expr: max without (instance) (fencepost_voter_connected == 0 and on (job, instance) fencepost_owner == 1) == 0
@@ -23,9 +23,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Voter {{ $labels.voter }} is away. Work goes on, but not if one more of three fails.
+          summary: Voter {{ $labels.voter }} is unreachable. With three voters, another failure would stop scheduling.
           description: >-
-            On its host: `systemctl status fencepost-runner@{{ $labels.voter }}` and `journalctl -u fencepost-runner@{{ $labels.voter }} -n 50`. Start it again, or mend the network.
+            On its host: `systemctl status fencepost-runner@{{ $labels.voter }}` and `journalctl -u fencepost-runner@{{ $labels.voter }} -n 50`. Restart it or fix the network.
             If its disk is lost, do not start it with an empty one: docs/how-to/replace-a-voter.md.
 
       - alert: FencepostVoterNotReady
@@ -34,9 +34,9 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The voter at {{ $labels.instance }} runs, but cannot do its part.
+          summary: The voter at {{ $labels.instance }} is running but not ready.
           description: >-
-            `fencepost status` on its host says why, and what to do: its disk is full, or the others have not accepted it.
+            `fencepost status` on its host prints the cause and fix, such as a full disk, corrupt data or a disk that is not accepted yet.
 
       - alert: FencepostDiskNearlyFull
         expr: max without (instance) (fencepost_voter_disk_low) == 1
@@ -44,9 +44,9 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The disk of voter {{ $labels.voter }} is nearly full. When most are, nothing new is started.
+          summary: The disk of voter {{ $labels.voter }} is nearly full. If a majority of disks are, no new runs start.
           description: >-
-            Make room on the file system of its `data_dir` (`df -h`). Delete nothing inside `data_dir`.
+            Free space on the file system of its `data_dir` (`df -h`). Do not delete files inside `data_dir`.
             If Fencepost's own files fill the disk, lower `retention` or `keep` of the schedules that run most often: `fencepost apply -f FILE`.
 
       - alert: FencepostClockDoubted
@@ -55,10 +55,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: The voters' clocks jumped. Nothing is planned until they agree.
+          summary: The voters' clocks jumped. Scheduling is suspended until they agree.
           description: >-
-            Compare `date -u` on the voters' hosts with a clock that you trust, and set right what is off (`chronyc makestep`).
-            Planning goes on 10 s after most of them agree. If they are right as they are, and `fencepost status` says `clock_stepped`: `fencepost clock accept`.
+            Compare `date -u` on the voters' hosts with a trusted clock, and correct the wrong ones (`chronyc makestep`).
+            Scheduling resumes 10 s after a majority agrees. If the clocks are correct and `fencepost status` reports `clock_stepped`, run `fencepost clock accept`.
 
       - alert: FencepostClockOff
         expr: max without (instance) (abs(fencepost_voter_clock_offset_seconds) and on (job, instance) fencepost_owner == 1) > 2
@@ -68,8 +68,8 @@ groups:
         annotations:
           summary: The clock of voter {{ $labels.voter }} is {{ $value | humanizeDuration }} off the owner's.
           description: >-
-            Nothing is wrong yet: the middle one of the clocks decides. When a second one is off, work starts at wrong times, or not at all.
-            On its host: `chronyc tracking`, or `timedatectl`. If all other voters are named, the owner's own clock is the one that is off.
+            Scheduling uses the median clock and is not affected yet. If a second clock drifts, runs start at the wrong time or not at all.
+            On its host: `chronyc tracking`, or `timedatectl`. If this fires for all other voters, the owner's clock is wrong.
 
       - alert: FencepostCertificateEnds
         expr: min without (instance) (fencepost_certificate_days) < 60
@@ -77,10 +77,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The certificate of {{ $labels.holder }} lasts {{ $value }} more days. Then hosts no longer speak with each other.
+          summary: The certificate of {{ $labels.holder }} expires in {{ $value }} days. New connections between hosts will then fail.
           description: >-
-            A voter renews its own long before: its log says why not. `fencepost doctor` on its host names what ends.
-            That of the authority lasts 20 years, and is replaced by hand: docs/how-to/tls.md.
+            Voters renew their certificates automatically; check the log for renewal errors. `fencepost doctor` lists expiring certificates.
+            The CA certificate (holder `authority`) lasts 20 years and must be replaced manually: docs/how-to/tls.md.
 
       - alert: FencepostWorkerAway
         expr: >-
@@ -91,10 +91,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Worker {{ $labels.worker }} has been silent for {{ $value | humanizeDuration }}.
+          summary: Worker {{ $labels.worker }} has been out of contact for {{ $value | humanizeDuration }}.
           description: >-
-            Start it again on its host: `systemctl start fencepost-worker`. As a rule its runs go on as if nothing had happened.
-            If the host is lost: docs/recovery.md. If the worker is gone for good: `fencepost drain {{ $labels.worker }}`, or the end of its credential, ends this alert.
+            Restart it on its host: `systemctl start fencepost-worker`. It normally reattaches to its running jobs.
+            If the host is lost: docs/recovery.md. If the worker was decommissioned, run `fencepost drain {{ $labels.worker }}` or revoke its credential to clear this alert.
 
       - alert: FencepostUnknownRun
         expr: max without (instance) (fencepost_unresolved_attempts) > 0
@@ -102,10 +102,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: Nobody can tell whether work still runs ({{ $value }} attempts). Its schedules wait for a human.
+          summary: The outcome of {{ $value }} attempts is unknown. Their schedules may be blocked until they are resolved.
           description: >-
-            Nothing of it is launched again meanwhile, so take your time.
-            `fencepost unknown` lists it. Start its worker again first; if it is still listed a minute later, go by docs/recovery.md.
+            These runs will not be retried automatically, so take time to investigate.
+            `fencepost unknown` lists them. Restart their workers first; if any is still listed a minute later, follow docs/recovery.md.
 
       - alert: FencepostScheduleOverdue
         expr: time() - max without (instance) (fencepost_schedule_success_expected_by_timestamp_seconds) > 0
@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.schedule }} should have succeeded {{ $value | humanizeDuration }} ago."
           description: >-
-            `fencepost why {{ $labels.namespace }}/{{ $labels.schedule }}` says what became of each instant, and which command helps.
+            `fencepost why {{ $labels.namespace }}/{{ $labels.schedule }}` shows the outcome of each occurrence and suggests a fix.
 
       - alert: FencepostScheduleInTrouble
         expr: max without (instance) (fencepost_schedule_troubled{by=~"failed|missed"}) == 1
@@ -125,9 +125,9 @@ groups:
         annotations:
           summary: "{{ $labels.namespace }}/{{ $labels.schedule }}: {{ $labels.by }}, and no success since."
           description: >-
-            `fencepost logs {{ $labels.namespace }}/{{ $labels.schedule }}` shows what the last run wrote,
-            `fencepost why {{ $labels.namespace }}/{{ $labels.schedule }}` which instants are missing.
-            Once the cause is mended: `fencepost trigger {{ $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
+            `fencepost logs {{ $labels.namespace }}/{{ $labels.schedule }}` shows the last run's output, and
+            `fencepost why {{ $labels.namespace }}/{{ $labels.schedule }}` lists missed occurrences.
+            Once the cause is fixed: `fencepost trigger {{ $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
 
       - alert: FencepostBackupOld
         expr: time() - max without (instance) (fencepost_last_backup_timestamp_seconds) > 2 * 86400
@@ -137,7 +137,7 @@ groups:
         annotations:
           summary: No backup has been taken for two days.
           description: >-
-            `fencepost backup --into /var/backups/fencepost` on a voter's host takes one now, and says what is in its way.
+            `fencepost backup --into /var/backups/fencepost` on a voter's host takes one now or reports why it cannot.
             docs/how-to/backup.md has a schedule that takes one each night.
 
       - alert: FencepostFrozen
@@ -146,6 +146,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: A freeze has been in force for an hour. Nothing is started.
+          summary: The cluster has been frozen for an hour. No new runs are starting.
           description: >-
-            `fencepost status` says since when and by whom. If the incident is over: `fencepost unfreeze`.
+            `fencepost status` shows who froze it and when. If the incident is over: `fencepost unfreeze`.
