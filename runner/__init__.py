@@ -1,1 +1,1 @@
-"""What is decided: checkpoint, calendar, the serialized loop and its listeners (see DESIGN.md beside this file)."""
+"""Scheduling: the checkpoint, the calendar, the owner's loop and its APIs. See DESIGN.md in this directory."""

@@ -1,6 +1,6 @@
-"""Who may ask for what: every path of every listener, and of a runner's standard input.
+"""The permissions of every route, on all listeners and on a runner's standard input.
 
-A listener serves no path that is not in here. `docs/reference/authentication.md` is printed from these tables.
+Listeners serve only these routes. `docs/reference/authentication.md` is generated from these tables.
 """
 
 from collections.abc import Mapping
@@ -15,7 +15,7 @@ ROLES: Final = ("operator", "recovery", VIEWER, "worker", "cluster", INVITED)
 HANDS_OUT: Final[Mapping[str, tuple[str, ...]]] = MappingProxyType(
     {"operator": ("operator", VIEWER, "worker"), "recovery": ("recovery",)}
 )
-"""The roles that the holder of each role may give to others, and take from them: who can attest comes from who can."""
+"""The roles that each role may grant and revoke. Only recovery staff can grant the right to attest."""
 JOIN: Final = "/v1/join"
 
 _READERS: Final = frozenset({"operator", "recovery", VIEWER})
@@ -32,7 +32,7 @@ _CHANGE_FOUND: Final = Access(_OPERATOR, Reach.OWN, stdin=True)
 _CHANGE_ALL: Final = Access(_OPERATOR, Reach.NOTHING, stdin=True)
 
 Paths = Mapping[tuple[str, str], Access]
-"""Method and path, as a route has them → who may use it."""
+"""Permissions by method and route pattern."""
 
 CLUSTER: Final[Paths] = MappingProxyType(
     {
@@ -40,7 +40,7 @@ CLUSTER: Final[Paths] = MappingProxyType(
         ("GET", "/cluster/status"): VOTERS,
         ("GET", "/cluster/data/{table}"): VOTERS,
         ("POST", "/cluster/refusals"): VOTERS,
-        ("*", "/cluster/relay"): VOTERS,  # and then the caller's own credential, by the table of management
+        ("*", "/cluster/relay"): VOTERS,  # the original caller is then checked against MANAGEMENT
     }
 )
 ADMISSION: Final[Paths] = MappingProxyType(
@@ -75,7 +75,7 @@ MANAGEMENT: Final[Paths] = MappingProxyType(
         ("GET", "/v1/deliveries"): _READ,
         ("GET", "/v1/events"): _READ,
         ("GET", "/v1/unknown"): _READ,
-        # What a command prints, and its arguments, may hold secrets.
+        # A command's output and arguments may contain secrets.
         ("GET", "/v1/runs/{id}/output"): Access(_READERS - {VIEWER}, Reach.OWN, stdin=True),
         ("GET", "/v1/schedules/{namespace}/{name}"): _CHANGE_FOUND,
         ("POST", "/v1/apply"): _CHANGE_NAMED,
@@ -94,7 +94,7 @@ MANAGEMENT: Final[Paths] = MappingProxyType(
         ("POST", "/v1/drain"): _CHANGE_ALL,
         ("POST", "/v1/undrain"): _CHANGE_ALL,
         ("POST", "/v1/clock/accept"): _CHANGE_ALL,
-        ("GET", "/v1/backup"): Access(_OPERATOR, Reach.NOTHING),  # everything is in it
+        ("GET", "/v1/backup"): Access(_OPERATOR, Reach.NOTHING),  # it contains all data
         ("POST", "/v1/backup"): Access(_OPERATOR, Reach.NOTHING),
         ("POST", "/v1/voters/replace"): Access(_OPERATOR, Reach.NOTHING),
         ("POST", "/v1/attest"): Access(_RECOVERY, Reach.OWN),
@@ -110,10 +110,10 @@ PROBES: Final[Paths] = MappingProxyType(
     {
         ("GET", "/healthz"): Access(frozenset(), Reach.ALIKE, anyone=True),
         ("GET", "/readyz"): Access(frozenset(), Reach.ALIKE, anyone=True),
-        ("GET", "/metrics"): Access(frozenset({VIEWER}), Reach.OWN),  # no token that changes anything goes this way
+        ("GET", "/metrics"): Access(frozenset({VIEWER}), Reach.OWN),  # keeps privileged tokens off this listener
     }
 )
-"""Of a listener that is there only where `listen.probes` says so."""
+"""For the optional `listen.probes` listener."""
 LISTENERS: Final[Mapping[str, Paths]] = MappingProxyType(
     {"cluster": CLUSTER, "admission": {**ADMISSION, **CERTIFICATES}, "management": MANAGEMENT, "probes": PROBES}
 )

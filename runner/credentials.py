@@ -1,4 +1,4 @@
-"""Has a voter's listeners know the credentials that the voters share, as its own committed checkpoint has them."""
+"""Keeps a voter's listeners in sync with the replicated credentials in its checkpoint."""
 
 import asyncio
 import contextlib
@@ -13,19 +13,14 @@ from fencepost.runner.ports import CredentialMemory, Node
 
 CATCH_UP_EVERY_S: Final = 0.02
 LONGEST_S: Final = 60.0
-"""How late an end may be noticed after this host's clock was set forward."""
+"""Maximum delay in noticing a token's expiry after this host's clock steps forward."""
 
 
 class SharedCredentials:
-    """Follows the checkpoint, and tells the listeners' bearers of each change and of each end."""
+    """Updates the listeners' credentials whenever they change or a rotated token expires."""
 
     def __init__(self, *, node: Node, memory: CredentialMemory, clock: Clock, bearers: Bearers) -> None:
-        """Wire it; nothing is known before `run`.
-
-        Args:
-            memory: of the node's state machine.
-            bearers: of the admission and the management listener.
-        """
+        """Subscribe to changes. `run` fills `bearers`, which the admission and management listeners share."""
         self._node, self._clock, self._bearers = node, clock, bearers
         self._changed = asyncio.Event()
         self._caught_up_s = -CATCH_UP_EVERY_S
@@ -35,7 +30,7 @@ class SharedCredentials:
         bearers.catch_up = self.catch_up
 
     async def run(self) -> NoReturn:
-        """Follow until cancelled; `known` is set once the listeners can judge callers by what is committed here."""
+        """Sync until cancelled. `known` is set after the first load."""
         while True:
             left_s = await self._look()
             self.known.set()
@@ -44,9 +39,9 @@ class SharedCredentials:
                     await self._changed.wait()
 
     async def catch_up(self) -> None:
-        """Apply what this voter knows to be committed by now; all who ask meanwhile share one look.
+        """Apply committed entries and reload the credentials. Concurrent callers share one refresh.
 
-        Strangers may ask for it, too: a leader, which has applied all that there is, does nothing.
+        Unauthenticated requests trigger this, so it is rate-limited, and skipped on the leader, which is up to date.
         """
         if self._node.status().role == "leader":
             return
@@ -61,19 +56,19 @@ class SharedCredentials:
                 await self._look()
 
     async def _look(self) -> float | None:
-        """Tell the bearers what is committed; return in how many seconds some value ends, or None."""
+        """Reload the credentials; return the seconds until the next expiry check, or None."""
         self._changed.clear()
         rows, reached_ms = await self._node.read(lambda db: (credentials.listed(db), queries.head(db).now_ms))
-        now_ms = max(self._clock.wall_ms(), reached_ms)  # a clock that goes back brings no value back that has ended
+        now_ms = max(self._clock.wall_ms(), reached_ms)  # a backward clock step must not revive an expired token
         self._bearers.share(holders(rows, now_ms))
         ends_ms = [row.older_until_ms for row in rows if row.older_until_ms is not None and now_ms < row.older_until_ms]
         return min((min(ends_ms) - now_ms) / 1000, LONGEST_S) if ends_ms else None
 
 
 def holders(rows: Iterable[Credential], now_ms: int) -> dict[bytes, Principal]:
-    """Return who presents what, by its digest.
+    """Map the digests of valid tokens and of invitations to principals.
 
-    Whoever has an invitation is known even when it has ended, so that the refusal can say why.
+    Expired invitations are included, so that their rejection can give the reason.
     """
     found = {}
     for row in rows:

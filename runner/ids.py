@@ -1,4 +1,4 @@
-"""What names and ids look like, and how each is made (docs/design/architecture.md, Identity and keys)."""
+"""Formats and derivation of names and IDs (see Identity and keys in docs/design/architecture.md)."""
 
 import hashlib
 import re
@@ -12,33 +12,30 @@ from fencepost.cluster.ports import Randomness
 from fencepost.worker.protocol import COPY_PATTERN, NAME_PATTERN
 
 NAME: Final = re.compile(NAME_PATTERN)
-"""Of namespaces, schedules, endpoints, secrets, pools, voters, workers and principals."""
+"""Valid names for namespaces, schedules, endpoints, secrets, pools, voters, workers and principals."""
 WORKER: Final = re.compile(rf"(?=.{{1,64}}\Z){NAME_PATTERN}(/{COPY_PATTERN})?")
-"""Of a worker: the name of its credential, and where several share that, its own after a slash."""
+"""A worker name: `CREDENTIAL`, or `CREDENTIAL/INSTANCE` if several share the credential."""
 LATEST_INSTANT_MS: Final = 253_402_300_799_999
-"""9999-12-31T23:59:59.999Z: no instant after it can be written down, so none is ever stored."""
+"""9999-12-31T23:59:59.999Z. Later times cannot be formatted, so they are never stored."""
 EARLIEST_INSTANT_MS: Final = -62_135_596_800_000
 """0001-01-01T00:00:00Z."""
 
 NOTICE: Final = "notice/"
-"""What the occurrence of each notice begins with, and no other."""
+"""The prefix reserved for occurrences of notifications."""
 
-_MINTED: Final = 7  # version of the UUIDs that carry the instant at which they were minted
+_MINTED: Final = 7  # the UUID version that embeds its creation time
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _HASH_BITS: Final = 74
 
 
 def run_id(cluster_id: str, schedule_id: str, occurrence: str, instant_ms: int) -> str:
-    """Return the run's id: a time-ordered UUID (version 8) of its instant and a hash of its occurrence.
+    """Derive a run's ID: a time-ordered UUIDv8 of its time and a hash of its occurrence (RFC 9562, 5.8).
 
     Args:
-        cluster_id: lower-case UUID of the cluster.
-        schedule_id: lower-case UUID of the schedule.
-        occurrence: what `instant_text` or `manual_occurrence` returned.
-        instant_ms: `scheduled_for`, or the trigger instant of a manual run, milliseconds since the epoch, UTC,
-            0 <= instant_ms < 2**48.
-
-    Source: RFC 9562, section 5.8.
+        cluster_id: a lower-case UUID.
+        schedule_id: a lower-case UUID.
+        occurrence: from `instant_text` or `manual_occurrence`.
+        instant_ms: the scheduled Unix time, or a manual run's trigger time, in [0, 2**48).
     """
     digest = hashlib.sha256(f"{cluster_id}{schedule_id}{occurrence}".encode()).digest()
     drawn = int.from_bytes(digest, "big") >> (256 - _HASH_BITS)
@@ -48,13 +45,13 @@ def run_id(cluster_id: str, schedule_id: str, occurrence: str, instant_ms: int) 
 
 
 def uuid7(now_ms: int, randomness: Randomness) -> str:
-    """Return a UUIDv7: milliseconds since the epoch, then 74 drawn bits. Source: RFC 9562, 5.7."""
+    """Return a UUIDv7: Unix milliseconds, then 74 random bits (RFC 9562, 5.7)."""
     high, low = randomness.getrandbits(12), randomness.getrandbits(62)
     return str(UUID(int=(now_ms & (1 << 48) - 1) << 80 | _MINTED << 76 | high << 64 | 0b10 << 62 | low))
 
 
 def uuid7_ms(text: str) -> int | None:
-    """Return when a UUIDv7 was minted, milliseconds since the epoch; None if the text is none in its canonical form."""
+    """Return a canonical UUIDv7's timestamp; None for any other string."""
     try:
         found = UUID(text)
     except ValueError:
@@ -63,7 +60,7 @@ def uuid7_ms(text: str) -> int | None:
 
 
 def is_named(worker: str, names: Container[str]) -> bool:
-    """Return whether names hold a worker: its own name, or that of the credential which it shares with others."""
+    """Whether `names` contains the worker or its credential."""
     return worker in names or worker.partition("/")[0] in names
 
 
@@ -73,16 +70,16 @@ def manual_occurrence(trigger_id: str) -> str:
 
 
 def notice_occurrence(notice_id: str) -> str:
-    """Return a notice's occurrence; it can never equal that of a planned or a manual run."""
+    """Return a notification's occurrence; it never equals that of a scheduled or manual run."""
     return f"{NOTICE}{notice_id}"
 
 
-@lru_cache(maxsize=1_024)  # what falls due, starts or ends at one instant is told together
+@lru_cache(maxsize=1_024)  # many runs share a timestamp
 def instant_text(ms: int) -> str:
-    """Return the one text of an instant, for people, JSON and hashes: `YYYY-MM-DDTHH:MM:SSZ`, `.ffffff` if not whole.
+    """Format a timestamp canonically, for display, JSON and hashes: `YYYY-MM-DDTHH:MM:SS[.ffffff]Z`.
 
     Raises:
-        OverflowError: ms lies outside the years 1 to 9999 (no instant in the checkpoint does).
+        OverflowError: the year is outside 1 to 9999, which stored timestamps never are.
     """
     whole_s, rest_ms = divmod(ms, 1000)
     text = (_EPOCH + timedelta(seconds=whole_s)).replace(tzinfo=None).isoformat()
@@ -90,11 +87,11 @@ def instant_text(ms: int) -> str:
 
 
 def idempotency_key(schedule_id: str, occurrence: str) -> str:
-    """Return what a tenant de-duplicates on: the same on every attempt, worker, epoch and generation."""
+    """Return the receiver's deduplication key, stable across attempts, workers, epochs and generations."""
     return hashlib.sha256(f"{schedule_id}{occurrence}".encode()).hexdigest()
 
 
 def fencing_token(generation: int, counter: int) -> int:
-    """Return a permit's token; it grows with every permit, and a restored cluster's outgrow all older ones."""
+    """Return a permit's fencing token. Tokens increase with every permit, even across a restore."""
     assert 0 <= counter < 1 << 40
     return generation << 40 | counter

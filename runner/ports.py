@@ -1,4 +1,4 @@
-"""What the runner asks of the cluster and of its own state machine; `fencepost.cluster.node.Node` and `Checkpoint` fit."""
+"""The interfaces that the runner needs, implemented by `fencepost.cluster.node.Node` and `Checkpoint`."""
 
 import sqlite3
 from collections.abc import AsyncIterator, Callable, Mapping
@@ -14,15 +14,15 @@ T = TypeVar("T")
 
 
 class Node(Protocol):
-    """One voter, seen from above: decisions become durable here, and nothing else does."""
+    """The Raft node through which all decisions become durable."""
 
     async def propose(self, command: bytes, within_s: float, version: int) -> Applied:
-        """Commit one command that needs this cluster version; raises NotApplied or OutcomeUnknown, at the latest in time."""
+        """Commit a command that needs cluster `version`, or raise `NotApplied` or `OutcomeUnknown` by `within_s`."""
         ...
 
     @property
     def cluster_version(self) -> int:
-        """The version that every voter can apply commands of; it never falls."""
+        """The highest command version that every voter can apply. It never decreases."""
         ...
 
     async def barrier(self) -> int:
@@ -42,7 +42,7 @@ class Node(Protocol):
         ...
 
     def clocks(self) -> tuple[PeerClock, ...]:
-        """Return the newest wall clock heard from each peer."""
+        """Return the latest wall clock received from each peer."""
         ...
 
     def resign(self, why: str) -> None:
@@ -50,25 +50,25 @@ class Node(Protocol):
         ...
 
     def distrust(self, why: str) -> None:
-        """Say that this voter's tables hold what nobody committed: another voter decides from now on, if there is one."""
+        """Mark this voter's tables as corrupt, so that another voter takes over if there is one."""
         ...
 
     async def transfer(self, within_s: float) -> str | None:
-        """Hand leadership over, if leader, within so many seconds, else lay it down; return who leads now."""
+        """Transfer leadership within `within_s`, or else step down; return the new leader, if known."""
         ...
 
 
 class CredentialMemory(Protocol):
-    """The state machine, as it says that the credentials in its tables may have changed."""
+    """The state machine's hook for possible credential changes."""
 
     on_credentials: Callable[[], None]
 
 
 class Memory(Protocol):
-    """What the state machine keeps in memory of committed state, to spare turns and polls a query."""
+    """The state machine's cache of committed rows."""
 
     def open_attempts(self, db: sqlite3.Connection) -> ByWorker:
-        """Return the attempts that have a deadline, by worker and key; `db` is what `Node.read` lends."""
+        """Return open attempts by worker and key. `db` comes from `Node.read`."""
         ...
 
     def schedule(self, db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
@@ -80,5 +80,5 @@ class Memory(Protocol):
         ...
 
     def run_counts(self) -> Mapping[RunCount, int]:
-        """Return how many runs of each schedule came to each state since this process began; nothing that may change."""
+        """Return committed run counts by schedule and state, since this process started."""
         ...

@@ -1,4 +1,4 @@
-"""The runner of one voter: ownership, the loop and the pulse, and what the listeners may ask of them."""
+"""Combines ownership, the loop and its timer behind the interface that listeners use."""
 
 import asyncio
 from collections.abc import Collection, Mapping, Sequence
@@ -23,19 +23,10 @@ from fencepost.worker.protocol.targets import extensions_of
 
 
 class Runner:
-    """One per voter; drives the checkpoint while its voter owns it."""
+    """One per voter. Runs the scheduling loop while that voter is the owner."""
 
     def __init__(self, *, node: Node, memory: Memory, clock: Clock, name: str, voters: int, timing: Timing) -> None:
-        """Wire it; nothing happens before `run`.
-
-        Args:
-            node: the voter underneath.
-            memory: of its state machine.
-            clock: the same clocks that the node uses.
-            name: this voter's name.
-            voters: how many voters the cluster has.
-            timing: the owner's deadlines.
-        """
+        """`clock` must be the node's clock, and `voters` is the cluster size. Call `run` to start."""
         self._node = node
         self._clock = clock
         self._name = name
@@ -47,48 +38,37 @@ class Runner:
         self._ownership = Ownership(node=node, loop=self._loop, clock=clock, name=name, timing=timing)
 
     async def run(self) -> None:
-        """Work until cancelled; a part that ends ends the whole.
-
-        Raises:
-            ExceptionGroup: with the fault of the part that ended.
-        """
+        """Run until cancelled. If a component fails, the others are cancelled and an `ExceptionGroup` is raised."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._ownership.run())
             group.create_task(self._ticker.run(self._loop.look))
 
     async def stand_down(self, why: str) -> None:
-        """Stop owning for good, as a stopping process does: the turn under way finishes, another voter takes over.
-
-        Blocks: for one turn, and two seconds at most for the other voter. Afterwards only `owner` is of use.
-        """
+        """Give up ownership for shutdown (see `Ownership.stand_down`). Afterwards, only `owner` is meaningful."""
         await self._ownership.stand_down(why)
 
     @property
     def name(self) -> str:
-        """Return this voter's name."""
         return self._name
 
     @property
     def owned(self) -> OwnedEpoch | None:
-        """Return the epoch under which this voter drives, or None."""
+        """The current epoch's state, or None if this voter is not the owner."""
         return self._loop.owned
 
     @property
     def drives(self) -> bool:
-        """Tell whether this voter owns the checkpoint, as far as it knows."""
+        """Whether this voter believes that it is the owner."""
         return self._loop.owned is not None
 
     @property
     def epoch(self) -> int | None:
-        """Return the epoch under which this voter drives, or None."""
+        """The current epoch number, or None if this voter is not the owner."""
         owned = self._loop.owned
         return None if owned is None else owned.epoch
 
     def owner(self) -> str | None:
-        """Return the owning voter as far as this one knows: itself if it drives, else whom it follows, or None.
-
-        A hint for where to send a caller next; the one named answers for itself.
-        """
+        """Return the likely owner: this voter, its leader, or None. It is only a hint for redirecting callers."""
         if self.drives:
             return self._name
         leader = self._node.status().leader
@@ -99,13 +79,11 @@ class Runner:
         return (await self._loop.submit((op,)))[0]
 
     async def submit_all(self, batch: Sequence[Op]) -> tuple[OpResult, ...]:
-        """Enqueue the operations of one caller and wait for their results, in order.
-
-        Blocks: until they were proposed and answered, a round of the cluster or two.
+        """Queue one caller's operations and return their results in order, after one or two Raft round trips.
 
         Raises:
-            NotApplied: of at least one and no outcome is unknown; repeating the whole is safe.
-            OutcomeUnknown: of at least one; what became of it shows only in the checkpoint.
+            NotApplied: for at least one, with none unknown; retrying the whole batch is safe.
+            OutcomeUnknown: at least one may or may not be applied; only the checkpoint will show.
         """
         return await self._loop.submit(batch)
 
@@ -116,23 +94,21 @@ class Runner:
     async def read_output(
         self, worker: str, of: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
     ) -> OutputPiece:
-        """Return a piece of what an attempt of a worker wrote: from an offset on, or `back` from there.
-
-        Blocks: until the worker has answered, 5 s at most.
+        """Fetch a chunk of output of the attempt `of` from its worker, starting at `offset` or, with `back`, before it.
 
         Raises:
-            NotRead: this voter does not drive, the worker is out of contact, or it did not answer.
+            NotRead: this voter is not the owner, or the worker is out of contact or did not respond within 5 s.
         """
         owned = self._loop.owned
         if owned is None:
-            raise NotRead(f"{self._name} does not own the checkpoint any more")
+            raise NotRead(f"{self._name} is no longer the owner")
         contact = owned.workers.get(worker)
         if contact is None or owned.served.served_s - contact.served_s >= self._timing.contact_s:
             raise NotRead(f"worker {worker} is out of contact")
         return await owned.outputs.read(worker, owned.epoch, of, stream, offset, owned.workers.wake, back=back)
 
     def workers(self) -> list[WorkerContact]:
-        """Return the workers that polled this owner, by name; empty if this voter does not drive."""
+        """Return the workers that have polled in this epoch, sorted by name; empty on a non-owner."""
         owned = self._loop.owned
         mono_s = self._clock.mono_s()
         return [
@@ -149,14 +125,17 @@ class Runner:
         ]
 
     def refused(self) -> Mapping[str, str]:
-        """Return why this owner may not answer some workers, by their credentials; empty if this voter does not drive."""
+        """Return lineage errors by worker credential; empty on a non-owner."""
         owned = self._loop.owned
         return {} if owned is None else owned.workers.refused
 
     def call_trouble(
         self, target: Target | None, pool: str, namespace: str, *, drained: Collection[str]
     ) -> CallTrouble | None:
-        """Return why workers cannot make a call, or not all of them; None if they can, or this voter cannot know."""
+        """Return why some or all workers cannot run a target; None if they can or this voter cannot know.
+
+        Without a target, check only that a worker serves the pool and namespace.
+        """
         owned = self._loop.owned
         if owned is None or not (isinstance(target, TaskTarget | None) or extensions_of(target)):
             return None
@@ -169,7 +148,7 @@ class Runner:
         if target is None:
             found = unserved(pool, namespace, [one.worker for one in heard], drained)
         else:
-            able = [one for one in heard if not one.takes_nothing]  # who does ends, or has no disk left
+            able = [one for one in heard if not one.takes_nothing]  # not shutting down or out of disk space
             found = trouble_of(target, able, drained) if isinstance(target, TaskTarget) else None
             if found is None or not found.waits:
                 found = upgrade_needed(target, able, drained) or found
@@ -177,11 +156,11 @@ class Runner:
         return None if is_early and found is not None and not found.refused else found
 
     def upcoming(self, until_ms: int, most: int) -> list[str]:
-        """Return the ids of the schedules that fire next, up to an instant; none if this voter does not drive."""
+        """Return the IDs of up to `most` schedules that fire by `until_ms`; empty on a non-owner."""
         owned = self._loop.owned
         return [] if owned is None else owned.fire_times.soonest(until_ms, most)
 
     def clock_state(self) -> str:
-        """Return what this owner thinks of the clocks, in the words of `ClockState`."""
+        """Return the current `ClockState` value."""
         owned = self._loop.owned
         return state_of(owned.reckoning if owned is not None else None, self._timing).value

@@ -1,4 +1,4 @@
-"""What a schedule is, as it stands in the checkpoint: trigger, time zone, policies, target."""
+"""Schedule definitions as stored in the checkpoint: trigger, time zone, policies and target."""
 
 from types import MappingProxyType
 from typing import Annotated, Final, Literal, TypeAlias
@@ -11,11 +11,11 @@ from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Tar
 from fencepost.worker.protocol.slots import Kind
 
 DEFAULT_DEADLINE_S: Final = 86_400
-"""Until when a webhook's delivery is tried."""
+"""How long a webhook delivery is retried."""
 
 REMOTE: Final = "@remote"  # no task can have this name
 LATENESS_MS: Final = 60_000
-"""Up to here an occurrence is late, and no policy of catching up keeps it from running."""
+"""An occurrence up to this late always runs, regardless of the catch-up policy."""
 
 
 _CALLED: Final = MappingProxyType(
@@ -39,25 +39,25 @@ class Cron(Struct, frozen=True, tag="cron"):
 
 
 class Every(Struct, frozen=True, tag="every"):
-    """Elapsed time from an anchor; first fire anchor + interval."""
+    """A fixed interval. The first occurrence is one interval after the anchor."""
 
     interval_s: Annotated[int, Meta(ge=1)]
 
 
 class At(Struct, frozen=True, tag="at"):
-    """Named instants, each once; ascending, no two alike."""
+    """One-off times, in strictly ascending order."""
 
     instants_ms: Annotated[tuple[Annotated[int, Meta(ge=0, le=LATEST_INSTANT_MS)], ...], Meta(min_length=1)]
 
 
 class AnyOf(Struct, frozen=True, tag="any_of"):
-    """What any of several triggers plans; an instant of two of them is one occurrence."""
+    """The union of several triggers. Coinciding times are one occurrence."""
 
     triggers: Annotated[tuple[Cron | Every | At, ...], Meta(min_length=2)]
 
 
 class After(Struct, frozen=True, tag="after"):
-    """The planned runs of another schedule of the namespace: once one has succeeded, its instant is due here."""
+    """A dependency: each successful scheduled run of another schedule in the namespace makes the same time due here."""
 
     schedule: str
 
@@ -66,12 +66,12 @@ CLUSTER_NEWS: Final = frozenset[NewsKind](("no_worker", "voter_away"))
 
 
 class OnNews(Struct, frozen=True, tag="news"):
-    """What happens to other schedules of the namespace: the trigger of a rule, whose runs are its notices.
+    """The trigger of a notification rule, whose runs are notifications about schedules in its namespace.
 
     Attributes:
-        kinds: of which news it is told.
-        schedules: whose: a pattern of names with `*` and `?`.
-        body: `text` for people in a chat, `events` for programs.
+        kinds: the events to report.
+        schedules: a name pattern with `*` and `?`.
+        body: `text` for chat, `events` for programs.
     """
 
     kinds: Annotated[tuple[NewsKind, ...], Meta(min_length=1)]
@@ -80,7 +80,7 @@ class OnNews(Struct, frozen=True, tag="news"):
 
     @property
     def is_of_cluster(self) -> bool:
-        """Whether it is told of the cluster's own troubles, instead of what happens to schedules."""
+        """Whether the rule reports cluster health instead of schedule events."""
         return CLUSTER_NEWS.issuperset(self.kinds)
 
 
@@ -88,14 +88,14 @@ TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | OnNews
 
 
 class Retry(Struct, frozen=True):
-    """How many launches in all when failures are confirmed, and how long to wait between them; no floats in apply.
+    """The retry policy for confirmed failures. It uses integers, because apply must be deterministic.
 
     Attributes:
-        attempts: None for no limit, which only a delivery may have.
-        backoff_ms: pause after the first confirmed failure, milliseconds.
-        factor_milli: by how much each later pause is longer, in thousandths.
-        max_ms: the longest pause, milliseconds.
-        on_exit_codes: if given, only an attempt that exited with one of them is tried again.
+        attempts: total launches; None, for webhooks only, means unlimited.
+        backoff_ms: delay after the first failure.
+        factor_milli: backoff multiplier, in thousandths.
+        max_ms: maximum delay.
+        on_exit_codes: if set, only these exit codes are retried.
     """
 
     attempts: Annotated[int, Meta(ge=1)] | None = 1
@@ -106,13 +106,13 @@ class Retry(Struct, frozen=True):
 
 
 class CatchUp(Struct, frozen=True):
-    """What becomes of an occurrence that is more than a minute late when the owner gets to it.
+    """The policy for occurrences that are more than a minute late.
 
     Attributes:
-        window_s: how late it may still run, seconds; exactly as late as this is not too late.
-        policy: of those that may, `latest` runs the newest unless a newer one is due in time, `all` runs them oldest
-            first, `none` runs none.
-        limit: for `all`: the newest so many run.
+        window_s: maximum lateness, inclusive.
+        policy: within the window, `latest` runs the newest unless a newer one is on time, `all` runs them oldest first,
+            and `none` skips them.
+        limit: with `all`, only this many of the newest run.
     """
 
     window_s: Annotated[int, Meta(ge=1)] = 3_600
@@ -121,10 +121,10 @@ class CatchUp(Struct, frozen=True):
 
 
 class NamedDates(Struct, frozen=True):
-    """A calendar that several schedules share, as it stood when this one was applied.
+    """A copy of a shared calendar, taken when the schedule was applied.
 
     Attributes:
-        dates: `2026-12-25` and `2026-12-24..2027-01-01`, as written.
+        dates: as written, such as `2026-12-25` or `2026-12-24..2027-01-01`.
     """
 
     name: str
@@ -132,25 +132,25 @@ class NamedDates(Struct, frozen=True):
 
 
 class ScheduleSpec(Struct, frozen=True):
-    """A schedule as its file states it.
+    """A schedule's definition.
 
     Attributes:
-        schedule_id: UUIDv7 drawn by the owner's shell; used only if the name was never seen.
-        overlap: what becomes of an instant while a run of an earlier batch holds the slot.
-        on_unknown: of no account for a webhook; neither are `overlap`, `catch_up` and what goes with them.
-        retention_s: for how long terminal runs are kept, seconds.
-        keep: how many terminal planned runs are kept, the newest ones; None for as many as `retention_s` keeps.
-        deadline_s: until when a webhook's delivery is tried, seconds after its instant.
-        start_ms: nothing is planned before this instant.
-        end_ms: nothing is planned after this instant.
-        max_runs: planned occurrences that become runs, since the schedule was created or revived; None for no limit.
-        exclude: when it does not run, as written (`fencepost.runner.calendar.exclusions.entry`).
-        calendars: the calendars that `exclude` names.
-        jitter_ms: by how much a start may be delayed, milliseconds.
-        max_concurrent: for overlap `allow`: more runs than this are never open at once.
-        queue_limit: for overlap `queue_all`: how many runs may wait in line.
-        expect_s: how long after a success the next one is overdue, seconds; None for never.
-        shadow: what it plans is put on record and never runs: another scheduler runs it.
+        schedule_id: a UUIDv7 generated by the owner; used only if the name is new.
+        overlap: the policy for an occurrence while a run of an earlier batch holds the overlap slot.
+        on_unknown: ignored for webhooks, as are `overlap`, `catch_up` and their limits.
+        retention_s: how long finished runs are kept.
+        keep: how many of the newest finished scheduled runs are kept; None for no count limit.
+        deadline_s: how long after its scheduled time a webhook is retried.
+        start_ms: no occurrences before this time.
+        end_ms: no occurrences after this time.
+        max_runs: limit on scheduled runs since the schedule was created or revived.
+        exclude: exclusions as written (see `fencepost.runner.calendar.exclusions`).
+        calendars: the calendars that `exclude` refers to.
+        jitter_ms: maximum start delay.
+        max_concurrent: with overlap `allow`, the limit on open runs.
+        queue_limit: with overlap `queue_all`, the limit on waiting runs.
+        expect_s: the schedule is overdue this long after its last success.
+        shadow: record occurrences without running them, while another scheduler does.
     """
 
     namespace: str
@@ -189,11 +189,11 @@ class PoolSpec(Struct, frozen=True):
 
 
 class EndpointSpec(Struct, frozen=True):
-    """An endpoint as its file states it.
+    """An endpoint's definition.
 
     Attributes:
-        spec: what a claim tells its worker.
-        places: how many tries of it may be under way at once.
+        spec: sent to the worker with each claim.
+        places: the concurrency limit.
     """
 
     namespace: str
@@ -203,7 +203,7 @@ class EndpointSpec(Struct, frozen=True):
 
 
 class Missed(Struct, frozen=True):
-    """Neighbouring planned instants that policy decided not to run, as one range (first == last for one)."""
+    """An inclusive range of consecutive skipped occurrences."""
 
     first_ms: int
     last_ms: int
@@ -212,10 +212,7 @@ class Missed(Struct, frozen=True):
 
 
 def needs_of(target: Target) -> str | None:
-    """Return what a worker must have to launch a target: the task of that name, `REMOTE`, or None for a command.
-
-    What a webhook takes its endpoint says.
-    """
+    """Return the worker capability that a target needs: a task name, `REMOTE`, or None for a command or webhook."""
     match target:
         case CommandTarget():
             return None
@@ -228,7 +225,7 @@ def needs_of(target: Target) -> str | None:
 
 
 def kind_needed(needs: str | None, endpoint: str | None) -> Kind:
-    """Return the kind of work of a run, from what its worker must have (`needs_of`) and where a delivery goes."""
+    """Return a run's target kind, from its `needs_of` value and webhook endpoint."""
     if endpoint is not None:
         return "webhook"
     if needs is None:
@@ -237,15 +234,15 @@ def kind_needed(needs: str | None, endpoint: str | None) -> Kind:
 
 
 def window_ms(spec: ScheduleSpec) -> int:
-    """Return how late an occurrence may still be launched for the first time, milliseconds; exactly as late still may.
+    """Return the maximum lateness, inclusive, of an occurrence's first launch.
 
-    It is the catch-up window, or a delivery's deadline, but never less than the lateness that is no catch-up.
+    This is the catch-up window or the webhook deadline, but at least `LATENESS_MS`.
     """
     window_s = spec.deadline_s if isinstance(spec.target, WebhookTarget) else spec.catch_up.window_s
     return max(window_s * 1000, LATENESS_MS)
 
 
 def changed_keys(old: ScheduleSpec, new: ScheduleSpec) -> list[str]:
-    """Return the keys of which two definitions differ, in the words of a schedule file."""
+    """Return the schedule file keys whose values differ between two definitions."""
     keys = [key for key in new.__struct_fields__ if getattr(new, key) != getattr(old, key)]
     return [_CALLED.get(key, key) for key in keys if key != "schedule_id"]

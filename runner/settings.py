@@ -1,31 +1,30 @@
-"""Every length of time that the owner keeps, in seconds (docs/design/failover.md, Deadlines)."""
+"""The owner's timeouts and intervals (see Deadlines in docs/design/failover.md)."""
 
 from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The owner's deadlines; the values in force show in `status`.
+    """The owner's timeouts and intervals, as shown by `status`.
 
     Attributes:
-        acquire_s: a leader that has not acquired the checkpoint for so long steps down.
-        stalled_s: an owner whose loop is stuck in one turn for so long steps down; also one that takes no turn for so
-            long after a pulse.
-        propose_s: a command that was not appended within this is not done; an appended one is of unknown outcome.
-        pulse_s: the loop looks at the clock at least this often.
-        poll_s: the longest that a worker's poll is held back.
-        repeat_s: the longest that a poll is held back while the worker has claims or stops to act on.
-        claim_s: a claim without a permit is fenced so long after the claim, the last ask or the takeover.
-        contact_s: a worker silent for so long is lost; counted only while the loop turned and could commit.
-        stop_grace_s: what the worker gives the work between SIGTERM and SIGKILL.
-        stop_deadline_s: past the grace, a stop that is still not confirmed is unresolved.
-        drain_s: a stopping owner that no voter could follow goes on for so long while work is observed to its end.
-        clock_seen_s: a voter's clock counts if it was seen within this.
-        clock_step_s: a larger step of the median stops materialisation.
-        clock_steady_s: the clocks must have agreed for so long before materialisation goes on.
-        operation_kept_s: results of operation keys are kept for so long.
-        sweep_s: pause between two rounds through all schedules for what may be forgotten; half as long before the first.
-        linger_s: a run stays on record at least so long after its end, whatever its schedule keeps: callers may wait for its result.
+        acquire_s: a leader steps down if it cannot acquire the checkpoint in this time.
+        stalled_s: an owner steps down if a turn hangs, or fails to start after a pulse, for this long.
+        propose_s: proposal timeout. A command still queued is not applied; an appended one has an unknown outcome.
+        pulse_s: maximum interval between turns.
+        poll_s: maximum time that a poll is held.
+        repeat_s: the same while the worker has outstanding claims or stop requests.
+        claim_s: a claim without a permit is fenced this long after the claim, last permit request or takeover.
+        contact_s: silence after which a worker is lost, counted only while the owner can commit.
+        stop_grace_s: time between SIGTERM and SIGKILL.
+        stop_deadline_s: further time after which an unconfirmed stop is unresolved.
+        drain_s: how long an owner without a successor waits for running attempts at shutdown.
+        clock_seen_s: maximum age of a peer's clock reading.
+        clock_step_s: a larger step of the median clock suspends run creation.
+        clock_steady_s: how long the clocks must agree before it resumes.
+        operation_kept_s: retention of idempotency keys and their results.
+        sweep_s: delay between retention sweeps; the first waits half as long.
+        linger_s: minimum retention of a finished run, since callers may be waiting for its result.
     """
 
     acquire_s: float = 2.0

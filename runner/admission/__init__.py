@@ -1,1 +1,1 @@
-"""What workers may ask of the owner: polls, permits, reports, fences (docs/reference/http-api.md)."""
+"""The workers' API: polls, permits, reports and fences (docs/reference/http-api.md)."""

@@ -1,4 +1,4 @@
-"""Workers renew their certificates where they ask for work, at any voter."""
+"""Certificate renewal for workers, served by every voter's admission listener."""
 
 from collections.abc import Callable
 from typing import Final
@@ -11,16 +11,17 @@ PEM: Final = "application/x-pem-file"
 
 
 def certificate_route(issue: Callable[[str, bytes], bytes] | None) -> Route:
-    """Return the route on which a worker posts a certificate signing request and gets a certificate, both as PEM.
+    """Return the route that exchanges a worker's PEM signing request for a certificate.
 
     Args:
-        issue: gets the worker's name and its request; a ValueError says in words what is wrong with that. None where there
-            is no authority.
+        issue: signs (worker name, request) or raises `ValueError`. None if TLS is not configured.
     """
 
     async def answer(request: Request) -> Reply:
         if issue is None:
-            raise Problem(400, "Bad Request", "This voter has no [tls], and so no certificates to give.", "not_done")
+            raise Problem(
+                400, "Bad Request", "This voter has no [tls] section and cannot issue certificates.", "not_done"
+            )
         try:
             return Reply(body=issue(request.principal.name, request.body), content_type=PEM)
         except ValueError as fault:

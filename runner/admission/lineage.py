@@ -1,4 +1,4 @@
-"""Which lineage a worker's ledger belongs to, and whether this owner may answer it at all. Pure."""
+"""Checks that a worker's ledger belongs to this cluster and restore generation."""
 
 from typing import Protocol
 
@@ -10,36 +10,33 @@ class LineageRefused(Exception):
 
 
 class Spoken(Protocol):
-    """Any message of a worker: each names the cluster and the generation that its ledger knows."""
+    """The lineage fields that every worker message carries."""
 
     @property
     def cluster_id(self) -> str:
-        """The cluster whose owner answered this ledger first, "" before."""
+        """The cluster that this ledger first contacted; empty until then."""
         ...
 
     @property
     def generation(self) -> int:
-        """The highest generation that an owner named to it, 0 before the first."""
+        """The highest generation that the worker has seen; initially 0."""
         ...
 
 
 def demand_lineage(head: Head, message: Spoken) -> None:
-    """Return if this owner is of the lineage that the worker's ledger knows, or of a later one.
+    """Raise `LineageRefused` if the worker's ledger is from another cluster or a later generation.
 
-    An owner of an earlier generation runs on an image that was never declared as restored. It would permit what the
-    later generation has settled otherwise.
-
-    Raises:
-        LineageRefused: with a text for the worker's operator.
+    An owner of an earlier generation is running on old data that was never declared restored. Its permits could
+    contradict the later generation's decisions.
     """
     if message.cluster_id not in {"", head.cluster_id}:
         raise LineageRefused(
             f"this worker's ledger belongs to cluster {message.cluster_id}, and this is cluster {head.cluster_id}:"
-            " give it the admission URLs of its own cluster, or a data directory of its own for this one"
+            " configure its own cluster's admission URLs, or a separate data directory for this cluster"
         )
     if message.generation > head.generation:
         raise LineageRefused(
-            f"this worker has worked for generation {message.generation} of the cluster, and this owner is of"
-            f" generation {head.generation}: an older image is running here; stop its voters, and restore the newest backup"
+            f"this worker has seen generation {message.generation} of the cluster, but this owner is at"
+            f" generation {head.generation} and is running on outdated data; stop its voters, and restore the newest backup"
             f" with --generation {message.generation + 1}"
         )

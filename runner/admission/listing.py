@@ -1,4 +1,4 @@
-"""The answer to a poll: open claims that the poll does not list, stops of its worker, and how long it may be held."""
+"""Builds a poll's response from new claims and stop requests, and decides how long to hold it."""
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -18,11 +18,11 @@ from fencepost.worker.protocol import MAX_ITEMS, VERSION, Claim, Held, OutputWan
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """The answer to a poll as the checkpoint stands.
+    """A worker's pending claims and stop requests.
 
     Attributes:
-        resumed: what the worker watches although the checkpoint has it as given up, or as handed over by an earlier life.
-        altered: claims that are not listed, since the target in this voter's tables is not the one that they bind.
+        resumed: attempts that the worker is monitoring, but that are recorded as lost or handed over.
+        altered: claims withheld because their stored target does not match its digest.
     """
 
     head: Head
@@ -39,7 +39,7 @@ class Listing:
         return frozenset((*claimed, *(("stop", stop.run_id, stop.attempt) for stop in self.stops)))
 
     def reply(self, owner: str, epoch: int, wanted: Iterable[OutputWanted] = (), *, relist: bool = False) -> PollReply:
-        """Return the message for the worker, with what people want to read of its output (`PollReply`)."""
+        """Build the `PollReply`, including any requests for job output."""
         return PollReply(
             version=VERSION,
             owner=owner,
@@ -55,9 +55,9 @@ class Listing:
 
 
 def hold_s(listing: Listing, told: Collection[News], *, wait_s: float, repeat_s: float) -> float:
-    """Return how long an answer may be held back: 0 for news, briefly while something waits to be acted on.
+    """Return how long to hold a poll, given the items in the previous response (`told`).
 
-    An answer may have been lost on its way, so it is repeated, but not in a tight circle.
+    New items are sent immediately. Items already sent are repeated after `repeat_s`, in case the response was lost.
     """
     if listing.retired or listing.keys - set(told):
         return 0.0
@@ -72,17 +72,14 @@ def listing_of(
     ledger: str,
     held: Mapping[AttemptKey, Held],
 ) -> Listing:
-    """Return what is open for one incarnation of a worker, at most `MAX_ITEMS` of each kind, the oldest first.
+    """Return a worker incarnation's claims and stop requests, oldest first and at most `MAX_ITEMS` of each.
 
-    Stops that nobody can confirm come after the others, so that however many of them wait for a human, they hide none.
+    Unresolved stops come last, so that those awaiting attestation cannot crowd out new ones.
 
     Args:
-        db: the checkpoint.
-        memory: of the same.
-        worker: its name.
-        incarnation: whose claims are listed; stops are listed whichever incarnation they are bound to.
-        ledger: of the same. A claim names its ledger, so it is listed to nobody who does not.
-        held: attempts that the worker has in its ledger; their claims are not listed again.
+        incarnation: selects the claims. Stop requests are listed for all incarnations.
+        ledger: must match too, because a claim reveals the ledger ID.
+        held: attempts already in the worker's ledger, whose claims are omitted.
     """
     head, mine = queries.head(db), memory.open_attempts(db).get(worker, {})
     claims: list[tuple[AttemptKey, Attempt]] = []
@@ -90,7 +87,7 @@ def listing_of(
     resumed: list[AttemptKey] = []
     for key, attempt in mine.items():
         if attempt.state is AttemptState.ACCEPTED and attempt.handed_by is None:
-            continue  # most of them, and thousands perhaps
+            continue  # the common case, possibly thousands
         is_mine = (attempt.incarnation, attempt.ledger) == (incarnation, ledger)
         if attempt.state is AttemptState.CLAIMED and is_mine and key not in held:
             claims.append((key, attempt))
@@ -123,7 +120,7 @@ def _is_watched(row: Held | None) -> bool:
 def _worked_on(
     db: sqlite3.Connection, worker: str, held: Mapping[AttemptKey, Held], is_open: Mapping[AttemptKey, Attempt]
 ) -> Iterator[tuple[AttemptKey, Attempt]]:
-    """Yield what the worker still works on, as far as it says, and the checkpoint has no deadline for."""
+    """Yield attempts that the worker reports as unfinished but that are no longer open in the checkpoint."""
     asked = sorted(key for key in set(held).difference(is_open) if held[key].phase != "ended")
     attempts = queries.attempts_of(db, {run_id for run_id, _ in asked}) if asked else {}
     for run_id, n in asked:
@@ -133,7 +130,7 @@ def _worked_on(
 
 
 def _claim(db: sqlite3.Connection, memory: Memory, head: Head, attempt: Attempt) -> Claim | None:
-    """Return the claim of an attempt; None if its target has changed since it was claimed."""
+    """Build an attempt's claim; None if its stored target is corrupt."""
     run = memory.run(db, attempt.run_id)
     assert run is not None, "an attempt without its run"
     at_ms = run.scheduled_for_ms if run.scheduled_for_ms is not None else run.triggered_ms
@@ -143,7 +140,8 @@ def _claim(db: sqlite3.Connection, memory: Memory, head: Head, attempt: Attempt)
         return None
     name = target.endpoint if isinstance(target, RemoteTarget) else run.endpoint
     endpoint = None if name is None else queries.endpoint(db, run.namespace, name)
-    if endpoint is not None and attempt.timeout_ms is not None:  # what the owner waits for is what the worker keeps to
+    # The worker must use the timeout that the owner waits for.
+    if endpoint is not None and attempt.timeout_ms is not None:
         endpoint = replace(endpoint, spec=replace(endpoint.spec, timeout_ms=attempt.timeout_ms))
     return Claim(
         binding=binding_of(head, run, attempt),

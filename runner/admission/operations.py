@@ -14,7 +14,7 @@ _FINAL: Final[dict[str, AnswerKind]] = {kind: kind for kind in get_args(AnswerKi
 
 
 def permit_op(who: Principal, request: PermitRequest) -> AdmitOp:
-    """Return the operation of a permit request; `who` authenticated is the worker, whatever the binding says."""
+    """Build a permit operation. The worker is the authenticated principal, not the one in the binding."""
     return AdmitOp(
         worker=who.name,
         binding=request.binding,
@@ -29,10 +29,9 @@ def _names(names: frozenset[str] | None) -> tuple[str, ...] | None:
 
 
 def fence_op(worker: str, request: FenceRequest) -> FenceOp:
-    """Return the operation of a worker's fence."""
     return FenceOp(request.binding.run_id, request.binding.attempt, "worker_asked", worker=worker)
 
 
 def answers(results: Iterable[OpResult], *, refused: AnswerKind) -> Answers:
-    """Return one final answer per result; a plain refusal becomes `refused`."""
+    """Convert results to protocol answers. Result kinds that the protocol lacks become `refused`."""
     return Answers([Answer(_FINAL.get(one.kind, refused), one.reason, one.token) for one in results])

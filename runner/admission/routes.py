@@ -1,4 +1,4 @@
-"""The admission handlers over HTTP: bodies in and out, and which status each outcome has."""
+"""HTTP encoding and status codes for the admission API."""
 
 import re
 from collections.abc import Awaitable, Callable
@@ -33,10 +33,10 @@ from fencepost.worker.protocol import (
 
 MAX_ADMISSION_BODY_BYTES: Final = MAX_BODY_BYTES
 RETRY_AFTER_S: Final = 1
-MAX_WORKER: Final = 64  # a binding takes no longer name
-REFUSED_S: Final = 10  # until a person has put it right
+MAX_WORKER: Final = 64  # longest worker name in a binding
+REFUSED_S: Final = 10  # Retry-After for errors that need an operator
 UNREADABLE: Final = "unreadable"
-"""Why an item is denied that a later program may have sent: it says so again later, perhaps to a later voter."""
+"""Denial reason for an item that may come from a newer worker, which will retry, perhaps at an upgraded voter."""
 
 _JSON: Final = "application/json"
 _MSGPACK: Final = "application/msgpack"
@@ -72,47 +72,49 @@ def _route(path: str, kind: type[Message], handler: Handler[Message]) -> Route:
 
 
 def _worker(request: Request) -> Principal:
-    """Return who speaks: of several workers that share a credential the one that the request names.
+    """Return the caller's principal, named `CREDENTIAL/INSTANCE` if the request identifies an instance.
 
     Raises:
-        Problem: 400: what it gives is no name.
+        Problem: 400 for an invalid instance name.
     """
     copy, principal = request.headers.get(COPY_HEADER.lower()), request.principal
     if copy is None:
         return principal
     name = f"{principal.name}/{copy}"
     if re.fullmatch(COPY_PATTERN, copy) is None or len(name) > MAX_WORKER:
-        detail = f"{COPY_HEADER} has to match {COPY_PATTERN}, and leave room for the name of the credential."
+        detail = (
+            f"{COPY_HEADER} must match {COPY_PATTERN}, and the full worker name must fit in {MAX_WORKER} characters."
+        )
         raise Problem(400, "Bad Request", detail, "not_done")
     return replace(principal, name=name)
 
 
 def problem_of(fault: NotApplied | OutcomeUnknown | IncarnationRefused | LineageRefused) -> Problem:
-    """Return the answer to a request whose operation did not become durable, or may not have."""
+    """Convert an admission error to its HTTP response."""
     match fault:
         case IncarnationRefused():
-            detail = f"{fault}; give each process a worker name and a data directory of its own."
+            detail = f"{fault}; give each process its own worker name and data directory."
             return Problem(409, "Incarnation Refused", detail, "not_done", retry_after_s=RETRY_AFTER_S)
         case LineageRefused():
             return Problem(409, "Lineage Refused", f"Nothing was done: {fault}.", "not_done", retry_after_s=REFUSED_S)
         case OutcomeUnknown():
-            detail = "Leadership ended before the outcome was known; ask again, the same request is answered the same."
+            detail = "Leadership was lost before the outcome was known; repeating the same request is safe."
             return Problem(503, "Outcome Unknown", detail, "unknown", retry_after_s=RETRY_AFTER_S)
         case NotApplied(why=Why.QUEUE_FULL):
-            detail = f"Nothing was done: {fault.detail or 'the owner has too much waiting'}; come back a little later."
+            detail = f"Nothing was done: {fault.detail or 'the queue is full'}; retry shortly."
             return Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_AFTER_S)
         case NotApplied(why=Why.TOO_LARGE):
             return Problem(413, "Content Too Large", f"Nothing was applied: {fault}.", "not_done")
         case NotApplied():
-            detail = f"Nothing was applied: {fault}. Ask again, or ask another voter."
+            detail = f"Nothing was applied: {fault}. Retry here or at another voter."
             return Problem(503, "Not Applied", detail, "not_done", retry_after_s=RETRY_AFTER_S)
 
 
 def _decode(request: Request, kind: type[Message]) -> tuple[Message, list[int]]:
-    """Return the message in a body, without the items that cannot be read, and where those stand.
+    """Decode a request; return the message without its invalid items, and their positions.
 
     Raises:
-        Problem: 415 for another content type, 400 for a body that is no such message or has another version.
+        Problem: 415 for an unsupported content type, 400 for an invalid body or protocol version.
     """
     if request.content_type not in {"", _JSON, _MSGPACK}:
         detail = f"Send {_JSON} or {_MSGPACK}, not {request.content_type[:64]!r}."
@@ -125,24 +127,24 @@ def _decode(request: Request, kind: type[Message]) -> tuple[Message, list[int]]:
         except msgspec.ValidationError:
             message, unreadable = _readable(decode(request.body), kind)
     except msgspec.MsgspecError as fault:
-        raise Problem(400, "Bad Request", f"The body is no {kind.__name__}: {fault}.", "not_done") from None
+        raise Problem(400, "Bad Request", f"Invalid {kind.__name__} message: {fault}.", "not_done") from None
     except (RecursionError, UnicodeDecodeError) as fault:
-        raise Problem(400, "Bad Request", f"The body is no {kind.__name__}.", "not_done") from fault
+        raise Problem(400, "Bad Request", f"Invalid {kind.__name__} message.", "not_done") from fault
     if message.version != VERSION:
-        detail = f"This voter speaks version {VERSION} of the admission protocol, not {message.version}."
+        detail = f"This voter supports version {VERSION} of the admission protocol, not {message.version}."
         raise Problem(400, "Unknown Version", detail, "not_done")
     return message, unreadable
 
 
 def _readable(body: object, kind: type[Message]) -> tuple[Message, list[int]]:
-    """Return a list's message with the items that can be read, and where the others stand.
+    """Validate a batch item by item; return the message with the valid items, and the others' positions.
 
     Raises:
-        msgspec.ValidationError: it is no list, too long a one, or what stands beside its items cannot be read.
+        msgspec.ValidationError: the envelope is invalid or has too many items.
     """
     items = body.get("items") if isinstance(body, dict) else None
     if not isinstance(body, dict) or not isinstance(items, list) or len(items) > MAX_ITEMS:
-        return msgspec.convert(body, kind), []  # says what is wrong
+        return msgspec.convert(body, kind), []  # raises a descriptive error
     found, unreadable = list[Any](), list[int]()
     for at, item in enumerate(items):
         try:

@@ -37,17 +37,17 @@ from fencepost.worker.protocol import (
 )
 
 MAX_HELD_POLLS: Final = 1_000
-"""Polls held back at once; one more is answered at once, so that no worker is deaf to its stops."""
+"""Polls beyond this are answered immediately rather than rejected, so every worker gets its stop requests."""
 POLLS_IN_CONTACT: Final = 3
 MAX_WAITING_OF_ONE: Final = 3 * MAX_ITEMS
-"""Items of one credential that wait for the owner at once: its workers alone never fill the queue of all."""
+"""Queued items per credential, so that one credential cannot fill the owner's queue."""
 MAX_ASKS: Final = 20_000
-"""Permit requests remembered until the attempts that they name turn out not to be open."""
+"""Limit on tracked permit requests. Each is kept until its attempt is no longer open."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Held:
-    """A poll that is being held back: by whom, of which epoch, until when at the latest."""
+    """The context of a long poll in progress."""
 
     contact: Contact
     owned: OwnedEpoch
@@ -57,42 +57,33 @@ class _Held:
 
 
 class Admission:
-    """Answers workers; with `NotOwner` unless this voter owns."""
+    """Handles workers' requests on the owner. On other voters, it responds with `NotOwner`."""
 
     def __init__(
         self, *, runner: Runner, node: Node, memory: Memory, clock: Clock, urls: Sequence[str], timing: Timing
     ) -> None:
-        """Wire it.
-
-        Args:
-            runner: the loop that decides.
-            node: the same voter's checkpoint, for what a poll lists.
-            memory: of its state machine.
-            clock: this voter's clocks.
-            urls: admission URLs of all voters, for workers that ask the wrong one.
-            timing: how long polls are held back.
-        """
+        """`urls` are all voters' admission URLs, returned to workers that contact a non-owner."""
         self._runner = runner
         self._node = node
         self._memory = memory
         self._clock = clock
         self._urls = tuple(urls)
         self._timing = timing
-        # A poll is the contact: held for longer, a living worker would look like a silent one.
+        # Polls are the heartbeat: holding one any longer would make a live worker look lost.
         self._longest_s = min(timing.poll_s, timing.contact_s / POLLS_IN_CONTACT)
         self._held_polls = 0
         self._waiting: dict[str, int] = {}
         self._long_looks = WeakValueDictionary[str, asyncio.Lock]()
 
     async def poll(self, principal: Principal, message: Poll) -> PollReply | NotOwner:
-        """Take in a worker's poll and answer with what is open for it; hold the answer back while that is no news.
+        """Record a worker's poll, and return its claims and stop requests once there are new ones. Idempotent.
 
-        Blocks: at most `wait_s` of the message and `poll_s` of the timing, whichever is shorter. Idempotent.
+        Blocks: for at most the shorter of the message's `wait_s` and `poll_s`.
 
         Raises:
-            IncarnationRefused: another incarnation of this worker stands.
-            LineageRefused: its ledger is of another cluster or a later generation; so do the other handlers.
-            NotApplied: the workers of its credential are too many, or tell too much.
+            IncarnationRefused: another incarnation holds this worker name.
+            LineageRefused: its ledger is from another cluster or a later generation. All handlers check this.
+            NotApplied: its credential exceeds a quota.
         """
         owned = self._runner.owned
         if owned is None:
@@ -116,13 +107,13 @@ class Admission:
             mono_s=mono_s,
             contact_s=self._timing.contact_s,
         )
-        if contact is None:  # an older poll, overtaken on its way: it is answered, but what it lists is out of date
+        if contact is None:  # out of order: respond, but ignore its stale contents
             listing = await self._listing(worker, message, {})
             return self._reply(owned, listing, relist=True)
         if known is None or known.incarnation != incarnation:
-            owned.watch_at_mono_s = mono_s  # what an earlier life left is settled at once
+            owned.watch_at_mono_s = mono_s  # check the previous incarnation's attempts immediately
         self._runner.look()
-        may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the rest of a list comes in the next poll
+        may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
         wait_s = min(message.wait_s, self._longest_s) if may_wait else 0.0
         bell = owned.workers.hold(worker)
         self._held_polls += 1
@@ -135,9 +126,9 @@ class Admission:
         return self._reply(owned, listing, owned.outputs.tell(worker), relist=not contact.known)
 
     async def permits(self, principal: Principal, message: Permits) -> Answers | NotOwner:
-        """Decide permit requests; a repeated one gets the same permit again while that still counts.
+        """Grant or deny permits. Repeating a reservation returns the same permit while it is valid.
 
-        Blocks and raises as `Runner.submit_all`. Idempotent per reservation.
+        Blocks and raises like `Runner.submit_all`.
         """
         owned = self._runner.owned
         if owned is None:
@@ -145,7 +136,7 @@ class Admission:
         await self._demand_lineage(message)
         with self._room(principal, len(message.items)):
             if len(owned.workers.asks) + len(message.items) > MAX_ASKS:
-                raise NotApplied(Why.QUEUE_FULL, "the owner remembers too many permit requests")
+                raise NotApplied(Why.QUEUE_FULL, "too many outstanding permit requests")
             for item in message.items:
                 key = (item.binding.run_id, item.binding.attempt)
                 ask = Ask(item.binding.incarnation, message.number, owned.served.served_s)
@@ -173,7 +164,7 @@ class Admission:
         return answers(results, refused="evidence")
 
     async def outputs(self, principal: Principal, message: Outputs) -> Answers | NotOwner:
-        """Hand output to whoever waits for it. Idempotent."""
+        """Deliver job output to the waiting readers. Idempotent."""
         owned = self._runner.owned
         if owned is None:
             return self._not_owner()
@@ -183,15 +174,11 @@ class Admission:
 
     @contextlib.contextmanager
     def _room(self, principal: Principal, count: int) -> Iterator[None]:
-        """Count the items of one credential while they wait for the owner.
-
-        Raises:
-            NotApplied: it has too many waiting.
-        """
+        """Reserve queue capacity for a credential's items during the block; raise `NotApplied` if over quota."""
         credential = credential_of(principal.name)
         waiting = self._waiting.get(credential, 0) + count
         if waiting > MAX_WAITING_OF_ONE:
-            raise NotApplied(Why.QUEUE_FULL, f"credential {credential} has too much waiting")
+            raise NotApplied(Why.QUEUE_FULL, f"credential {credential} has too many queued requests")
         self._waiting[credential] = waiting
         try:
             yield
@@ -201,7 +188,7 @@ class Admission:
                 del self._waiting[credential]
 
     async def _await_news(self, held: _Held) -> Listing:
-        """Return the listing once it is news to the worker, its time is up, or its poll is out of date."""
+        """Hold a poll until there are new items, it times out, or it is superseded; return the listing."""
         contact, owned, bell = held.contact, held.owned, held.bell
         resumed = False
         while True:
@@ -221,31 +208,27 @@ class Admission:
                     await bell.changed.wait()
 
     def _disbelieve(self, altered: Sequence[AttemptKey], owned: OwnedEpoch) -> None:
-        """Step back for a voter whose tables are right; where there is none, claim such a run seldom."""
+        """Report corrupt targets so that another voter takes over, and delay claiming those runs again."""
         for run_id, n in altered:
-            self._node.distrust(f"the target of run {run_id} does not fit the digest that it was stored under")
+            self._node.distrust(f"the target of run {run_id} does not match its digest")
             owned.quarantine.put(claim_after(run_id, n), owned.served.served_s)
 
     async def _resume(self, contact: Contact, watched: Sequence[AttemptKey]) -> None:
-        """Put on record that a worker watches what was given up or handed over; if that fails, its next poll says so again."""
+        """Record that a worker is monitoring lost or handed-over attempts. On failure, its next poll retries."""
         of = (contact.worker, contact.incarnation, contact.ledger)
         with contextlib.suppress(NotApplied, OutcomeUnknown):
             for first in range(0, len(watched), MAX_ITEMS):
                 await self._runner.submit_all([ResumeOp(*key, *of) for key in watched[first : first + MAX_ITEMS]])
 
     async def _demand_lineage(self, message: Spoken) -> None:
-        """Return if this voter may answer a message.
-
-        Raises:
-            LineageRefused: it comes from a ledger of another lineage.
-        """
+        """Raise `LineageRefused` if the message is from another cluster or a later generation."""
         demand_lineage(await self._node.read(queries.head), message)
 
     async def _listing(self, worker: str, life: Contact | Poll, held: Mapping[AttemptKey, Held]) -> Listing:
         of = (worker, life.incarnation, life.ledger)
         if len(held) <= FEW_HELD:
             return await self._node.read(lambda db: listing_of(db, self._memory, *of, held))
-        # Long lists take milliseconds: however many polls of one credential are here, the voter's own work goes between them.
+        # Long lists take milliseconds, so serialize them per credential and yield in between.
         async with self._long_looks.setdefault(credential_of(worker), asyncio.Lock()):
             listing = await self._node.read(lambda db: listing_of(db, self._memory, *of, held))
             await asyncio.sleep(0)
@@ -254,7 +237,7 @@ class Admission:
     def _reply(
         self, owned: OwnedEpoch, listing: Listing, wanted: Sequence[OutputWanted] = (), *, relist: bool = False
     ) -> PollReply | NotOwner:
-        """Answer as the owner only if the epoch still lasts: what was read may be another owner's by now."""
+        """Return the poll response, or `NotOwner` if the epoch is over and the listing may be another owner's."""
         if owned.ended:
             return self._not_owner()
         return listing.reply(self._runner.name, owned.epoch, wanted, relist=relist)

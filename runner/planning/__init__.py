@@ -1,1 +1,1 @@
-"""Which schedules are due, and when to look next."""
+"""Finds due schedules and the next wake-up time."""

@@ -1,4 +1,4 @@
-"""Which schedules are due, as operations, and when each fires next. Pure."""
+"""Pure functions that turn due occurrences into operations and compute next fire times."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -26,20 +26,20 @@ from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.schedule_spec import AnyOf, Every, window_ms
 from fencepost.worker.protocol import WebhookTarget
 
-# Plans of one schedule that one command may chain: a cron that was down for long takes several (calendar.planning).
+# Plans per schedule in one command. Catching up after a long outage takes several (calendar.planning).
 MAX_CHAINED: Final = 2
-# Instants that one turn walks over before it lets the rest wait, give or take one schedule's: a tenth of a second at most.
+# Approximate limit on occurrences enumerated per turn: at most 0.1 s of work.
 MAX_WALKED: Final = 5_000
-INSTANTS_A_DAY: Final = 6  # to count a day takes as long as to walk over so many
+INSTANTS_A_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
 DAY_MS: Final = 86_400_000
 
 
 class NextFireTime(Struct, frozen=True, gc=False):
-    """A schedule's next planned instant, good as long as it was reckoned from this definition and this watermark.
+    """A schedule's next occurrence, valid for one definition revision and watermark.
 
     Attributes:
-        next_ms: milliseconds since the epoch, UTC; None if it will not fire again.
-        fault: why it cannot be planned at all (other time zone data than at its apply), in words for a person.
+        next_ms: Unix time; None if it will not fire again.
+        fault: why it cannot be planned, for example after a change of time zone data.
     """
 
     definition_revision: int
@@ -49,7 +49,7 @@ class NextFireTime(Struct, frozen=True, gc=False):
 
 
 class Planned(NamedTuple):
-    """What is due of one schedule, and its fire time once that is committed; None if its row has to be read for that."""
+    """A schedule's due occurrences, and its next fire time after commit; None if that needs the updated row."""
 
     op: Materialise
     fire_time: NextFireTime | None
@@ -57,24 +57,24 @@ class Planned(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """Instants up to here become no run, whatever policy says, and are put on record with this reason."""
+    """Occurrences up to `until_ms` are recorded as skipped for `reason`, regardless of the catch-up policy."""
 
     until_ms: int
     reason: Unrun
 
 
 def bars(head: Head) -> tuple[Bar, ...]:
-    """Return what keeps past instants from running: what fell due before a restore may have run already."""
+    """Return the cutoff of a restore, if any: earlier occurrences may already have run."""
     return () if head.restored_ms is None else (Bar(head.restored_ms, "restored"),)
 
 
 def bars_of_edit(head: Head, now_ms: int) -> tuple[Bar, ...]:
-    """Return the same for what an edit puts on record before it: nothing runs while frozen, nor later what it ends."""
+    """Return the cutoffs for catching up before an edit. During a freeze, all due occurrences are skipped."""
     return (*bars(head), Bar(now_ms, "frozen")) if head.frozen else bars(head)
 
 
 def next_fire_time_of(row: Schedule) -> NextFireTime:
-    """Reckon the fire time of an enabled schedule."""
+    """Compute an enabled schedule's next fire time."""
     if row.has_run_out:
         return NextFireTime(row.definition_revision, row.watermark_ms, None)
     try:
@@ -87,7 +87,7 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
 
 
 def is_of(fire_time: NextFireTime, row: Schedule) -> bool:
-    """Return whether a fire time was reckoned from this definition and this watermark."""
+    """Whether a fire time matches the schedule's current definition and watermark."""
     return fire_time.definition_revision == row.definition_revision and fire_time.watermark_ms == row.watermark_ms
 
 
@@ -113,10 +113,7 @@ def due(
     limit: int,
     barred: Sequence[Bar] = (),
 ) -> list[Planned]:
-    """Return one operation for each schedule whose fire time was reached, those due longest first, at most `limit`.
-
-    Fewer if that would take too long: after `MAX_WALKED` instants walked over the rest wait for the next turn.
-    """
+    """Plan up to `limit` due schedules, most overdue first, stopping early after `MAX_WALKED` occurrences."""
     reached: list[tuple[int, str, Schedule]] = []
     for row in schedules:
         fire_time = fire_times.get(row.schedule_id)
@@ -135,9 +132,9 @@ def due(
 
 
 def walked(row: Schedule, planned: Sequence[Materialise]) -> int:
-    """Return how much work it was to plan this, in instants that were walked over.
+    """Estimate the cost of these plans, in enumerated occurrences.
 
-    Those of a union all were; others are counted a day at a time, those of an interval all at once.
+    Unions are fully enumerated, plain intervals are computed directly, and others are counted per day.
     """
     spec, written = row.spec, sum(len(op.due) + len(op.missed) for op in planned)
     if isinstance(spec.trigger, AnyOf):
@@ -148,10 +145,10 @@ def walked(row: Schedule, planned: Sequence[Materialise]) -> int:
 
 
 def catch_up(row: Schedule, now_ms: int, barred: Sequence[Bar] = ()) -> tuple[list[Materialise], bool]:
-    """Return what must be committed before an edit of this schedule, and whether that reaches `now_ms`.
+    """Plan a schedule's due occurrences; return the operations and whether they reach `now_ms`.
 
-    An edit moves the watermark to now: whatever is due before it has to be on record first, or it would be dropped
-    without a trace. A disabled schedule plans nothing, so nothing precedes its edit.
+    An edit moves the watermark to now, so earlier occurrences must be recorded first or they would be lost. A disabled
+    schedule has none.
     """
     if not row.enabled or row.has_run_out:
         return [], True
@@ -175,12 +172,12 @@ def before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tuple[l
 
 
 def starting(row: Schedule, head: Head, now_ms: int) -> list[int]:
-    """Return the instants of an enabled schedule that would become runs if a freeze ended now, oldest first."""
+    """Return the occurrences that would run if a freeze were lifted now, oldest first."""
     return [at_ms for op in catch_up(row, now_ms, bars(head))[0] for at_ms in op.due]
 
 
 def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Bar]) -> tuple[list[Planned], bool]:
-    """Plan from the watermark on, in at most so many links, each starting where the one before ended."""
+    """Make up to `links` consecutive plans from the watermark; also return whether they reach `now_ms`."""
     found: list[Planned] = []
     watermark_ms = row.watermark_ms
     for _ in range(links):
@@ -189,7 +186,7 @@ def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Bar]) -> tup
             look = _look(row, timing, watermark_ms, now_ms, barred)
             delayed = starts_ms(row.spec, row.schedule_id, timing, window_ms(row.spec), look.due)
         except BadExpression:
-            return found, True  # its fire time says so; an edit is how a person mends it
+            return found, True  # reported through its fire time; allow the edit that fixes it
         if look.missed or look.due or watermark_ms < look.until_ms < now_ms:
             planned = (watermark_ms, look.until_ms, look.missed, look.due, look.caught_up, delayed)
             op = Materialise(row.schedule_id, row.definition_revision, *planned)
@@ -206,9 +203,9 @@ def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Bar]) -> tup
 
 
 def _look(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, barred: Sequence[Bar]) -> Plan:
-    """Plan from the watermark on: what is barred first, up to where it ends.
+    """Make one plan from the watermark, first skipping up to any cutoff.
 
-    A restore bars no delivery: its receiver drops what it had already, and its deadline counts from the restore.
+    A restore skips no webhooks: receivers deduplicate them, and their deadline restarts at the restore.
     """
     delivers, restored_ms = isinstance(row.spec.target, WebhookTarget), None
     for bar in barred:

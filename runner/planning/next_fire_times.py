@@ -1,4 +1,4 @@
-"""The next fire time of every enabled schedule, computed a few at a time while the owner drives."""
+"""An incrementally computed index of each enabled schedule's next fire time."""
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
@@ -10,7 +10,7 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import NextFireTime, is_of, next_fire_time_of
 
-# Each costs one look into the calendar, 0.1 ms as a rule and some milliseconds at worst, in which the loop is deaf.
+# Fire times computed per turn. Each blocks the loop for about 0.1 ms, and a few milliseconds at worst.
 MAX_COMPUTED: Final = 50
 # Schedules planned in one turn, those due longest first; a plan costs as much as a fire time.
 MAX_DUE: Final = 200
@@ -19,43 +19,40 @@ SPARE: Final = 1_000
 
 
 _Entry = tuple[int, str, int, NextFireTime]
-"""A fire time's place among all: by its instant, then by its schedule; two of one schedule by a number that none shares."""
+"""A heap entry: time, schedule ID, a unique tie-breaker, and the fire time."""
 
 
 @dataclass(slots=True, eq=False)
 class NextFireTimes:
-    """The next fire times that an owner knows. One that is not known yet is computed in a later turn, and never missed.
+    """A heap of next fire times, with a queue of those still to compute. Queued schedules are late, never missed.
 
-    A turn's work grows with what is due and what is in line, not with how many schedules there are.
+    A turn's cost depends on the due and queued schedules, not on the total.
 
     Attributes:
-        known: by schedule; good as long as it was reckoned from the row's definition and watermark.
-        listed: whether all enabled schedules were put in line, which the first turn of an epoch does.
+        known: by schedule ID; each is valid for one definition and watermark.
+        listed: all enabled schedules have been queued, as happens in an epoch's first turn.
     """
 
     known: dict[str, NextFireTime] = field(default_factory=dict)
     listed: bool = False
-    _line: OrderedDict[str, None] = field(default_factory=OrderedDict)  # without a fire time, in the order they came
+    _line: OrderedDict[str, None] = field(default_factory=OrderedDict)  # awaiting computation, oldest first
     _heap: list[_Entry] = field(default_factory=list)
     _serials: "count[int]" = field(default_factory=count)
 
     @property
     def complete(self) -> bool:
-        """Whether the next instant of every enabled schedule is known."""
+        """Whether every enabled schedule's fire time is known."""
         return self.listed and not self._line
 
     @property
     def next_look_ms(self) -> int | None:
-        """The earliest known instant, or None."""
+        """The earliest known fire time, or None."""
         while self._heap and not self._counts(self._heap[0]):
             heappop(self._heap)
         return self._heap[0][0] if self._heap else None
 
     def soonest(self, until_ms: int, most: int) -> list[str]:
-        """Return the schedules that fire next, up to an instant, the first one first.
-
-        That takes as long as there are some to return, however many schedules there are.
-        """
+        """Return up to `most` schedules that fire by `until_ms`, earliest first, without scanning the others."""
         reached: list[_Entry] = []
         while len(reached) < most and (next_ms := self.next_look_ms) is not None and next_ms <= until_ms:
             reached.append(heappop(self._heap))
@@ -64,26 +61,26 @@ class NextFireTimes:
         return [schedule_id for _, schedule_id, _, _ in reached]
 
     def line_up(self, schedule_ids: Iterable[str]) -> None:
-        """Take in all enabled schedules of the checkpoint: each gets its fire time in some turn to come."""
+        """Queue all enabled schedules for computation in later turns."""
         self._line.update(dict.fromkeys(schedule_ids))
         self.listed = True
 
     def forget(self, schedule_ids: Iterable[str]) -> None:
-        """Drop what is known of schedules that a commit has changed; they get in line again."""
+        """Invalidate changed schedules' fire times and queue them for recomputation."""
         for schedule_id in schedule_ids:
             self.known.pop(schedule_id, None)
             self._line[schedule_id] = None
 
     def reach(self, schedule_id: str, fire_time: NextFireTime) -> None:
-        """Take in the next fire time of a schedule whose plan was committed."""
+        """Store a schedule's next fire time after its plan has committed."""
         self._line.pop(schedule_id, None)
         self._know(schedule_id, fire_time)
 
     def wanted(self, now_ms: int, is_aside: Callable[[str], bool] = lambda _: False) -> tuple[str, ...]:
-        """Return the schedules that this turn has to read: those due longest, and the first in line.
+        """Return the schedules to read in this turn: the most overdue, then the first queued.
 
         Args:
-            is_aside: whether a schedule's plan is set aside; however many are, they keep no other one waiting.
+            is_aside: whether a schedule is quarantined. Those do not count toward the limit.
         """
         in_line = tuple(islice(self._line, MAX_COMPUTED))
         reached: list[_Entry] = []
@@ -93,11 +90,11 @@ class NextFireTimes:
             if not is_aside(reached[-1][1]):
                 found.append(reached[-1][1])
         for entry in reached:
-            heappush(self._heap, entry)  # it counts until the commit of what is planned of it
+            heappush(self._heap, entry)  # it stays valid until its plan commits
         return (*found, *in_line)
 
     def take(self, rows: Iterable[Schedule]) -> list[tuple[str, str]]:
-        """Work out the fire times of some rows, `MAX_COMPUTED` at most; returns the schedules that cannot be planned, and why."""
+        """Compute up to `MAX_COMPUTED` fire times; return (schedule ID, error) for those that cannot be planned."""
         faults: list[tuple[str, str]] = []
         reckoned = 0
         for row in rows:

@@ -1,1 +1,1 @@
-"""Which workers are in contact, which run each gets, and which is given up."""
+"""Worker registry, run assignment and failure detection."""

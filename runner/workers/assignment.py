@@ -1,4 +1,4 @@
-"""Which worker gets which run: claimable runs are matched with workers that have free places. Pure."""
+"""Pure functions that assign claimable runs to workers with free slots."""
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -21,16 +21,16 @@ from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.slots import Kind, Occupancy
 from fencepost.worker.protocol.targets import extensions_of
 
-# A worker that has not polled for two polls' time gets no new claims: they would only wait for their fence.
+# A worker that has missed two polls gets no new claims, since they would only be fenced.
 FRESH_POLLS = 2.0
 
 
 @dataclass(slots=True)
 class Room:
-    """A worker that can take `free` more attempts.
+    """A worker with `free` available slots.
 
     Attributes:
-        occupied: which of its places are taken; None where all kinds and pools share them.
+        occupied: slot use by kind and pool; None if the worker has only an overall limit.
     """
 
     contact: Contact
@@ -38,22 +38,21 @@ class Room:
     occupied: Occupancy | None = None
 
     def free_for(self, kind: Kind, pool: str) -> int:
-        """Return how many more attempts of a kind and a pool it can take; not above 0 for none."""
+        """Return the free slots for a kind and pool; zero or less means none."""
         return self.free if self.occupied is None else min(self.free, self.occupied.free(kind, pool))
 
     def take(self, kind: Kind, pool: str) -> None:
-        """Count one more attempt."""
+        """Occupy one slot."""
         self.free -= 1
         if self.occupied is not None:
             self.occupied.add(kind, pool)
 
     def copy(self) -> "Room":
-        """Return the same, to give its places away."""
         return replace(self, occupied=None if self.occupied is None else self.occupied.copy())
 
 
 class Match(Struct, frozen=True, gc=False):
-    """A claim to propose, and whose turn it was."""
+    """A claim to propose, and the namespace that it counts against."""
 
     namespace: str
     op: ClaimOp
@@ -67,11 +66,10 @@ def rooms(
     served_s: float,
     poll_s: float,
 ) -> list[Room]:
-    """Return who has room, most first, in view of the open `attempts`; `barred` lives are given none.
+    """Return recently seen workers with free slots, most first, except `barred` (worker, incarnation) pairs.
 
-    A poll knows nothing of what was claimed after it was sent: open attempts of the same incarnation that it does not
-    list take places too. Those whose stop is unresolved do not: a worker that does not list such a one has given it up,
-    and it waits for a human, perhaps for ever.
+    Open attempts missing from a worker's poll occupy slots too, since they may have been claimed after it was sent.
+    Unresolved stops do not: the worker has abandoned them, and they may await attestation indefinitely.
     """
     found = []
     for contact in contacts:
@@ -90,7 +88,7 @@ def rooms(
 
 
 def taken_by(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
-    """Return what tells whether one of these workers takes a run, as far as its arguments and target extensions go."""
+    """Return a predicate: does any of these workers accept a run's arguments and target extensions?"""
     kept = tuple(contacts)
     return lambda run: (run.call is None and not run.extensions) or any(_fits(contact, run) for contact in kept)
 
@@ -98,24 +96,18 @@ def taken_by(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
 def newborn(
     planned: Iterable[Materialise], schedules: Mapping[str, Schedule], cluster_id: str, now_ms: int
 ) -> list[Claimable]:
-    """Return the runs that these operations will make and that may be claimed in the same command, after them.
+    """Predict the runs that `planned` will create and that can be claimed in the same command.
 
-    Their ids are computed, so no turn has to read them first. If the checkpoint decides otherwise (the occurrence is on
-    record, its place is taken), it makes no such run or denies the claim, and nothing is lost.
-
-    Args:
-        planned: what this turn proposes of the calendar.
-        schedules: the rows that it was planned from, by id.
-        cluster_id: whose runs they are.
-        now_ms: the command's now.
+    Run IDs are deterministic, so no read is needed. If a prediction is wrong, because the occurrence exists or the
+    overlap slot is taken, the checkpoint harmlessly denies the claim.
     """
     found = []
     for op in planned:
         row = schedules[op.schedule_id]
         if isinstance(row.spec.target, WebhookTarget):
-            continue  # how many its endpoint takes is for the next turn to see
+            continue  # the next turn checks the endpoint's concurrency limit
         if row.spec.overlap == ALLOW:
-            first, last = op.caught_up, len(op.due)  # what is caught up waits in line
+            first, last = op.caught_up, len(op.due)  # catch-up runs are queued
         else:
             first, last = 0, int(row.slot_run_id is None)
         starts, target = op.starts_ms or op.due, row.spec.target
@@ -135,19 +127,16 @@ def match(
     last_claims: Mapping[str, int],
     shared: Tenants = ALONE,
 ) -> list[Match]:
-    """Give runs to the fitting workers with most room left, one namespace after the other.
+    """Assign runs, round-robin by namespace, to the eligible workers with the most free slots.
 
-    A namespace's runs are offered oldest first. The namespaces take turns, so that one with very many runs delays no
-    other; the one whose last claim is longest ago begins, the one with the oldest run among equals.
-    The last free place is kept for a namespace that has none (`fencepost.runner.workers.sharing`).
-    The checkpoint decides each claim again; what is spared here is only work that it would refuse.
+    Each namespace's runs go oldest first. The namespace with the oldest last claim starts, with ties going to the
+    oldest run. The last free slot is reserved for a namespace that has none (`fencepost.runner.workers.sharing`). The
+    checkpoint validates every claim again, so these checks only avoid wasted proposals.
 
     Args:
-        claimable: what may be claimed now, in any order.
-        room: who takes more.
-        pools: limits, and what is held of them.
-        last_claims: by namespace, a number that is higher the later its last claim was; none for never.
-        shared: who plans work, and who has some open.
+        claimable: in any order.
+        last_claims: the sequence number of each namespace's latest claim, if any.
+        shared: the namespaces with scheduled or running work.
     """
     left = [each.copy() for each in room]
     workers, capacity = WorkersShared(shared), pools_shared(pools, shared)
@@ -159,7 +148,7 @@ def match(
             candidate = candidates.popleft()
             pool = capacity.get(candidate.pool)
             if pool is None or not pool.has_one_for(candidate.namespace):
-                continue  # nor will it fit later in this turn: room only shrinks
+                continue  # capacity only shrinks within a turn
             taker = _taker(candidate, left, workers)
             if taker is None:
                 continue
@@ -173,7 +162,7 @@ def match(
 
 
 def _taker(candidate: Claimable, left: Iterable[Room], workers: WorkersShared) -> Room | None:
-    """Return the fitting worker with most room for a run; None if it finds no place, or the last is kept for others."""
+    """Return the eligible worker with the most free slots; None if no slot is free or the last one is reserved."""
     kind, pool = candidate.kind, candidate.pool
     fitting = [
         (free, each)
@@ -183,7 +172,7 @@ def _taker(candidate: Claimable, left: Iterable[Room], workers: WorkersShared) -
     most, taker = max(fitting, key=lambda one: one[0], default=(0, None))
     if most != 1:
         return taker
-    sharers = [workers.of(each.contact, kind, pool) for _, each in fitting]  # each has one place, perhaps the last
+    sharers = [workers.of(each.contact, kind, pool) for _, each in fitting]  # each has exactly one free slot
     return next(
         (
             each

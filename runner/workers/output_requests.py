@@ -1,6 +1,6 @@
-"""What people want to read of the output that workers keep: a worker hears of it with the answer to its poll.
+"""Requests for job output, which is stored on workers. They are sent in poll responses.
 
-In memory, for one epoch: whoever waits for an answer that was lost asks anew.
+They live in memory for one epoch; a reader retries after a failover.
 """
 
 import asyncio
@@ -16,7 +16,7 @@ ANSWER_S: Final = 5.0
 
 
 class NotRead(Exception):
-    """Nothing came back; the text says why, for a person."""
+    """The output could not be fetched. The message is shown to the user."""
 
 
 @dataclass(slots=True)
@@ -29,7 +29,7 @@ class _Question:
 
 @dataclass(slots=True)
 class OutputRequests:
-    """The questions that are open in one epoch."""
+    """The pending output requests of one epoch."""
 
     _open: dict[str, _Question] = field(default_factory=dict)
     _numbers: "count[int]" = field(default_factory=count)
@@ -45,21 +45,19 @@ class OutputRequests:
         *,
         back: bool = False,
     ) -> OutputPiece:
-        """Ask a worker for a piece of what an attempt wrote.
+        """Fetch a chunk of an attempt's output from its worker.
 
         Args:
-            epoch: of the owner; an answer to an earlier one's question is none to this one's.
-            of: run and attempt.
-            wake: has the worker's held poll answered.
-            back: the piece that ends at the offset, not the one that begins there.
-
-        Blocks: `ANSWER_S` at most.
+            epoch: part of the request ID, so that responses to earlier owners never match.
+            of: run ID and attempt number.
+            wake: wakes the worker's held poll.
+            back: read the chunk before `offset` instead of the one after it.
 
         Raises:
-            NotRead: no answer came, or too many are waited for.
+            NotRead: no response within `ANSWER_S`, or too many pending requests.
         """
         if len(self._open) >= MAX_OPEN:
-            raise NotRead("too many people read output just now")
+            raise NotRead("too many concurrent output requests")
         wanted = OutputWanted(f"{epoch}.{next(self._numbers)}", *of, stream, offset, back)
         question = _Question(worker, wanted, asyncio.get_running_loop().create_future())
         self._open[wanted.id] = question
@@ -68,23 +66,23 @@ class OutputRequests:
             async with asyncio.timeout(ANSWER_S):
                 return await question.answer
         except TimeoutError:
-            raise NotRead(f"worker {worker} did not answer within {ANSWER_S:.0f} s") from None
+            raise NotRead(f"worker {worker} did not respond within {ANSWER_S:.0f} s") from None
         finally:
             del self._open[wanted.id]
 
     def has_news(self, worker: str) -> bool:
-        """Return whether there is a question that a worker was not told of."""
+        """Whether there are unsent requests for a worker."""
         return any(each.worker == worker and not each.is_told for each in self._open.values())
 
     def tell(self, worker: str) -> list[OutputWanted]:
-        """Return the questions for a worker that it was not told of, once."""
+        """Return a worker's unsent requests and mark them as sent."""
         news = [each for each in self._open.values() if each.worker == worker and not each.is_told]
         for each in news:
             each.is_told = True
         return [each.wanted for each in news]
 
     def answered(self, worker: str, pieces: Iterable[OutputPiece]) -> None:
-        """Hand pieces to those who wait for them; only the worker that was asked is believed."""
+        """Deliver chunks to their readers, ignoring any that were requested from another worker."""
         for piece in pieces:
             question = self._open.get(piece.id)
             if question is not None and question.worker == worker and not question.answer.done():

@@ -1,7 +1,7 @@
-"""The workers that polled this owner, and their held polls; in memory only, empty at each takeover.
+"""The workers that have polled this owner, and their held polls. Empty at each takeover.
 
-Silence is measured in the owner's served time (`ServedTime`). It stands still while the owner itself could not hear or
-commit, so a stalled or cut-off owner declares no worker lost.
+Silence is measured in `ServedTime`, which pauses while the owner cannot commit. A stalled or partitioned owner
+therefore declares no worker lost.
 """
 
 import asyncio
@@ -22,19 +22,19 @@ from fencepost.worker.protocol.task_form import TaskForm
 
 COPY_KEPT_S: Final = 600.0
 MAX_COPIES: Final = 300
-"""Workers of one credential that are remembered."""
+"""Worker instances per credential."""
 MAX_TASK_BYTES: Final = 1 << 20
-"""What all programs of one credential tell of their tasks; copies of one program count once."""
+"""Total size of task signatures per credential. Identical task sets count once."""
 MAX_HELD: Final = 20_000
-"""Rows that all workers of one credential list."""
+"""Attempts listed by all workers of one credential."""
 FEW_HELD: Final = 100
-"""So many rows of a worker are not worth counting the others' for."""
+"""Up to this many attempts per worker, the `MAX_HELD` check is skipped."""
 AttemptKey = tuple[str, int]  # (run_id, n)
-News = tuple[str, str, int]  # what an answer lists: ("claim" or "stop", run_id, n); the stop of a claim is news again
+News = tuple[str, str, int]  # ("claim" or "stop", run_id, n)
 
 
 class IncarnationRefused(Exception):
-    """Another incarnation of this worker is in force, so this one gets no claims. The text says which, and why."""
+    """Another incarnation holds this worker name, so this one gets no claims."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,10 +42,10 @@ class WorkerContact:
     """A worker as `status` lists it.
 
     Attributes:
-        last_contact_s: how long ago it polled, in seconds.
-        pools: those that it serves; None for all.
-        places: how many attempts it takes at once; None if it did not say.
-        taken: what is at work there.
+        last_contact_s: time since its last poll.
+        pools: the pools that it serves; None for all.
+        places: its slot limits, if reported.
+        taken: its occupied slots.
     """
 
     name: str
@@ -59,24 +59,24 @@ class WorkerContact:
 
 @dataclass(frozen=True, slots=True)
 class Contact:
-    """The newest poll of one worker.
+    """A worker's state as of its latest poll.
 
     Attributes:
-        pools: those of its credential that it serves; None for all.
-        namespaces: the tenants that it is bound to; None for all.
-        serves: the kinds of work that it can launch; None for all.
-        tasks: the Python functions that its program has, by name.
-        held: its ledger's rows by attempt.
-        known: whether this owner has heard all that its polls listed since one that listed all.
-        complete: whether `held` lists all of them (a full list may go on in the next poll).
-        epoch: the owner epoch of the last reply this incarnation had got.
-        served_s: the owner's served time at the poll.
-        mono_s: the owner's monotonic clock at the poll.
-        since_s: the owner's served time at the first poll of this incarnation.
-        barred: its credential, or a value of it, has ended since that poll: whoever polls next has the name.
-        places: how many attempts it takes at once; None if it tells only how many more, in `slots`.
-        taken: what is at work there, for `places`.
-        leaves: it ends as planned.
+        pools: the pools that it serves, within its credential's; None for all.
+        namespaces: its credential's namespaces; None for all.
+        serves: the target kinds that it can launch; None for all.
+        tasks: its Python tasks by name.
+        held: its ledger rows by attempt.
+        known: this owner has every change to `held` since a full listing.
+        complete: `held` is known and does not continue in the next poll.
+        epoch: the epoch of the last response that this incarnation received.
+        served_s: served time of the poll.
+        mono_s: monotonic time of the poll.
+        since_s: served time of this incarnation's first poll.
+        barred: a token of its credential was revoked since the poll, so the next process to poll gets the name.
+        places: its slot limits; None if it reports only the free count in `slots`.
+        taken: its occupied slots.
+        leaves: it is shutting down gracefully.
         extensions: the target extensions that it supports (`worker.protocol.targets`).
     """
 
@@ -104,53 +104,53 @@ class Contact:
     extensions: frozenset[str] = frozenset()
 
     def occupancy(self) -> Occupancy | None:
-        """Return which places are taken, as the poll says; None where all kinds and pools share them."""
+        """Return slot use by kind and pool; None if the worker has only an overall limit."""
         if self.places is None or not (self.places.kinds or self.places.pools):
             return None
         return Occupancy(self.places, self.taken)
 
     def group_of(self, kind: Kind, pool: str) -> Group:
-        """Return with what an attempt shares its places there."""
+        """Return the slot group that an attempt of this kind and pool uses."""
         return (None, None) if self.places is None else self.places.group_of(kind, pool)
 
     def launches(self, kind: Kind) -> bool:
-        """Return whether it launches such work; of tasks, whether it has any."""
+        """Whether the worker can launch this kind. For tasks, it must have at least one."""
         return bool(self.tasks) if kind == "task" else self.does(kind)
 
     def needs_met(self, kind: Kind) -> Iterable[str]:
-        """Return what it has for runs of a kind, of what `Run.needs` may say; "" for commands."""
+        """Return the `Run.needs` values of this kind that the worker satisfies; "" stands for commands."""
         if kind == "task":
             return self.tasks
         return (REMOTE,) if kind == "remote" else ("",)
 
     def does(self, kind: Kind) -> bool:
-        """Return whether it does such work; one that does not say does all."""
+        """Whether the worker accepts this target kind. One that reports no kinds accepts all."""
         return self.serves is None or kind in self.serves
 
     def has(self, needs: str | None) -> bool:
-        """Return whether it has what a run needs of its worker (`Run.needs`)."""
+        """Whether the worker has the capability in a run's `Run.needs`."""
         if needs is None:
             return self.does("command")
         return self.does("remote") if needs == REMOTE else needs in self.tasks
 
     def serves_place(self, pool: str, namespace: str) -> bool:
-        """Return whether it takes work of a pool and of a namespace."""
+        """Whether the worker serves both this pool and this namespace."""
         return (self.pools is None or pool in self.pools) and (self.namespaces is None or namespace in self.namespaces)
 
     @property
     def has_left(self) -> bool:
-        """Return whether it ends, and works on nothing more."""
+        """Whether the worker is shutting down and has no unfinished attempts."""
         return self.leaves and self.complete and all(row.phase == "ended" for row in self.held.values())
 
     @property
     def takes_nothing(self) -> bool:
-        """Return whether it has no room although it holds nothing: its disk is full, or it is ending."""
+        """Whether the worker is idle but offers no slots, because its disk is full or it is shutting down."""
         return self.slots == 0 and self.complete and not self.held
 
 
 @dataclass(frozen=True, slots=True)
 class Ask:
-    """The last time a permit was asked for, and with which message number of which incarnation."""
+    """The sender, message number and time of an attempt's last permit request."""
 
     incarnation: str
     number: int
@@ -159,9 +159,9 @@ class Ask:
 
 @dataclass(slots=True)
 class ServedTime:
-    """Seconds during which the owner's loop turned and could commit, since the takeover.
+    """Time since takeover during which the owner's loop was running and could commit.
 
-    A gap between two turns counts for at most `most_s`: whatever it was, nothing was heard in the rest of it.
+    A gap between turns counts for at most `most_s`, because a stalled owner cannot receive polls.
     """
 
     most_s: float
@@ -169,7 +169,7 @@ class ServedTime:
     _last_mono_s: float | None = None
 
     def turned(self, mono_s: float, *, could_commit: bool) -> None:
-        """Note the end of a turn."""
+        """Add the time since the previous turn, if this one could commit."""
         if could_commit and self._last_mono_s is not None:
             self.served_s += min(max(mono_s - self._last_mono_s, 0.0), self.most_s)
         self._last_mono_s = mono_s
@@ -177,27 +177,27 @@ class ServedTime:
 
 @dataclass(slots=True)
 class HeldPoll:
-    """The poll of a worker that is held back until there is news.
+    """The wake-up signal of a long poll.
 
     Attributes:
-        changed: something of this worker may have changed: look again.
-        due: the poll is answered at once: a newer one has replaced it.
+        changed: set when the worker's listing may have changed.
+        due: respond immediately, for example because a newer poll has arrived.
     """
 
     changed: asyncio.Event = field(default_factory=asyncio.Event)
     due: bool = False
 
     def wake(self, *, answer: bool) -> None:
-        """Wake the poll; it answers at once if told to, else only if it has news."""
+        """Wake the poll. With `answer`, it responds even if it has no new items."""
         self.due = self.due or answer
         self.changed.set()
 
 
 class WorkerRegistry:
-    """The workers that polled in this epoch, by name.
+    """The workers that have polled in this epoch, by name.
 
     Attributes:
-        refused: why this owner may not answer a worker at all, by the name of its credential.
+        refused: the latest lineage error of each rejected credential.
     """
 
     def __init__(self) -> None:
@@ -226,14 +226,14 @@ class WorkerRegistry:
         mono_s: float,
         contact_s: float,
     ) -> Contact | None:
-        """Record a poll; returns the contact, or None for a poll older than the last one.
+        """Record a poll and return the worker's new state; None if the poll arrived out of order.
 
         Args:
-            contact_s: for so long, in served time, a worker that has polled counts as alive.
+            contact_s: how long, in served time, a worker counts as alive after a poll.
 
         Raises:
-            IncarnationRefused: another process is in contact, and this is no later life of its ledger.
-            NotApplied: the workers of its credential are too many, or tell too much; nothing of the poll is kept.
+            IncarnationRefused: another process holds the name, and this is not a later start of its ledger.
+            NotApplied: the credential exceeds a quota; the poll is discarded.
         """
         known = self._contacts.get(worker)
         if known is None:
@@ -280,13 +280,15 @@ class WorkerRegistry:
         return [contact for name, contact in self._contacts.items() if credential_of(name) == credential]
 
     def _make_room(self, credential: str, silent_since_s: float) -> None:
-        """Let one more worker of a credential in; the one that is silent for longest gives way once it counts as lost."""
+        """At the instance limit, evict the credential's longest-silent worker if it is lost; else raise `NotApplied`."""
         others = self._of(credential)
         if len(others) < MAX_COPIES:
             return
         oldest = min(others, key=lambda contact: contact.served_s)
         if oldest.served_s > silent_since_s:
-            raise NotApplied(Why.QUEUE_FULL, f"{MAX_COPIES} workers share the credential {credential}, and no more may")
+            raise NotApplied(
+                Why.QUEUE_FULL, f"{MAX_COPIES} workers share the credential {credential}, which is the limit"
+            )
         self._forget(oldest.worker)
 
     def _demand_few(self, worker: str, count: int) -> None:
@@ -297,7 +299,7 @@ class WorkerRegistry:
             )
 
     def _kept_once(self, worker: str, forms: Sequence[TaskForm]) -> Mapping[str, TaskForm]:
-        """Return the tasks of a program, by name; copies of one program, and its next polls, share what is kept of them."""
+        """Return a worker's tasks by name, sharing identical task sets. Raises `NotApplied` over `MAX_TASK_BYTES`."""
         tasks, known = {each.name: each for each in forms}, self._contacts.get(worker)
         if not tasks:
             return tasks
@@ -309,7 +311,7 @@ class WorkerRegistry:
             if program == tasks:
                 return program
         if programs and sum(map(_size, (tasks, *programs.values()))) > MAX_TASK_BYTES:
-            what = f"the programs of credential {credential} tell more than {MAX_TASK_BYTES} bytes of their tasks"
+            what = f"the task signatures of credential {credential} exceed {MAX_TASK_BYTES} bytes"
             raise NotApplied(Why.QUEUE_FULL, what)
         return tasks
 
@@ -318,13 +320,13 @@ class WorkerRegistry:
         self._told.pop(worker, None)
 
     def hold(self, worker: str) -> HeldPoll:
-        """Return a fresh bell for the poll that is now held back; an earlier poll of this worker is answered."""
+        """Register a worker's long poll, and make any earlier one respond."""
         self.wake(worker, answer=True)
         bell = self._bells[worker] = HeldPoll()
         return bell
 
     def release(self, worker: str, bell: HeldPoll) -> None:
-        """Forget the bell of a poll that was answered."""
+        """Unregister a finished long poll."""
         if self._bells.get(worker) is bell:
             del self._bells[worker]
 
@@ -344,16 +346,16 @@ class WorkerRegistry:
         return self._told.get(worker, frozenset())
 
     def record_answer(self, contact: Contact, listed: Iterable[News]) -> None:
-        """Note what an answer to a worker lists; if it has polled anew meanwhile, it does not hear this answer."""
+        """Remember a response's items, unless a newer poll means that the worker will not read it."""
         known = self._contacts.get(contact.worker)
         if known is not None and (known.incarnation, known.number) == (contact.incarnation, contact.number):
             self._told[contact.worker] = frozenset(listed)
 
     def last_word(self, attempts: Iterable[Attempt], served_s: float, timing: Timing) -> str | None:
-        """Return in words why one of these attempts may live, for all that is heard of its worker; None if none may.
+        """Describe why one of these attempts may still be running, judging by its worker's polls, or return None.
 
-        Only a process that launched or took up the work sees it. One that was started again says what its host shows in a
-        report; until that is on record, its word is still to come.
+        Only the process that launched or resumed an attempt can observe it. A restarted worker reports its host's
+        evidence instead; until that report is recorded, the attempt may be running.
         """
         return next(filter(None, (self._may_live(attempt, served_s, timing) for attempt in attempts)), None)
 
@@ -376,7 +378,7 @@ class WorkerRegistry:
         )
 
     def has_still_to_tell(self, attempt: Attempt) -> bool:
-        """Return whether this owner has not heard yet whether an attempt goes on; of one that has ended a report is due."""
+        """Whether this owner is still waiting for an attempt's status or final report."""
         contact = self.get(attempt.worker)
         if contact is None:
             return True
@@ -386,20 +388,20 @@ class WorkerRegistry:
         return row.phase == "ended" or not (row.observable or attempt.last_word)
 
     def last_contact(self, worker: str, incarnation: str, served_s: float, timing: Timing) -> str | None:
-        """Return in words that an incarnation is in contact; None if it is not."""
+        """Describe an incarnation's last poll; None if it is out of contact."""
         contact = self.get(worker)
         if contact is None or contact.incarnation != incarnation or served_s - contact.served_s >= timing.contact_s:
             return None
         return f"incarnation {incarnation} of worker {worker} polled {served_s - contact.served_s:.0f} s ago"
 
     def record_ask(self, key: AttemptKey, ask: Ask) -> None:
-        """Note that a permit was asked for."""
+        """Record an attempt's latest permit request."""
         self.asks[key] = ask
 
     def bar(self, credential: str) -> None:
-        """Give the workers of a credential nothing more until they poll again, and answer their polls.
+        """After a revocation, release a credential's polls and assign its workers no runs until they poll again.
 
-        The credential has ended, or a value of it. Who held that polls no more, and keeps the name from nobody.
+        The revoked token's holder cannot poll again, so it also stops reserving the worker name.
         """
         for name, contact in self._contacts.items():
             if credential_of(name) == credential:
@@ -407,13 +409,10 @@ class WorkerRegistry:
                 self.wake(name, answer=True)
 
     def forget_gone(self, busy: Collection[str], served_s: float) -> None:
-        """Forget workers that ended as planned, and copies of a program that are silent for long.
-
-        Each deployment brings new copies, under new names.
+        """Evict workers that shut down, and long-silent instances, whose names change with each deployment.
 
         Args:
-            busy: workers with an open attempt: of those the silence is still of account.
-            served_s: the owner's served time.
+            busy: workers with open attempts, which are kept for failure detection.
         """
         gone = [
             name
@@ -424,13 +423,13 @@ class WorkerRegistry:
             self._forget(name)
 
     def forget_asks(self, open_keys: Iterable[AttemptKey]) -> None:
-        """Keep the asks of open attempts only."""
+        """Drop the permit requests of attempts that are no longer open."""
         keep = set(open_keys)
         self.asks = {key: ask for key, ask in self.asks.items() if key in keep}
 
 
 def credential_of(worker: str) -> str:
-    """Return the credential of a worker: copies of a program share one, and are called `CREDENTIAL/COPY`."""
+    """Return the credential part of a worker name, `CREDENTIAL[/INSTANCE]`."""
     return worker.partition("/")[0]
 
 
@@ -439,10 +438,9 @@ def _size(tasks: Mapping[str, TaskForm]) -> int:
 
 
 def _listed(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held], bool]:
-    """Return what an incarnation holds, and whether all that it listed so far is known.
+    """Merge a poll's changes into the worker's held attempts; also return whether no change was missed.
 
-    A poll names all that changed since the answered one on which it builds. So it may follow on that one, or on any that
-    came between them, heard or not.
+    A poll lists all changes since the answered poll `since`, so it applies on top of that poll or any later one.
     """
     held, is_known = dict[AttemptKey, Held](), poll.since == 0
     if not is_known and before is not None and before.number >= poll.since:
@@ -456,33 +454,32 @@ def _listed(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held],
 
 
 def _served(pools: frozenset[str] | None, poll: Poll) -> frozenset[str] | None:
-    """Return the pools of a credential that this process serves: it may narrow them, never add any."""
+    """Return the pools that a worker serves. It can narrow its credential's pools but not extend them."""
     if poll.pools is None:
         return pools
     return frozenset(poll.pools) if pools is None else pools.intersection(poll.pools)
 
 
 def _is_from(known: Contact, poll: Poll) -> bool:
-    """Return whether a poll comes from the life heard last: anybody may read an incarnation, and it alone its ledger's id."""
+    """Whether a poll is from the known incarnation. Incarnation IDs are public, so the ledger ID must match too."""
     return (poll.incarnation, poll.ledger) == (known.incarnation, known.ledger)
 
 
 def _refuse_unless_later(known: Contact, poll: Poll) -> None:
-    """Judge a poll of another life than the one that is in contact.
+    """Raise `IncarnationRefused` unless the poll is from a later start of the connected worker's ledger.
 
-    Lives of one ledger are ordered: only one process at a time has it open, so the higher one is the present one,
-    and a late poll of an older one never displaces it. Two ledgers under one name are not ordered: a mistake in
-    the configuration, or a lost disk. Then the one in contact stands.
+    Only one process can open a ledger, so its start counter orders incarnations, and a late poll from an older one
+    never wins. Different ledgers under one name, from a misconfiguration or a lost disk, have no order; the connected
+    one keeps the name.
 
-    Either holds only until that one has been silent for as long as it takes to lose it. A life is a number that anybody
-    can make up who had the ledger. So it keeps nobody out for longer than its holder polls.
+    This applies only until the connected worker times out, because any past holder of the ledger can forge the counter.
     """
     if poll.ledger != known.ledger or poll.life == known.life:
-        whose = "a copy of this one's ledger" if poll.ledger == known.ledger else "a ledger of its own"
+        whose = "a copy of this worker's ledger" if poll.ledger == known.ledger else "a different ledger"
         raise IncarnationRefused(
-            f"another process under the name {known.worker} is in contact: incarnation {known.incarnation}, with {whose}"
+            f"another process is connected as {known.worker}: incarnation {known.incarnation}, with {whose}"
         )
     if poll.life < known.life:
         raise IncarnationRefused(
-            f"incarnation {poll.incarnation} of {known.worker} was followed by a later life of the same ledger"
+            f"incarnation {poll.incarnation} of {known.worker} was superseded by a later start with the same ledger"
         )

@@ -1,7 +1,7 @@
-"""How namespaces share places: the last one that is free is kept for a namespace that has none. Pure.
+"""Fairness between namespaces: the last free slot is reserved for a namespace that has none.
 
-So the work of one namespace never takes all places for itself, however long it lasts. Without another namespace that plans
-work for the same places, nothing is kept.
+One namespace's long-running jobs therefore cannot take every slot. No slot is reserved unless another namespace
+schedules work for the same slots.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping
@@ -15,24 +15,23 @@ from fencepost.worker.protocol.slots import Group, Kind
 from fencepost.worker.protocol.task_form import TaskForm
 
 Scope = tuple[frozenset[str] | None, frozenset[str] | None, frozenset[str] | None, frozenset[TaskForm], Group]
-"""Which work shares places of a worker: pools, namespaces, kinds, the tasks of its program with what they take, and the kind
-and pool that have places of their own there. Workers of one scope are as good as one with all their places."""
+"""Identifies interchangeable worker slots: pools, namespaces, kinds, task signatures and slot group."""
 
 
 def scope_of(contact: Contact, kind: Kind, pool: str) -> Scope:
-    """Return which work shares the places that a worker has for a kind and a pool."""
+    """Return the scope of a worker's slots for a kind and pool."""
     tasks = frozenset(contact.tasks.values())
     return contact.pools, contact.namespaces, contact.serves, tasks, contact.group_of(kind, pool)
 
 
 @dataclass(frozen=True, slots=True)
 class Tenants:
-    """Who plans work, and who has some open.
+    """The namespaces that compete for slots.
 
     Attributes:
-        planned: what namespaces plan.
-        at_workers: the namespaces that have an attempt open on a worker of each scope.
-        in_pools: likewise of each pool.
+        planned: each namespace's scheduled work.
+        at_workers: namespaces with open attempts, by worker scope.
+        in_pools: the same by pool.
     """
 
     planned: Collection[Planned] = ()
@@ -46,7 +45,7 @@ ALONE: Final = Tenants()
 def tenants(
     planned: Collection[Planned], attempts: Iterable[Attempt], contact_of: Callable[[str], Contact | None]
 ) -> Tenants:
-    """Return who shares the places, from what is planned and which attempts are open."""
+    """Determine which namespaces want and hold slots, from scheduled work and open attempts."""
     if len({each.namespace for each in planned}) <= 1:
         return ALONE
     at_work: set[tuple[str, Kind, str, str]] = set()  # first, since many attempts share a scope
@@ -59,39 +58,39 @@ def tenants(
     at_workers: dict[Scope, set[str]] = {}
     for worker, kind, pool, namespace in at_work:
         contact = contact_of(worker)
-        assert contact is not None, "it was there a moment ago"
+        assert contact is not None, "only workers with a contact were collected"
         at_workers.setdefault(scope_of(contact, kind, pool), set()).add(namespace)
     return Tenants(planned, at_workers, in_pools)
 
 
 def _is_at(contact: Contact, attempt: Attempt) -> bool:
-    """Return whether an attempt takes a place of a worker; one whose stop is unresolved was given up by it."""
+    """Whether an attempt occupies one of this worker's slots. An unresolved stop does not."""
     is_known = attempt.incarnation == contact.incarnation or (attempt.run_id, attempt.n) in contact.held
     return is_known and not attempt.unresolved
 
 
 class Sharers:
-    """The namespaces that share some places, while a turn gives them away."""
+    """Tracks which namespaces hold any of a set of slots during one turn."""
 
     __slots__ = ("_having", "_without")
 
     def __init__(self, having: Iterable[str], planning: Iterable[str]) -> None:
-        """Begin with who has a place, and who plans work for one."""
+        """`having` namespaces hold a slot; `planning` namespaces schedule work for one."""
         self._having = set(having)
         self._without = set(planning) - self._having
 
     def leave_the_last_to(self, namespace: str) -> bool:
-        """Return whether a namespace may take the last free place."""
+        """Whether a namespace may take the last free slot."""
         return namespace not in self._having or not self._without
 
     def take(self, namespace: str) -> None:
-        """Give a place to a namespace."""
+        """Record that a namespace holds a slot."""
         self._having.add(namespace)
         self._without.discard(namespace)
 
 
 class PoolShared:
-    """What is free of a pool, and who shares it, while a turn gives it away."""
+    """A pool's free slots during one turn."""
 
     __slots__ = ("_free", "_sharers")
 
@@ -100,17 +99,17 @@ class PoolShared:
         self._sharers = sharers
 
     def has_one_for(self, namespace: str) -> bool:
-        """Return whether a namespace may take a place."""
+        """Whether a slot is free and not reserved for another namespace."""
         return self._free > 1 or (self._free == 1 and self._sharers.leave_the_last_to(namespace))
 
     def take(self, namespace: str) -> None:
-        """Give a place to a namespace."""
+        """Assign a slot to a namespace."""
         self._free -= 1
         self._sharers.take(namespace)
 
 
 def pools_shared(pools: Mapping[str, Pool], shared: Tenants) -> dict[str, PoolShared]:
-    """Return the places of each pool."""
+    """Return each pool's free slots and competing namespaces."""
     planning: dict[str, set[str]] = {}
     for each in shared.planned:
         planning.setdefault(each.pool, set()).add(each.namespace)
@@ -121,7 +120,7 @@ def pools_shared(pools: Mapping[str, Pool], shared: Tenants) -> dict[str, PoolSh
 
 
 class WorkersShared:
-    """Who shares the places of workers, while a turn gives them away."""
+    """The namespaces competing for each scope of worker slots during one turn."""
 
     def __init__(self, shared: Tenants) -> None:
         self._shared = shared
@@ -129,7 +128,7 @@ class WorkersShared:
         self._known: dict[tuple[str, Kind, str], Sharers] = {}
 
     def of(self, contact: Contact, kind: Kind, pool: str) -> Sharers:
-        """Return who shares the places that a worker has for a kind and a pool."""
+        """Return the namespaces competing for a worker's slots of a kind and pool."""
         key = (contact.worker, kind, pool)
         if key not in self._known:
             scope = scope_of(contact, kind, pool)
@@ -140,7 +139,7 @@ class WorkersShared:
         return self._known[key]
 
     def _planning(self, contact: Contact, group: Group) -> set[str]:
-        """Return the namespaces that plan work for these places."""
+        """Return the namespaces that schedule work for a worker's slot group."""
         return {
             each.namespace
             for each in self._shared.planned

@@ -1,4 +1,4 @@
-"""Whether the workers in contact can make a schedule's call: they say what their tasks take when they poll. Pure."""
+"""Checks task calls against the signatures that connected workers report in their polls."""
 
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
@@ -27,12 +27,12 @@ _SHAPES: Final[tuple[tuple[type, Shape], ...]] = (  # a bool is an int to Python
 
 @dataclass(frozen=True, slots=True)
 class CallTrouble:
-    """What is wrong with a call, as the workers are now.
+    """Why some or all connected workers cannot run a target.
 
     Attributes:
-        words: the same for people.
-        refused: workers have the task, and its function takes these arguments in none of them.
-        waits: nobody can make the call now, so that its runs wait; else some can, and they get it.
+        words: the message for users.
+        refused: every worker that has the task rejects the arguments.
+        waits: no worker can run it now, so its runs wait. Otherwise they go to the workers that can.
     """
 
     words: str
@@ -41,62 +41,57 @@ class CallTrouble:
 
 
 def trouble_of(call: TaskTarget, contacts: Collection[Contact], drained: Collection[str] = ()) -> CallTrouble | None:
-    """Return what is wrong with a call; None if every worker that has the task can make it.
+    """Return why a task call cannot run everywhere; None if every worker that has the task accepts it.
 
     Args:
-        call: what a schedule calls.
-        contacts: the workers in contact that take its pool and its namespace.
-        drained: names of workers that are given no more work.
+        contacts: the connected workers that serve its pool and namespace.
+        drained: names of workers that receive no new runs.
     """
     having = [each for each in contacts if call.task in each.tasks]
     if not having:
-        return CallTrouble(f"no worker in contact has the task {call.task}", refused=False, waits=True)
+        return CallTrouble(f"no connected worker has the task {call.task}", refused=False, waits=True)
     faults = {each.worker: fault for each in having if (fault := fault_of(call, each.tasks[call.task])) is not None}
     able = [each.worker for each in having if each.worker not in faults]
     if able and all(is_named(each, drained) for each in able):
-        words = f"task {call.task}: whoever can be called is drained: {', '.join(able[:_MOST_NAMED])}"
+        words = f"task {call.task}: all eligible workers are drained: {', '.join(able[:_MOST_NAMED])}"
         return CallTrouble(words, refused=False, waits=True)
     if not faults:
         return None
     who, why = next(iter(faults.items()))
     if len(faults) == len(having):
-        return CallTrouble(f"task {call.task}: {why}, says worker {who}", refused=True, waits=True)
-    others = f"{len(faults)} of the {len(having)} workers that have it cannot take the call, and get none"
-    return CallTrouble(f"task {call.task}: {others}: {why}, says worker {who}", refused=False, waits=False)
+        return CallTrouble(f"task {call.task}: {why}, according to worker {who}", refused=True, waits=True)
+    others = f"{len(faults)} of the {len(having)} workers that have it reject the arguments and will get no runs"
+    return CallTrouble(f"task {call.task}: {others}: {why}, according to worker {who}", refused=False, waits=False)
 
 
 def unserved(pool: str, namespace: str, serving: Collection[str], drained: Collection[str]) -> CallTrouble | None:
-    """Return what is wrong with all work of a pool and a namespace; None if a worker in contact may be given some.
+    """Return why a pool and namespace have no available worker, or None.
 
     Args:
-        serving: names of the workers in contact that serve both.
-        drained: names of workers that are given no more work.
+        serving: names of the connected workers that serve both.
+        drained: names of workers that receive no new runs.
     """
     if not serving:
         help_it = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
-        words = f"no worker in contact serves pool {pool} for namespace {namespace}: {help_it}"
+        words = f"no connected worker serves pool {pool} for namespace {namespace}: {help_it}"
     elif all(is_named(each, drained) for each in serving):
         which = ", ".join(islice(serving, _MOST_NAMED))
         words = (
-            f"whoever serves pool {pool} for namespace {namespace} is drained: {which}; `fencepost undrain` ends that"
+            f"all workers serving pool {pool} for namespace {namespace} are drained: {which}; run `fencepost undrain`"
         )
     else:
         return None
     return CallTrouble(words, refused=False, waits=True)
 
 
-@lru_cache(maxsize=1_024)  # a turn asks it of each run and each copy of a program
+@lru_cache(maxsize=1_024)  # called in each turn for every run and worker instance
 def takes(task: TaskForm, call: bytes) -> bool:
-    """Return whether a task takes the arguments of a call, as far as its program tells.
-
-    Args:
-        call: a `TaskTarget`, as the checkpoint stores it.
-    """
+    """Whether a task's signature accepts the arguments in `call`, a stored `TaskTarget`."""
     return fault_of(_decoder.decode(call), task) is None
 
 
 def fault_of(call: TaskTarget, task: TaskForm) -> str | None:
-    """Return the first thing that keeps a task from taking a call's arguments; None if nothing is seen to."""
+    """Return the first mismatch between a call's arguments and a task's signature, or None."""
     return next(_faults(call, task), None)
 
 
@@ -115,9 +110,9 @@ def _faults(call: TaskTarget, task: TaskForm) -> Iterator[str]:
 
 def _misfit(value: object, parameter: Parameter) -> str | None:
     if parameter.choices is not None and value not in parameter.choices:
-        return f"it is one of {', '.join(map(str, parameter.choices[:_MOST_NAMED]))}"
+        return f"must be one of {', '.join(map(str, parameter.choices[:_MOST_NAMED]))}"
     if parameter.shapes is not None and (shape := _shape_of(value)) not in parameter.shapes:
-        return f"it is of type {' or '.join(parameter.shapes)}, and this is {shape}"
+        return f"expected {' or '.join(parameter.shapes)}, got {shape}"
     return None
 
 

@@ -1,4 +1,4 @@
-"""What a turn looks for among the runs that wait: only what some worker has a free place for. Pure."""
+"""Builds filters that limit a turn's scan to runs for which some worker has a free slot."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass
@@ -12,13 +12,13 @@ from fencepost.worker.protocol.slots import Kind
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """Runs that workers can take.
+    """A filter for runs that available workers can accept.
 
     Attributes:
-        served: the pools with room of which they take work, each with the namespaces that they take it of.
-        does: what they have of `Run.needs`, and "" if one of them runs commands.
-        room: how many runs they can take.
-        by_pool: likewise of each pool.
+        served: the namespaces served in each pool that has capacity.
+        does: the `Run.needs` values that they satisfy; "" stands for commands.
+        room: total free slots.
+        by_pool: free slots per pool.
     """
 
     served: Served
@@ -32,15 +32,15 @@ _RUNS: Final[tuple[Kind, ...]] = ("command", "task", "remote")
 
 
 def wanted_deliveries(rooms: Sequence[Room], pools: Mapping[str, Pool]) -> Wanted:
-    """Return which webhooks to look for."""
+    """Return the filter for webhook deliveries."""
     return _wanted(_DELIVERIES, rooms, pools)
 
 
 def wanted_runs(rooms: Sequence[Room], pools: Mapping[str, Pool]) -> dict[Kind, Wanted]:
-    """Return what to look for beside deliveries, by the first kind of each look.
+    """Return the filters for runs other than webhooks, keyed by each scan's first kind.
 
-    One look is for all kinds. But where a worker gives one places of its own, each kind has a look for itself: the many
-    runs of a kind that has few places left hide none of another one.
+    One scan normally covers all kinds. If a worker has per-kind limits, each kind is scanned separately, so that one
+    kind's backlog cannot hide another's runs.
     """
     if any(each.occupied is not None and each.occupied.places.kinds for each in rooms):
         return {kind: _wanted((kind,), rooms, pools) for kind in _RUNS}

@@ -60,7 +60,7 @@ def test_a_voter_with_the_folder_of_another_cluster(tmp_path: Path) -> None:
     ids = [re.search(r'cluster_id = "(.+)"', (each.dir / "node1.toml").read_text()) for each in (two, one)]
     theirs_and_mine = [found[1] for found in ids if found]
     line = refuses(one, "runner", "node1")
-    assert f"its cluster is {theirs_and_mine[0]}, the configuration says {theirs_and_mine[1]}" in line
+    assert f"cluster mismatch: {theirs_and_mine[0]} on disk, {theirs_and_mine[1]} in the configuration" in line
     assert checksums(one.dir) == before
 
 

@@ -195,7 +195,7 @@ def test_without_a_majority_beside_it_a_replacement_is_refused(tmp_path: Path) -
     join(world, lost)
     world.kill(other)
     world.step()
-    assert "only" in refusal(world.replace(leader.name, lost))
+    assert "needs 2 of 3" in refusal(world.replace(leader.name, lost))
     sound_at_end_but(world, lost)
 
 

@@ -215,7 +215,7 @@ CHANGE_TARGET = "UPDATE payloads SET target = CAST(replace(CAST(target AS TEXT),
 APPEND = "INSERT INTO log SELECT MAX(idx) + 1, 99, {} FROM log"
 REFUSALS = {
     "data folder of node1 is missing": lambda data: shutil.rmtree(data / "node1"),
-    "its voter is node2": lambda data: replace_folder(data / "node1", data / "node2"),
+    "voter mismatch: node2 on disk": lambda data: replace_folder(data / "node1", data / "node2"),
     "copy it again with its -wal": lambda data: execute(data, "raft.db", "UPDATE standing SET syncs = 1", ["node2"]),
     "log entries are missing": lambda data: execute(data, "raft.db", "DELETE FROM log WHERE idx = 5", ["node3"]),
     "cannot be read": lambda data: execute(data, "raft.db", "UPDATE log SET term = 'x'", ["node3"]),

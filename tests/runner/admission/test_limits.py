@@ -39,27 +39,27 @@ def binding(n: int, worker: str = "w1") -> Binding:
         (
             "/v1/reports",
             Reports(1, 1, list(words(MAX_ITEMS + 1))),
-            "The body is no Reports: Expected `array` of length <= 1000 - at `$.items`.",
+            "Invalid Reports message: Expected `array` of length <= 1000 - at `$.items`.",
         ),
         (
             "/v1/permits",
             Permits(1, 1, [PermitRequest(binding(n), "x") for n in range(MAX_ITEMS + 1)]),
-            "The body is no Permits: Expected `array` of length <= 1000 - at `$.items`.",
+            "Invalid Permits message: Expected `array` of length <= 1000 - at `$.items`.",
         ),
         (
             "/v1/poll",
             msgspec.structs.replace(POLL, held=[Held(f"r{n}", 1, "reserved", True) for n in range(MAX_ITEMS + 1)]),
-            "The body is no Poll: Expected `array` of length <= 1000 - at `$.held`.",
+            "Invalid Poll message: Expected `array` of length <= 1000 - at `$.held`.",
         ),
         (
             "/v1/poll",
             msgspec.structs.replace(POLL, wait_s=5.1),
-            "The body is no Poll: Expected `float` <= 5.0 - at `$.wait_s`.",
+            "Invalid Poll message: Expected `float` <= 5.0 - at `$.wait_s`.",
         ),
         (
             "/v1/poll",
             msgspec.structs.replace(POLL, slots=10_001),
-            "The body is no Poll: Expected `int` <= 10000 - at `$.slots`.",
+            "Invalid Poll message: Expected `int` <= 10000 - at `$.slots`.",
         ),
     ],
 )

@@ -37,7 +37,7 @@ def test_who_holds_a_workers_credential_and_not_its_ledger_ends_none_of_its_atte
             for incarnation, life in (("i9", 1), ("i9", 2**53 - 1), (worker.incarnation, 1)):
                 rival = FakeWorker(one, incarnation=incarnation, ledger="invented", life=life, number=1_000)
                 answer = await answer_to(one, rival)
-                assert "is in contact" in answer
+                assert "is connected as" in answer
                 assert LEDGER not in answer
                 for word in (rival.finish(claim, succeeded=False), rival.stopped(claim), rival.cannot_tell(claim)):
                     assert (await rival.report(word)).kind in {"evidence", "denied"}

@@ -44,7 +44,7 @@ async def test_an_apply_refuses_what_no_program_takes_and_warns_where_there_is_n
     programs(live)
     preview = decoded(await owner.ask("POST", "/v1/apply", {"schedules": [CALL]}, dry_run="true", key=None))
     (warning,) = preview["warnings"]
-    assert warning.startswith("demo/close: no worker in contact has the task close")
+    assert warning.startswith("demo/close: no connected worker has the task close")
     assert decoded(await change(owner, "/v1/apply", {"schedules": [CALL]}, 3))["warnings"] == [warning]
 
 
@@ -75,7 +75,7 @@ async def test_schedules_next_and_why_say_so_once_a_newer_program_no_longer_fits
     for voter in (owner, follower):
         (row,) = decoded(await voter.ask("GET", "/v1/schedules"))
         assert row["blocked"]["why"] == "no_task"
-        assert "it has no parameter 'month'; it takes quarter, says worker w1" in row["blocked"]["says"]
+        assert "it has no parameter 'month'; it takes quarter, according to worker w1" in row["blocked"]["says"]
         assert row["task"] == "close"
 
 
@@ -91,7 +91,7 @@ async def test_why_says_that_a_due_run_waits_for_a_program() -> None:
     span = {"from": instant_text(due_ms), "to": instant_text(due_ms)}
     (told,) = decoded(await owner.ask("GET", "/v1/why", namespace="demo", name="close", **span))
     assert told["what"] == "Pending"
-    assert told["says"].startswith("no worker in contact has the task close; its runs wait")
+    assert told["says"].startswith("no connected worker has the task close; its runs wait")
 
 
 async def test_a_run_that_no_program_can_be_called_for_says_so() -> None:
@@ -118,7 +118,7 @@ async def test_status_names_the_schedules_that_no_program_can_be_called_for() ->
     await change(owner, "/v1/apply", {"schedules": [CALL, shadow, off, command, others]}, 1)
     await change(owner, "/v1/disable", {"namespace": "demo", "name": "off"}, 2)
     programs(live, contact("w1", tasks={"other": TaskForm("other")}))
-    says = "no worker in contact has the task close; its runs wait for a worker that can be called"
+    says = "no connected worker has the task close; its runs wait for a worker that can be called"
     told = [{"name": name, "says": says} for name in ("acme/close", "demo/close")]
     assert decoded(await owner.ask("GET", "/v1/status"))["uncalled"] == told
     assert decoded(await follower.ask("GET", "/v1/status"))["uncalled"] is None

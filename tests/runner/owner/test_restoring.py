@@ -58,7 +58,7 @@ def test_only_an_owner_of_the_lineage_that_a_ledger_knows_answers_it(kind: str) 
                 await ask(one, worker, kind, **fitting)
             with pytest.raises(LineageRefused, match="belongs to cluster another, and this is cluster"):
                 await ask(one, worker, kind, cluster_id="another", generation=1)
-            with pytest.raises(LineageRefused, match="generation 2 of the cluster, and this owner is of generation 1"):
+            with pytest.raises(LineageRefused, match="generation 2 of the cluster, but this owner is at generation 1"):
                 await ask(one, worker, kind, cluster_id=CLUSTER_ID, generation=2)
         async with restored(one) as later:
             for known in (1, 2):

@@ -69,7 +69,7 @@ def test_a_late_poll_of_a_dead_life_does_not_lock_the_living_one_out() -> None:
 def test_of_two_ledgers_under_one_name_the_one_in_contact_stands_until_it_is_silent() -> None:
     contacts = WorkerRegistry()
     hear(contacts, poll(1, "i1", ledger="l1"))
-    with pytest.raises(IncarnationRefused, match="incarnation i1, with a ledger of its own"):
+    with pytest.raises(IncarnationRefused, match="incarnation i1, with a different ledger"):
         hear(contacts, poll(1, "i2", ledger="l2", life=9), served_s=30.0)
     hear(contacts, poll(2, "i1", ledger="l1"), served_s=25.0)
     with pytest.raises(IncarnationRefused):
@@ -220,7 +220,7 @@ def test_copies_of_a_program_tell_of_its_tasks_once_and_one_credential_tells_no_
         assert hear(contacts, poll(tasks=[task("a", 90_000)]), f"web/{n:08x}").tasks is first.tasks
     for n in range(100, 110):  # as many versions of it
         hear(contacts, poll(tasks=[task(f"a{n}", 90_000)]), f"web/{n:08x}")
-    with pytest.raises(NotApplied, match="tell more than 1048576 bytes"):
+    with pytest.raises(NotApplied, match="exceed 1048576 bytes"):
         hear(contacts, poll(tasks=[task("b", 90_000)]), "web/ffffffff")
     assert contacts.get("web/ffffffff") is None
     assert hear(contacts, poll(2, tasks=[task("a", 90_000)]), "web/00000000").tasks is first.tasks

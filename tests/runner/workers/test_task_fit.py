@@ -18,10 +18,10 @@ CLOSE = TaskForm(
         ({"month": "last"}, None),
         ({"month": "last", "kind": "quick"}, None),
         ({}, "args.month is missing"),
-        ({"month": 3}, "args.month: it is of type string, and this is integer"),
-        ({"month": True}, "and this is boolean"),
-        ({"month": ["a"]}, "and this is array"),
-        ({"month": "last", "kind": "slow"}, "args.kind: it is one of full, quick"),
+        ({"month": 3}, "args.month: expected string, got integer"),
+        ({"month": True}, "got boolean"),
+        ({"month": ["a"]}, "got array"),
+        ({"month": "last", "kind": "slow"}, "args.kind: must be one of full, quick"),
         ({"month": "last", "mnth": 1}, "no parameter 'mnth'; it takes month, kind"),
     ],
 )
@@ -45,7 +45,7 @@ def test_what_some_take_and_others_do_not_waits_for_nobody() -> None:
     drained = trouble_of(call, [old, new], {"web"})
     assert drained is not None
     assert (drained.refused, drained.waits) == (False, True)
-    assert drained.words == "task close: whoever can be called is drained: web/new"
+    assert drained.words == "task close: all eligible workers are drained: web/new"
     nobody = trouble_of(call, [contact("plain")])
     assert nobody is not None
     assert (nobody.refused, nobody.waits) == (False, True)

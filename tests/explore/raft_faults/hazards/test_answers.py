@@ -180,7 +180,7 @@ def test_hazard_20_v_ours_stops_before_a_version_that_it_does_not_know(ours: New
     batch = Append(last + 2, last, term, entries)
     follower.replica.received(link, encode_frame(Frame(link.session, term, 0, 1, batch)))
     follower.replica.tick()  # it stores the two, and applies nothing that is not on disk
-    with pytest.raises(FailStop, match="version 9, but this release supports only 1"):
+    with pytest.raises(FailStop, match="version 9 is required, but this release supports only 1"):
         follower.replica.tick()
     assert [op.split()[0] for op in follower.replica.read(appended)] == ["op1"]
 
