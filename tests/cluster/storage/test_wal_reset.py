@@ -64,8 +64,8 @@ def test_a_commit_that_races_with_a_background_checkpoint_survives(tmp_path, mon
             db.set_trace_callback(arm)
             return db
 
-        monkeypatch.setattr(sqlite3, "connect", connect_mapped)
-        with before_munmap(actions):
+        with monkeypatch.context() as patch, before_munmap(actions):
+            patch.setattr(sqlite3, "connect", connect_mapped)
             wal.backfill(path)
         writer.executescript("INSERT INTO votes VALUES (8); INSERT INTO filler VALUES (zeroblob(80000))")
         assert writer.execute("SELECT term FROM votes").fetchall() == [(7,), (8,)], "the hook has committed"
