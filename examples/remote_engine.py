@@ -1,7 +1,7 @@
-"""A remote engine with aiohttp and SQLite: `ENGINE_TOKEN=… python remote_engine.py`, then an [[endpoint]] with its address.
+"""An example remote engine, built on aiohttp and SQLite, that implements `contracts/openapi/engine.yaml`.
 
-It keeps `contracts/openapi/engine.yaml`. Replace `work` by what your service does. The rest is what makes a submission
-count once, refuses one that comes too late, and says "stopped" only when nothing of a job runs.
+Run `ENGINE_TOKEN=… python remote_engine.py` and add an [[endpoint]] with its URL. Replace `work` with your own code.
+The rest deduplicates submissions, rejects stale ones, and reports "stopped" only once a job has fully stopped.
 """
 
 import asyncio
@@ -25,31 +25,31 @@ CREATE INDEX IF NOT EXISTS newest ON job (schedule, token);"""
 
 
 async def work(headers: Mapping[str, str], told: Any) -> str:
-    """Do a job, and return what there is to say of it. It is cancelled when it is to stop."""
+    """Run a job and return its result message. A stop request cancels this coroutine."""
     await asyncio.sleep(told.get("seconds", 1))
     return f"worked for {headers['X-Scheduled-For']}"
 
 
 class Engine:
-    """Jobs on record, and those that run. This process alone runs them."""
+    """Stores jobs and runs them. Only one process may use the database."""
 
     def __init__(self) -> None:
         self.db = sqlite3.connect(DATABASE, isolation_level=None)
         self.db.execute("PRAGMA synchronous = FULL")
         self.db.executescript(SCHEMA)
         self.running: dict[int, asyncio.Task[str]] = {}
-        # A job ends with the process that runs it. What it had done until then, its message has to leave open.
+        # Jobs die with this process, possibly after doing part of their work.
         self.db.execute("UPDATE job SET state = 'failed', message = 'the engine ended' WHERE state = 'running'")
 
     async def submit(self, request: web.Request) -> web.Response:
-        """Accept a job once: it is on record before it starts, and before the answer."""
+        """Accept a job at most once. It is committed before it starts and before the response is sent."""
         try:
             told = json.loads(await request.read())
         except ValueError:
             raise web.HTTPBadRequest(text="the body is no JSON") from None
         headers = request.headers
         submission, schedule, token = headers["X-Submission-Key"], headers["X-Schedule-Id"], headers["X-Fencing-Token"]
-        # From here to the INSERT nothing awaits, so no other submission comes between.
+        # There is no await before the INSERT, so concurrent submissions cannot interleave.
         found = self.db.execute("SELECT id FROM job WHERE submission = ?", [submission]).fetchone()
         if found is None:
             (newest,) = self.db.execute("SELECT MAX(token) FROM job WHERE schedule = ?", [schedule]).fetchone()
@@ -62,7 +62,7 @@ class Engine:
         return web.Response(status=202, headers={"Location": f"/jobs/{found[0]}", "Retry-After": "1"})
 
     def ended(self, job: int, task: asyncio.Task[str]) -> None:
-        """Put on record how a job ended, once nothing of it runs."""
+        """Store the result of a job that has fully stopped."""
         del self.running[job]
         if task.cancelled():
             end = ("stopped", "")
@@ -71,7 +71,7 @@ class Engine:
         self.db.execute("UPDATE job SET state = ?, message = ? WHERE id = ?", [*end, job])
 
     def found(self, request: web.Request) -> tuple[int, str, str]:
-        """Return the job that a request names, by its own address or by its submission key."""
+        """Look up a job by ID or submission key; return its ID, state and message."""
         column, value = "submission", request.query.get("submission")
         if value is None:
             column, value = "id", request.match_info.get("job")
@@ -82,12 +82,11 @@ class Engine:
         return job
 
     async def status(self, request: web.Request) -> web.Response:
-        """Say how a job stands."""
         _, state, message = self.found(request)
         return web.json_response({"state": state, "message": message}, headers={"Retry-After": "1"})
 
     async def stop(self, request: web.Request) -> web.Response:
-        """Tell a job to stop. Only its state says that it has."""
+        """Ask a job to stop. Only its status confirms that it has."""
         job, _, _ = self.found(request)
         if job in self.running:
             self.running[job].cancel()

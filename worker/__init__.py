@@ -1,1 +1,1 @@
-"""How a permitted attempt is launched once and observed to its end (see DESIGN.md beside this file)."""
+"""Launches each permitted attempt at most once and monitors it until it finishes. See DESIGN.md."""

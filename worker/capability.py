@@ -3,22 +3,22 @@
 from typing import Final, NoReturn, final
 
 MINT: Final = object()
-"""Needed to make a capability; used by `ledger/ledger.py` alone (a test looks for other uses)."""
+"""Required to create a capability. A test checks that only `ledger/ledger.py` uses it."""
 
 
 class CapabilityMisuse(Exception):
-    """A launch capability was made, copied or spent where that is not allowed; nothing was launched by it."""
+    """A launch capability was illegally created, copied or spent. Nothing was launched."""
 
 
 @final
 class LaunchCapability:
-    """Single-use permission to launch one attempt: made only by `Ledger.consume`, spent only by `Engine.submit`.
+    """Single-use permission to launch an attempt. Only `Ledger.consume` creates it and only `Engine.submit` spends it.
 
-    It stands for a permit that the quorum committed and that this ledger has durably used up. It lives in one
-    process: it cannot be copied, pickled or used twice, so one consumption leads to at most one submission.
+    It represents a permit that the quorum committed and this ledger durably consumed. It cannot be copied, pickled or
+    reused, so one consumption leads to at most one submission.
 
     Attributes:
-        void_from_s: nothing may begin by it later than this, on the worker's monotonic clock.
+        void_from_s: the latest time at which the work may start, on the worker's monotonic clock.
     """
 
     __slots__ = ("_attempt", "_run_id", "_spent", "_token", "void_from_s")
@@ -35,13 +35,10 @@ class LaunchCapability:
         self.void_from_s = void_from_s
 
     def spend(self, run_id: str, attempt: int) -> int:
-        """Use the capability up for exactly this attempt.
-
-        Returns:
-            The fencing token of its permit.
+        """Spend the capability on this attempt and return the permit's fencing token.
 
         Raises:
-            CapabilityMisuse: it was spent before, or stands for another attempt; the caller must launch nothing.
+            CapabilityMisuse: it is already spent or belongs to another attempt. The caller must not launch.
         """
         if self._spent:
             raise CapabilityMisuse(f"the launch capability of {self._run_id}.{self._attempt} was spent before")

@@ -1,16 +1,16 @@
-"""The two faults that end a worker: one before it starts, one at any time."""
+"""Fatal worker errors."""
 
 
 class Unfit(Exception):
-    """This data directory or configuration cannot be used as it is; nothing in it was changed.
+    """The data directory or configuration is unusable, so the worker cannot start. No data was changed.
 
-    The text is one line for a person: what, where, and what to do.
+    The message is one line that gives the problem and its fix.
     """
 
 
 class LedgerBroken(BaseException):
-    """A write to the ledger failed, so what it holds is not known: the process must end and launch nothing more.
+    """Ledger I/O failed and its content is unknown. The process must exit without launching more work.
 
-    A BaseException, so that no `except Exception` can swallow it. A later write might succeed and hide the loss, which
-    is why the first failure ends the process; the next start reads what the disk really holds.
+    A BaseException, so that `except Exception` cannot swallow it. The first failure is fatal because a later successful
+    write could hide the loss. The next start reads the real state from disk.
     """

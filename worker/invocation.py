@@ -1,4 +1,4 @@
-"""One attempt on this worker: reserve, request the permit, consume it, submit, keep the receipt, observe, keep the result."""
+"""The lifecycle of an attempt: reserve, get and consume the permit, submit, store the receipt, store the result."""
 
 import asyncio
 from collections.abc import Callable, Collection
@@ -34,11 +34,11 @@ _log = get_logger("worker.invocation")
 
 @dataclass(frozen=True, slots=True)
 class InvocationContext:
-    """What every invocation of a worker works with.
+    """The dependencies shared by all invocations.
 
     Attributes:
-        changed: called after each step that made a report due.
-        host: where this life runs, if that is known.
+        changed: called when a new report may be due.
+        host: the identity of this host, if known.
         isolated_tasks: the names of the tasks that run in their own process.
     """
 
@@ -55,10 +55,10 @@ class InvocationContext:
 
 
 class Invocation:
-    """The steps of one attempt, serialized under a lock of its own, cancellation included.
+    """Drives one attempt. A lock serializes its steps, including cancellation.
 
-    Each step is durable before the next begins, and no step is taken twice: a process that dies between two leaves a
-    row from which no later life can launch (`ledger.row.MOVES`).
+    Each step is durable before the next begins and is never repeated. A crash between two steps leaves a row from which
+    no later incarnation can launch (`ledger.row.MOVES`).
     """
 
     def __init__(self, claim: Claim, context: InvocationContext) -> None:
@@ -74,21 +74,21 @@ class Invocation:
 
     @property
     def reservation(self) -> tuple[Key, Reserve]:
-        """The ledger's command that notes the attempt; it has to be durable before `run` requests the permit."""
+        """The ledger command that reserves the attempt. It must be durable before `run` is called."""
         claim = self._claim
         kind, host = "command" if self._is_isolated else self.kind, self._context.host
         return self.key, Reserve(claim.binding, self._reservation, kind, host, kept_of(claim), self._is_isolated)
 
     @property
     def outlives_worker(self) -> bool:
-        """Whether its work goes on without this process (see `Watched`)."""
+        """Whether the work keeps running after this process exits."""
         return self._is_isolated or self.kind in OUTLIVES_WORKER
 
     async def run(self) -> None:
-        """Carry the reserved attempt to its recorded end.
+        """Get the permit, launch the work, wait for it without a time limit, and store the result.
 
-        Blocks: until the work has ended, however long that takes. Cancelled while it observes, it leaves the work
-            running and the row as it is: the next life observes it on, or reports that it cannot tell.
+        Cancellation while waiting leaves the work running and the row unchanged. The next incarnation then reattaches
+        or reports `cannot_tell`.
         """
         asked_mono_s = self._context.clock.mono_s()
         work = await self._launch(await self._permit(), asked_mono_s)
@@ -103,14 +103,14 @@ class Invocation:
             self._context.changed()
 
     def interrupt(self) -> None:
-        """Ask the work to end, unless it goes on without this process (see `Watched`): what it tells is its result."""
+        """At shutdown, stop work that would die with this process. Its outcome is reported as a normal result."""
         if self._work is not None and not self.outlives_worker:
             self._work.stop()
 
     async def stop(self) -> None:
-        """Note a committed cancellation, and stop the work if there is any.
+        """Record a committed cancellation and stop the work, if launched.
 
-        Idempotent: the owner lists a stop until it is confirmed; only the first one counts.
+        Idempotent, because the owner repeats a stop request until it is confirmed.
         """
         if self._stopping:
             return
@@ -123,13 +123,13 @@ class Invocation:
                 self._work.stop()
 
     async def give_up(self, why: str) -> None:
-        """Fence the attempt if its launch permission was not consumed; running work is left alone."""
+        """Fence the attempt unless its permit was consumed. Running work is unaffected."""
         async with self._lock:
             await self._fence(why)
             self._context.permits.withdraw(self.key)
 
     async def _permit(self) -> Answer | None:
-        """Request the permit; None if the request was withdrawn, or not answered before a grant would be too old."""
+        """Request the permit; return None if the request is withdrawn or the grant period expires."""
         request = PermitRequest(binding=self._claim.binding, reservation=self._reservation)
         try:
             async with asyncio.timeout(self._context.timing.grant_expiry_s):
@@ -138,13 +138,16 @@ class Invocation:
             return None
 
     async def _launch(self, answer: Answer | None, asked_mono_s: float) -> Work | None:
-        """Consume the grant and submit, or fence; all under the lock, so that a stop comes before or after it all."""
+        """Consume the permit and submit the work, atomically with respect to `stop`.
+
+        Return None if the attempt was instead recorded as fenced, refused or lost.
+        """
         async with self._lock:
             capability = await self._consume(answer, asked_mono_s)
             if capability is None:
                 return None
             if self._context.clock.mono_s() - asked_mono_s > self._context.timing.grant_expiry_s:
-                # This process stood still after it had consumed. A human may rely on the permit being void by now.
+                # The process stalled after consuming. An attestation may already rely on the permit having expired.
                 await self._refused("its permit expired before the work could start", by_work=False)
                 return None
             if target_digest(self._claim.target) != self._claim.binding.digest:
@@ -158,7 +161,7 @@ class Invocation:
                     str(refusal), by_work=not isinstance(refusal, NotNow), retry_after_ms=refusal.retry_after_ms
                 )
                 return None
-            except (SubmissionUnknown, OSError) as fault:  # whatever the host refuses costs this attempt alone
+            except (SubmissionUnknown, OSError) as fault:  # a host error affects only this attempt
                 await self._lost(str(fault))
                 return None
             if work.receipt is not None:
@@ -168,7 +171,7 @@ class Invocation:
             return work
 
     async def _consume(self, answer: Answer | None, asked_mono_s: float) -> LaunchCapability | None:
-        """Turn a grant into the capability to launch; anything else fences the attempt."""
+        """Consume a granted permit and return the launch capability; otherwise fence the attempt and return None."""
         if answer is None:
             await self._fence("no permit was seen in time")
             return None
@@ -184,7 +187,7 @@ class Invocation:
         return capability
 
     async def _fence(self, why: str, *, permit_known: bool = False) -> None:
-        """Close the row locally; denied, and rightly so, if it was fenced by a stop or consumed before."""
+        """Fence the row so that it can never launch. Has no effect if it is already fenced or consumed."""
         decision = await self._context.ledger.step(*self.key, Fence(why, permit_known))
         if not isinstance(decision, Denied):
             _log.info("fenced", run_id=self.key[0], attempt=self.key[1], why=why)

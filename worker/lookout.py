@@ -1,4 +1,4 @@
-"""Goes on looking at work whose end could not be told, and speaks when something has changed: then nobody else has to look."""
+"""Keeps checking lost attempts and reports new evidence, which can save a manual investigation."""
 
 import asyncio
 from collections.abc import Callable
@@ -17,10 +17,10 @@ _log = get_logger("worker.lookout")
 
 
 class Lookout:
-    """Reads what is lost from the ledger each time, and notes there what is new."""
+    """Rechecks the ledger's lost rows and stores late outcomes and new evidence."""
 
     def __init__(self, ledger: Ledger, engine: HostEngine, host: Host | None, changed: Callable[[], None]) -> None:
-        """Wire it; `host` is where this life runs, `changed` is called once there is something new to report."""
+        """`changed` is called when a new report is due."""
         self._ledger = ledger
         self._engine = engine
         self._host = host
@@ -28,13 +28,13 @@ class Lookout:
         self._looks = 0
 
     async def run(self) -> None:
-        """Look, until cancelled."""
+        """Check periodically until cancelled."""
         while True:
             await self.look()
             await asyncio.sleep(LOOK_S)
 
     async def look(self) -> None:
-        """Look once at all that was reported as lost; for living processes of one attempt only, since that takes its time."""
+        """Recheck every acknowledged lost row. Process scans are slow, so each call runs only one, in rotation."""
         lost = [row for row in self._ledger.lost() if row.answer is not None]
         alive = [row for row in lost if row.alive]
         searched = alive[self._looks % len(alive)] if alive else None
@@ -50,6 +50,6 @@ class Lookout:
             self._changed()
 
     async def say_again(self, row: LedgerRow) -> None:
-        """Repeat the proof that nothing of a lost attempt is alive, unless that is being said already."""
+        """Report again that a lost attempt has provably stopped, unless a report is already pending."""
         await self._ledger.step(row.binding.run_id, row.binding.attempt, Lose(row.evidence, quiet=True))
         self._changed()

@@ -1,4 +1,4 @@
-"""Accepted work from here to its recorded end: observed by the life that launched it, or taken up by a later one."""
+"""Monitors submitted work until its result is stored, including work inherited from an earlier incarnation."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -14,52 +14,48 @@ _log = get_logger("worker.observation")
 
 
 class Watched(Protocol):
-    """An attempt that this life works on."""
+    """An attempt that this incarnation is handling."""
 
     @property
     def key(self) -> Key:
-        """The run and the attempt."""
+        """The run ID and attempt number."""
         ...
 
     @property
-    def kind(self) -> str:
-        """The kind of its work."""
-        ...
+    def kind(self) -> str: ...
 
     @property
-    def pool(self) -> str:
-        """The pool that it is of."""
-        ...
+    def pool(self) -> str: ...
 
     @property
     def outlives_worker(self) -> bool:
-        """Whether its work goes on without this process, for the next life to take up."""
+        """Whether the work keeps running after this process exits."""
         ...
 
     async def run(self) -> None:
-        """Carry it to its recorded end. Blocks: as long as the work lives."""
+        """Drive the attempt until its result is stored, however long the work takes."""
         ...
 
     def interrupt(self) -> None:
-        """Ask work to end that would end with this process, and would leave its outcome unknown."""
+        """At shutdown, stop work that would otherwise die with this process and leave an unknown outcome."""
         ...
 
     async def stop(self) -> None:
-        """Note a committed cancellation, and stop the work if there is any. Idempotent."""
+        """Record a committed cancellation and stop the work, if launched. Idempotent."""
         ...
 
     async def give_up(self, why: str) -> None:
-        """Fence it if it was never launched; running work is left alone."""
+        """Fence the attempt if it was never launched. Running work is unaffected."""
         ...
 
 
 async def end_of(work: Work, key: Key, keep: Callable[[KeepReceipt], Awaitable[None]]) -> End | Lose:
-    """Wait for the end of submitted work, and return what is to be recorded of it.
+    """Wait for work to finish or be lost, and return the ledger command that records it.
 
-    Blocks: as long as the work lives. Cancelled, it leaves the work running.
+    Cancellation leaves the work running.
 
     Args:
-        keep: records a receipt that comes only now, since the answer to the submission was lost.
+        keep: stores a receipt that arrives late because the response to the submission was lost.
     """
     while isinstance(seen := await _seen(work, key), Receipt):
         await keep(KeepReceipt(seen))
@@ -73,20 +69,16 @@ async def _seen(work: Work, key: Key) -> End | Lose | Receipt:
     except OutcomeUnknown as fault:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
         return Lose(f"outcome_unknown: {fault}", fault.alive)
-    except OSError as fault:  # whatever the host refuses costs this attempt alone
+    except OSError as fault:  # a host error affects only this attempt
         _log.exception("host_refused", run_id=key[0], attempt=key[1])
         return Lose(f"outcome_unknown: this host refused what was needed to see it: {fault}")
 
 
 class Resumed:
-    """Work that an earlier life of this ledger launched, and that its engine can still address."""
+    """An attempt launched earlier, to which the engine has reattached. Implements `Watched`."""
 
     def __init__(self, row: LedgerRow, work: Work, ledger: Ledger, changed: Callable[[], None]) -> None:
-        """Take up an accepted row, which stays as it is until the work has ended.
-
-        Args:
-            changed: called after each step that made a report due.
-        """
+        """`changed` is called when a new report may be due."""
         self.key: Key = (row.binding.run_id, row.binding.attempt)
         self.kind, self.pool = "task" if row.isolated_task else row.kind, row.binding.authority
         self.outlives_worker = True
@@ -96,10 +88,10 @@ class Resumed:
         self._lock = asyncio.Lock()
         self._stopping = row.stop_noted_ms is not None
         if self._stopping:
-            work.stop()  # the life that noted it may have died before it told the engine
+            work.stop()  # the earlier incarnation may have died before forwarding the stop
 
     async def run(self) -> None:
-        """Observe the work to its recorded end (see `Watched`)."""
+        """Wait for the work and store its result."""
         await self._record(await end_of(self._work, self.key, self._record))
         self._work.release()
 
@@ -109,10 +101,10 @@ class Resumed:
             self._changed()
 
     def interrupt(self) -> None:
-        """Do nothing: it goes on without this process (see `Watched`)."""
+        """Do nothing: the work outlives this process."""
 
     async def stop(self) -> None:
-        """Note a committed cancellation, then stop the work (see `Watched`)."""
+        """Record a committed cancellation, then stop the work. Idempotent."""
         if self._stopping:
             return
         self._stopping = True
@@ -122,5 +114,5 @@ class Resumed:
             self._work.stop()
 
     async def give_up(self, why: str) -> None:
-        """Leave the work running: it was launched, and a later life observes it on."""
+        """Only log: the work is already launched, and a later incarnation can reattach to it."""
         _log.info("left_running", run_id=self.key[0], attempt=self.key[1], why=why)

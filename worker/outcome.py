@@ -1,4 +1,4 @@
-"""What an engine states of work: that it accepted it, and how it ended. Instants in milliseconds since the epoch, UTC."""
+"""The receipts and outcomes that engines return. Timestamps are Unix milliseconds."""
 
 from msgspec import Struct
 
@@ -6,12 +6,12 @@ from fencepost.worker.protocol import MAX_TAIL_BYTES
 
 
 class Receipt(Struct, frozen=True):
-    """The engine accepted the work.
+    """Confirmation that the engine accepted the work.
 
     Attributes:
-        execution_id: the engine's own name for it, at most 256 characters; for a command it holds boot id, pid and
-            start time, so that a later life of the worker can tell whether this very process is alive.
-        started_ms: this host's wall clock just before the engine was asked.
+        execution_id: the engine's ID for the work, at most 256 characters. For a command it is the boot ID, PID and
+            start time, by which a later incarnation identifies the process.
+        started_ms: this host's wall clock just before submission.
     """
 
     execution_id: str
@@ -19,15 +19,13 @@ class Receipt(Struct, frozen=True):
 
 
 class Outcome(Struct, frozen=True):
-    """The definite end of work: nothing of it is alive.
+    """The definite result of work that has fully stopped. Fields not listed here are as in `protocol.Finish`.
 
     Attributes:
-        reason: None on success; else as in `protocol.Finish`. A later program may have kept one that this one does not know.
-        exit_code: exit status of a command, -N if signal N ended it, None if it never started.
-        tail: as in `protocol.Finish`.
-        evidence: what else there is to say, in words.
-        before_stop: the engine saw this end, or what brought it about, before any stop reached the work.
-        http_status: as in `protocol.Finish`, like `retry_after_ms`.
+        reason: None on success. A newer release may have stored a reason that this one does not know.
+        exit_code: a command's exit status, or -N for signal N; None if it never started.
+        evidence: further details for the operator.
+        before_stop: the result, or its cause, preceded any stop request.
     """
 
     succeeded: bool
@@ -42,7 +40,7 @@ class Outcome(Struct, frozen=True):
 
 
 def refusal(why: str, now_ms: int, *, by_work: bool = True, retry_after_ms: int | None = None) -> Outcome:
-    """Return the outcome of work that was not started, for certain: for what it asks for, or for no fault of it."""
+    """Return the outcome of work that definitely did not start: `refused` if the job is at fault, else `not_started`."""
     return Outcome(
         succeeded=False,
         reason="refused" if by_work else "not_started",

@@ -1,4 +1,4 @@
-"""What the outside hands to this package: clock and randomness."""
+"""The clock and random source that are injected into the worker."""
 
 from typing import Protocol
 
@@ -7,16 +7,16 @@ class Clock(Protocol):
     """Two clocks that are never compared with each other."""
 
     def mono_s(self) -> float:
-        """Return seconds that only grow, suspended time included (CLOCK_BOOTTIME); not comparable between hosts."""
+        """Return monotonic seconds, including suspension (CLOCK_BOOTTIME). Not comparable between hosts."""
         ...
 
     def wall_ms(self) -> int:
-        """Return milliseconds since the Unix epoch, UTC, as this host believes; may step either way."""
+        """Return this host's Unix time in milliseconds, which may step in either direction."""
         ...
 
 
 class Randomness(Protocol):
-    """Where ids and jitter come from; `random.SystemRandom` fits."""
+    """The source of IDs and jitter, such as `random.SystemRandom`."""
 
     def random(self) -> float:
         """Return a float in [0, 1)."""

@@ -1,4 +1,4 @@
-"""The worker's lengths of time, all in seconds."""
+"""The worker's timeouts and intervals, in seconds."""
 
 from dataclasses import dataclass
 from typing import Final
@@ -10,24 +10,23 @@ DAY_S: Final = 86_400.0
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """Every deadline of a worker.
+    """The `[timing]` table of a worker's configuration.
 
     Attributes:
-        poll_wait_s: how long the owner may hold a poll back.
-        poll_pause_s: pause between polls that are answered at once again and again, with nothing to start; an answer that
-            took as long did not come at once.
-        backoff_first_s: pause after the first message that was not answered.
-        backoff_most_s: longest pause between two tries.
-        denied_repeat_s: pause before a report that the owner denied is repeated.
-        grant_expiry_s: a grant that comes later than this after the first ask is dropped.
-        drain_s: how long a stopping worker waits for running work.
-        flush_s: how long it then waits for its last reports to be answered.
-        engine_missing_s: how long a remote engine must say that it does not know a job, until its outcome is unknown: the
-            submission may still be on its way, or somebody else answers for an engine that starts.
-        engine_silent_s: how long a remote engine may say nothing about a job, until the same.
-        retention_s: how long after its final answer a row may go, if the owner has forgotten its run by then; else it
-            is asked about again after as long. Where there are very many rows the oldest are asked about sooner.
-        prune_every_s: how often old rows are looked for.
+        poll_wait_s: the long-poll timeout.
+        poll_pause_s: the delay between polls that repeatedly return faster than this with no new work.
+        backoff_first_s: the delay after the first failed request.
+        backoff_most_s: the maximum retry delay.
+        denied_repeat_s: the delay before repeating a denied report.
+        grant_expiry_s: how long after the first request a permit may be used.
+        drain_s: how long shutdown waits for running work.
+        flush_s: how long shutdown then waits for reports to be acknowledged.
+        engine_missing_s: how long a remote engine may answer "not found" before the outcome is unknown. The submission
+            may still be in flight, or a proxy may be answering while the engine starts.
+        engine_silent_s: how long status polls may fail before the outcome is unknown.
+        retention_s: the interval, from a row's final acknowledgement, between checks whether the owner has pruned its
+            run. A very large ledger is checked sooner.
+        prune_every_s: the interval between scans for old rows.
     """
 
     poll_wait_s: float = 5.0

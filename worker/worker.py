@@ -1,4 +1,4 @@
-"""The worker: polls, permit requests, reports and running invocations, as tasks of one group."""
+"""Runs a worker's polling, permit requests, reporting and attempts in one task group."""
 
 import asyncio
 from collections.abc import Callable, Collection, KeysView, Sequence
@@ -33,14 +33,14 @@ from fencepost.worker.timing import Timing
 _log = get_logger("worker.service")
 _STOPPING: Final = "the worker is stopping"
 _MOST_NAMED: Final = 20
-_FAREWELL_S: Final = 1.0  # a farewell that gets lost costs the next attempt a claim deadline, and no more
+_FAREWELL_S: Final = 1.0  # a lost shutdown notification only delays an attempt by one claim deadline
 
 
 class Worker:
-    """Launches permitted attempts, each at most once, and reports what becomes of them.
+    """Launches each permitted attempt at most once and reports its outcome.
 
     Attributes:
-        incarnation: this process life's id.
+        incarnation: the ID of this incarnation.
     """
 
     def __init__(
@@ -60,13 +60,13 @@ class Worker:
         hands_over: bool = False,
         host: Host | None = None,
     ) -> None:
-        """Take over an open ledger, whose worker this is; the caller closes it after `run`.
+        """Create the worker for an open ledger, which the caller closes after `run`.
 
         It fills the slots in `places` with work from `pools` of the kinds in `serves` (None: all). At shutdown it waits
         for running work, or with `hands_over` leaves work that can outlive it to the next incarnation.
 
         Raises:
-            ValueError: there are not between 1 and `MAX_PLACES` places (a configuration fault: stops start-up).
+            ValueError: the slot count is not between 1 and `MAX_PLACES`.
         """
         if not 1 <= places.in_all <= MAX_PLACES:
             raise ValueError(f"there are {places.in_all} places: give a number between 1 and {MAX_PLACES}")
@@ -106,14 +106,14 @@ class Worker:
 
     @property
     def live(self) -> KeysView[Key]:
-        """The attempts that this life is working on."""
+        """The attempts that this incarnation is handling."""
         return self._live.keys()
 
     async def run(self) -> None:
-        """Work until drained. Cancelled, it leaves running work running and its rows as they are.
+        """Recover earlier attempts, then work until drained. Cancellation leaves jobs running and rows unchanged.
 
         Raises:
-            LedgerBroken: a write to the ledger failed; end the process, the next start reads what is on disk.
+            LedgerBroken: a ledger write failed, and the process must exit.
         """
         observed, noted = earlier_lives.judge(self._ledger.unanswered(), self._engine, self.incarnation, self._host)
         await self._ledger.steps(noted)
@@ -139,14 +139,14 @@ class Worker:
             raise broken from None
 
     def drain(self) -> None:
-        """Take no more claims, fence what was not consumed, wait a while for running work, then end `run`."""
+        """Begin graceful shutdown: stop accepting claims, fence unlaunched attempts, and wait for running work."""
         self._poller.close()
         self._drain_asked.set()
 
     async def take(self, claims: Sequence[Claim]) -> bool:
-        """Reserve claims in one commit and start on those that the ledger did not know; False if there are none.
+        """Reserve claims in one commit and start the new ones; return whether any was started.
 
-        A worker that is stopping fences them at once, else they would wait for their deadline.
+        During shutdown they are fenced immediately, so that their runs need not wait for the claim deadline.
         """
         assert self._group is not None, "claims come while it runs"
         invocations = [Invocation(claim, self._context) for claim in claims]
@@ -173,13 +173,13 @@ class Worker:
             self._reporter.no_row(key)
         elif row.claim is not None and row.state is RowState.LOST and row.answer is not None:
             self._stop_elsewhere(row)
-        elif row.quiet:  # said before it was cancelled, and kept as evidence; now it confirms the stop
+        elif row.quiet:  # the proof predates the cancellation; repeating it confirms the stop
             self._own(self._group.create_task(self._lookout.say_again(row)))
-        else:  # counts for a fenced row; an end or a loss is reported as it is
+        else:  # affects only a fenced row; finished and lost rows are reported unchanged
             self._own(self._group.create_task(self._ledger.step(*key, NoteStop())))
 
     def _stop_elsewhere(self, row: LedgerRow) -> None:
-        """Watch a remote job on whose engine had fallen silent, to have it stopped once that answers."""
+        """Resume polling a lost remote job, in order to stop it once its engine responds."""
         assert self._group is not None, "stops come while it runs"
         work = self._engine.reattach(earlier_lives.trace_of(row))
         if work is not None:
@@ -189,26 +189,25 @@ class Worker:
             self._own(self._group.create_task(resumed.stop()))
 
     def has_room(self) -> bool:
-        """Return whether the host has what more work needs."""
         return self._engine.has_room()
 
     def tell(self, wanted: Sequence[OutputWanted]) -> None:
-        """Send output of attempts that somebody wants to read."""
+        """Send the requested job output in the background."""
         assert self._group is not None, "questions come while it runs"
         self._own(self._group.create_task(self._outputs.tell(wanted, self.live)))
 
     def adopt(self, lineage: Lineage) -> None:
-        """Keep the lineage durably; fence what an earlier generation left unconsumed, in the same commit."""
+        """Store a new lineage, fence earlier generations' reservations, and withdraw their permit requests."""
         why = f"the checkpoint was restored (generation {lineage.generation}): no permit of an earlier one counts"
         fenced = self._ledger.adopt(lineage, why)
         for key in fenced:
             self._permits.withdraw(key)
-        say = _log.info if fenced else _log.debug  # without a fenced attempt nobody has to know
+        say = _log.info if fenced else _log.debug  # routine unless an attempt was fenced
         say("lineage", cluster_id=lineage.cluster_id, generation=lineage.generation, fenced=len(fenced))
         self._reporter.wake()
 
     def retire(self) -> None:
-        """End this life after its running work, without launching anything more: a fresh one may start."""
+        """After an attestation, stop launching and exit once running work finishes. A new incarnation may then start."""
         if not self._drain_asked.is_set():
             _log.error("retired", incarnation=self.incarnation, why="a human attested that nothing of it runs")
             self._drain_s, self._hands_over = None, False
@@ -231,7 +230,7 @@ class Worker:
             self._poller.room_made()
 
     async def _work_ended(self) -> None:
-        """Wait for running work that is not handed over, for a bounded time; then have that end which would be cut off."""
+        """Wait up to the drain timeout for work that is not handed over, then stop work that would die with us."""
         if awaited := self._awaited():
             names = [f"{run_id}.{attempt}" for run_id, attempt in awaited]
             _log.info("waiting_for_work", within_s=self._drain_s, running=len(names), attempts=names[:_MOST_NAMED])
@@ -254,7 +253,7 @@ class Worker:
                     await self._ended.wait()
 
     async def _wind_down(self, group: asyncio.TaskGroup) -> None:
-        """Let work end or hand it over, then let the last reports be answered, each for a bounded time."""
+        """Fence unlaunched attempts, drain or hand over running work, and flush reports, each with a timeout."""
         given_up = [group.create_task(watched.give_up(_STOPPING)) for watched in list(self._live.values())]
         for task in given_up:
             self._own(task)
@@ -284,7 +283,7 @@ def _life_of(ledger: Ledger, randomness: Randomness) -> Incarnation:
 
 
 def _broken(faults: BaseExceptionGroup[BaseException]) -> BaseException | None:
-    """Return the LedgerBroken in a group, if there is one: it decides what becomes of the process."""
+    """Return the first LedgerBroken in a nested exception group, if any."""
     for fault in faults.exceptions:
         found = _broken(fault) if isinstance(fault, BaseExceptionGroup) else fault
         if isinstance(found, LedgerBroken):

@@ -1,1 +1,1 @@
-"""The worker's end of the admission listener: polls, permits and reports."""
+"""The worker's client for the admission API: polls, permits and reports."""

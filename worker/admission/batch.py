@@ -1,4 +1,4 @@
-"""How many items one message to the owner holds: fewer after one that was not answered in time. Pure."""
+"""Adaptive batch size for messages to the owner."""
 
 from typing import Final
 
@@ -8,20 +8,19 @@ LEAST: Final = 16
 
 
 class Batch:
-    """A long list takes the owner as long as its worst minute allows. If nobody waits for the answer, the work was for nothing.
+    """Shrinks batches after failures: an overloaded owner wastes its effort on a large batch that then times out.
 
     Attributes:
-        most: how many items the next message may hold.
+        limit: the maximum number of items in the next message.
     """
 
     def __init__(self) -> None:
-        """Begin with as many as a message can hold."""
         self.most = MAX_ITEMS
 
     def answered(self) -> None:
-        """Take in that a message was answered."""
+        """Double the limit after a successful request."""
         self.most = min(2 * self.most, MAX_ITEMS)
 
     def lost(self) -> None:
-        """Take in that one was not."""
+        """Halve the limit after a failed request."""
         self.most = max(self.most // 2, LEAST)

@@ -1,4 +1,4 @@
-"""The port through which a worker reaches the owner, and the ways in which that can fail."""
+"""The interface through which a worker calls the owner, and its errors."""
 
 from collections.abc import Iterable, Sequence
 from typing import Protocol
@@ -7,10 +7,10 @@ from fencepost.worker.protocol import Answer, Fences, Outputs, Permits, Poll, Po
 
 
 class NotAnswered(Exception):
-    """No owner answered this message; every message may be repeated, under a fresh number.
+    """A request to the owner failed. Any message may be retried under a new sequence number.
 
     Attributes:
-        retry_after_s: how long the other side asked to wait, None if it did not.
+        retry_after_s: the delay that the server requested, if any.
         status: the HTTP status of a rejection, otherwise None.
     """
 
@@ -21,61 +21,63 @@ class NotAnswered(Exception):
 
 
 class Unreachable(NotAnswered):
-    """No owner took the message: connections were refused, or a voter answered that does not own. It changed nothing."""
+    """The request had no effect: each voter refused the connection or is not the owner."""
 
 
 class ReplyLost(NotAnswered):
-    """The message may have reached an owner: what it changed is not known until it is repeated."""
+    """The request may have reached the owner; its effect is unknown until it is retried."""
 
 
 class Rejected(NotAnswered):
-    """The message was answered, and refused as such (credential, form, load): it changed nothing."""
+    """The request had no effect: it was rejected as unauthorized or malformed, or because of load."""
 
 
 class Admission(Protocol):
-    """Where a worker gets claims and permits and takes its reports. One call sends one message."""
+    """The owner's admission API. Each call sends one message and may raise NotAnswered.
+
+    Batch calls are idempotent and return one answer per item, in order.
+    """
 
     async def poll(self, message: Poll) -> PollReply:
-        """Poll the owner. Blocks: for `wait_s` of the message, and a little more. Raises NotAnswered."""
+        """Long-poll for claims, stop requests and output requests, for slightly more than `message.wait_s` at most."""
         ...
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
-        """Ask for permits; one answer per item, in order. Raises NotAnswered. Idempotent per reservation."""
+        """Request launch permits. Repeating a reservation returns the same permit."""
         ...
 
     async def fences(self, message: Fences) -> Sequence[Answer]:
-        """Ask for fences; one answer per item, in order. Raises NotAnswered. Idempotent."""
+        """Request that no permit is ever granted for these attempts."""
         ...
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
-        """Report; one answer per item, in order. Raises NotAnswered. Idempotent."""
+        """Report the progress or outcome of attempts."""
         ...
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
-        """Send output that was asked for; one answer per item, in order. Raises NotAnswered. Idempotent."""
+        """Send the job output that the owner requested."""
         ...
 
 
 class Route:
-    """Which of the configured URLs to try next. Hints may order them, and never add one."""
+    """The order in which to try the configured admission URLs. Hints can reorder them but never add one."""
 
     def __init__(self, urls: Iterable[str]) -> None:
-        """Take the admission URLs of the configuration, at least one."""
         self._urls = list(dict.fromkeys(urls))
         if not self._urls:
             raise ValueError("at least one admission URL is needed")
 
     def order(self) -> list[str]:
-        """Return each URL once, the most promising first."""
+        """Return the URLs, the most likely owner first."""
         return list(self._urls)
 
     def failed(self, url: str) -> None:
-        """Put a URL that did not lead to an owner last."""
+        """Move a URL that did not reach the owner to the back."""
         self._urls.remove(url)
         self._urls.append(url)
 
     def hinted(self, url: str, urls: Sequence[str]) -> None:
-        """Put those of the configured URLs that a voter named as the owner's first, if it named only some."""
+        """Apply the not-owner response from `url`: move it to the back, and any configured `urls` to the front."""
         self.failed(url)
         named = [each for each in self._urls if each in urls and each != url]
         self._urls = named + [each for each in self._urls if each not in named]

@@ -1,7 +1,7 @@
-"""Deletes rows that were answered long ago, once the owner has forgotten their runs.
+"""Deletes old acknowledged ledger rows once the owner has pruned their runs.
 
-The worker repeats the row's last report. That changes nothing, and `no_such_run` is the answer that the run was
-forgotten. So the ledger never forgets an attempt before the checkpoint does, however long that keeps it.
+The worker repeats a row's last report, which has no effect, and `no_such_run` shows that the run was pruned. The ledger
+therefore keeps an attempt at least as long as the checkpoint does.
 """
 
 import asyncio
@@ -20,15 +20,15 @@ from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.forgetting")
 GONE: Final = "no_such_run"
-MANY: Final = 100_000  # answered rows, some 60 MB: of more than these the oldest are asked about whatever their age
+MANY: Final = 100_000  # acknowledged rows (about 60 MB) above which the retention period is ignored
 BATCH: Final = 256
-AWAY_S: Final = 60.0  # after a question without an answer
-PAUSE_S: Final = 1.0  # between batches: old rows are in no hurry, even a year of them
-SHORT_PAUSE_S: Final = 0.1  # where there are too many: 1,000 attempts a second leave as many rows
+AWAY_S: Final = 60.0  # after a failed request
+PAUSE_S: Final = 1.0  # between batches; pruning is not urgent
+SHORT_PAUSE_S: Final = 0.1  # above the row limit, to keep up with 1,000 attempts per second
 
 
 class Forgetter:
-    """Goes through old rows, a batch at a time; reads its work from the ledger each time."""
+    """Prunes old rows in batches. All of its state is in the ledger."""
 
     def __init__(
         self,
@@ -40,7 +40,7 @@ class Forgetter:
         timing: Timing,
         forget: Callable[[str, int], None],
     ) -> None:
-        """Wire it; `forget` deletes what the engine keeps of an attempt, before its row goes."""
+        """`forget` deletes an attempt's files, and is called before its row is deleted."""
         self._ledger = ledger
         self._forget = forget
         self._admission = admission
@@ -49,13 +49,13 @@ class Forgetter:
         self._timing = timing
 
     async def run(self) -> None:
-        """Ask and forget, until cancelled."""
+        """Prune until cancelled."""
         while True:
             pause_s = await self._step()
             await asyncio.sleep(pause_s)
 
     async def _step(self) -> float:
-        """Settle one batch; return how long to pause before the next one, in seconds."""
+        """Prune one batch and return the delay before the next, in seconds."""
         too_many = self._ledger.answered > MANY
         before_ms = self._clock.wall_ms() - (0 if too_many else int(self._timing.retention_s * 1_000))
         rows = self._ledger.settled(before_ms=before_ms, limit=BATCH)
@@ -75,7 +75,7 @@ class Forgetter:
         if known_gone or gone:
             _log.debug("forgotten", rows=len(known_gone) + len(gone))
         if too_many:
-            return SHORT_PAUSE_S if known_gone or gone else self._timing.prune_every_s  # the owner keeps these, too
+            return SHORT_PAUSE_S if known_gone or gone else self._timing.prune_every_s  # the owner still has these runs
         return PAUSE_S
 
     def _delete(self, rows: Sequence[LedgerRow]) -> None:
@@ -84,10 +84,10 @@ class Forgetter:
         self._ledger.forget([_key(row) for row in rows])
 
     async def _repeat(self, due: Sequence[OpenReport]) -> dict[tuple[str, int], Answer]:
-        """Repeat reports; return the answer to each by its attempt. Raises NotAnswered."""
+        """Resend reports and return the answers by attempt. Raises NotAnswered."""
         fences = [report for report in due if isinstance(report, FenceRequest)]
         reports = [report for report in due if not isinstance(report, FenceRequest)]
-        lineage = (self._life.lineage.cluster_id, self._life.lineage.generation)  # of another one, no answer counts
+        lineage = (self._life.lineage.cluster_id, self._life.lineage.generation)  # other lineages must not answer
         answers: list[tuple[OpenReport, Answer]] = []
         if fences:
             message = Fences(VERSION, self._life.next_number(), fences, *lineage)

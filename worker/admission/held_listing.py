@@ -1,4 +1,4 @@
-"""What a worker holds, as its polls tell it: all at first, then what has changed, a bounded number of rows at a time."""
+"""Builds each poll's list of held attempts: first all of them, then only changes, in bounded batches."""
 
 from collections.abc import Callable
 
@@ -8,27 +8,26 @@ from fencepost.worker.protocol import MAX_ITEMS, Held
 
 
 class HeldListing:
-    """Which rows the owner has still to hear of. A row stays among them until a poll is answered that told it as it is.
+    """Tracks rows whose current state the owner has not acknowledged.
 
-    So each poll names all that changed since the last answered one, whichever of those between them the owner has heard.
+    Each poll lists every change since the last acknowledged poll, so it does not matter which polls in between arrived.
 
     Attributes:
-        since: number of the last answered poll; 0 if the next one begins anew.
+        since: the number of the last acknowledged poll; 0 if the next poll starts a full list.
     """
 
     def __init__(self, ledger: Ledger, said_of: Callable[[LedgerRow], Held]) -> None:
-        """Begin anew; `said_of` tells how a row is listed."""
         self._ledger = ledger
         self._said_of = said_of
         self._changed = ledger.changes()
         self._due: dict[Key, None] = {}
-        self._told: list[Key] = []  # by the last poll
-        self._listed: set[Key] = set()  # what the owner may have heard of as held
+        self._told: list[Key] = []  # in the last poll
+        self._listed: set[Key] = set()  # rows that the owner may believe are held
         self.since = 0
         self.restart()
 
     def restart(self) -> None:
-        """List everything anew: the owner, or the next one, may not know what was told."""
+        """Start a full list, because the owner or its successor may have missed earlier polls."""
         self.since = 0
         self._changed.clear()
         self._told.clear()
@@ -36,7 +35,7 @@ class HeldListing:
         self._due = dict.fromkeys((row.binding.run_id, row.binding.attempt) for row in self._ledger.unanswered())
 
     def next(self) -> list[Held]:
-        """Return what the next poll lists; if that is `MAX_ITEMS`, there may be more to tell."""
+        """Return the entries for the next poll. If there are `MAX_ITEMS`, more may remain."""
         self._due.update(dict.fromkeys(sorted(self._changed)))
         self._changed.clear()
         self._told.clear()
@@ -57,7 +56,7 @@ class HeldListing:
         return found
 
     def answered(self, number: int) -> None:
-        """Take in that the last poll was answered, by an owner that knows what was told before."""
+        """Mark the last poll as acknowledged by an owner that also has the earlier entries."""
         self.since = number
         for key in self._told:
             if key not in self._changed:

@@ -1,4 +1,4 @@
-"""The admission port over HTTP (aiohttp)."""
+"""The HTTP client for the admission API."""
 
 import ssl
 from collections.abc import Callable, Mapping, Sequence
@@ -42,10 +42,10 @@ T = TypeVar("T")
 
 
 class HttpAdmission:
-    """Sends each message to the owner, which it looks for among the configured URLs: implements `client.Admission`.
+    """Finds the owner among the configured URLs and sends messages to it. Implements `client.Admission`.
 
-    Use as an async context manager. Redirects and proxies of the environment are not followed; the bearer goes to the
-    configured URLs only, and appears in no error and no repr.
+    An async context manager. It ignores redirects and proxy environment variables, so the bearer token goes only to the
+    configured URLs. The token appears in no error or repr.
     """
 
     def __init__(
@@ -57,12 +57,12 @@ class HttpAdmission:
         *,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Keep the URLs (scheme, host and port, perhaps a path prefix) and the worker's bearer.
+        """Configure the base URLs, which may have a path prefix, and the bearer token.
 
         Args:
-            copy: tells workers apart that share a bearer (`protocol.COPY_HEADER`).
-            present_token: returns the bearer as it is by now; asked when a voter does not know the one in use (any more).
-            tls: the context for https URLs; None for that of any web client.
+            copy: identifies this instance among workers that share a token (`protocol.COPY_HEADER`).
+            present_token: reloads the token; called after a 401 response.
+            tls: the context for HTTPS; None for the system default.
         """
         self._copy, self._present_token = copy, present_token or (lambda: token)
         self._tls = tls
@@ -89,29 +89,24 @@ class HttpAdmission:
             self._session = None
 
     async def poll(self, message: Poll) -> PollReply:
-        """Make contact (see `client.Admission`)."""
         return await self._send("/v1/poll", msgspec.json.encode(message), read_poll_reply, message.wait_s + _REPLY_S)
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
-        """Ask for permits (see `client.Admission`)."""
         return await self._exchange("/v1/permits", message)
 
     async def fences(self, message: Fences) -> Sequence[Answer]:
-        """Ask for fences (see `client.Admission`)."""
         return await self._exchange("/v1/fences", message)
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
-        """Report (see `client.Admission`)."""
         return await self._exchange("/v1/reports", message)
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
-        """Send output (see `client.Admission`)."""
         return await self._exchange("/v1/outputs", message)
 
     async def certificate(self, request: bytes) -> bytes:
-        """Return this worker's new certificate for a request, both as PEM, from any voter.
+        """Have any voter sign a PEM certificate request, and return the PEM certificate.
 
-        Blocks: for a few seconds with each voter. Raises NotAnswered.
+        May wait a few seconds per voter. Raises NotAnswered.
         """
         refused: NotAnswered | None = None
         for url in self._route.order():
@@ -126,7 +121,7 @@ class HttpAdmission:
         raise refused
 
     async def _exchange(self, path: str, message: Permits | Fences | Reports | Outputs) -> Sequence[Answer]:
-        """Send a list, by halves if it is too long for one body: a single item never is."""
+        """Send a batch, splitting it in half while it exceeds the body limit. A single item always fits."""
         body, count = msgspec.json.encode(message), len(message.items)
         if len(body) > MAX_BODY_BYTES:
             first, second = message.items[: count // 2], message.items[count // 2 :]
@@ -138,7 +133,7 @@ class HttpAdmission:
         return answers.items
 
     async def _send(self, path: str, body: bytes, read: Callable[[bytes], T], within_s: float) -> T:
-        """Try each URL until one takes the message; a loss after it may have been taken ends the round."""
+        """Try each URL until one is the owner. Stop at a rejection or a lost reply."""
         tried: dict[str, str] = {}
         for _ in self._route.order():
             url = next((each for each in self._route.order() if each not in tried), None)
@@ -157,7 +152,7 @@ class HttpAdmission:
         return self._understand(url, *await self._post(url, path, body, within_s), read)
 
     async def _post(self, url: str, path: str, body: bytes, within_s: float) -> tuple[int, Mapping[str, str], bytes]:
-        """Return status, headers and body of an answer of any kind."""
+        """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated."""
         assert self._session is not None, "entered as a context manager"
         limits = aiohttp.ClientTimeout(total=within_s, sock_connect=_CONNECT_S)
         token = self._token
@@ -205,7 +200,7 @@ class _Problem(msgspec.Struct):
 
 
 def _refusal(url: str, status: int, headers: Mapping[str, str], raw: bytes) -> NotAnswered:
-    """Return what an answer without success means for its message."""
+    """Return the exception for an error response: ReplyLost if the request may have had an effect, else Rejected."""
     problem = _problem(raw)
     said = ": ".join(part for part in (f"{url}: status {status}", problem.title, problem.shown_detail) if part)
     pause_s = _retry_after_s(headers)
@@ -227,7 +222,7 @@ def _retry_after_s(headers: Mapping[str, str]) -> float | None:
 
 
 async def _read(reply: aiohttp.ClientResponse) -> bytes:
-    """Return the whole body, of bounded size."""
+    """Read the response body; raise ClientPayloadError if it exceeds `MAX_REPLY_BYTES`."""
     raw = bytearray()
     async for chunk in reply.content.iter_any():
         raw += chunk

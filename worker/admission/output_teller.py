@@ -1,4 +1,4 @@
-"""Sends output of attempts to the owner, for whoever asked it; what is lost on the way is asked for again."""
+"""Answers the owner's requests for job output. The reader repeats a request whose response is lost."""
 
 from base64 import b64encode
 from collections.abc import Collection, Sequence
@@ -14,7 +14,7 @@ _log = get_logger("worker.output")
 
 
 class OutputTeller:
-    """Reads what the engine keeps of attempts."""
+    """Reads stored output from the engine and sends it to the owner."""
 
     def __init__(self, ledger: Ledger, engine: HostEngine, admission: Admission, life: Incarnation) -> None:
         self._ledger = ledger
@@ -23,7 +23,7 @@ class OutputTeller:
         self._life = life
 
     async def tell(self, wanted: Sequence[OutputWanted], live: Collection[Key]) -> None:
-        """Answer questions once, each with a piece; `live` are the attempts that may still write."""
+        """Send one chunk per request, without retrying. Attempts in `live` may still write more."""
         pieces = [self._piece(each, may_grow=(each.run_id, each.attempt) in live) for each in wanted]
         lineage = (self._life.lineage.cluster_id, self._life.lineage.generation)
         try:

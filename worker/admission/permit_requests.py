@@ -1,4 +1,4 @@
-"""Permit requests: all open ones of the worker go in one message, and are repeated until answered."""
+"""Batches permit requests and retries them until they are answered."""
 
 import asyncio
 
@@ -12,7 +12,7 @@ from fencepost.worker.protocol import VERSION, Answer, PermitRequest, Permits
 
 
 class PermitRequests:
-    """Keeps the open requests and repeats them; the owner answers the same reservation with the same permit."""
+    """The pending permit requests. Retrying is safe: the same reservation always gets the same permit."""
 
     def __init__(self, admission: Admission, life: Incarnation, backoff: Backoff) -> None:
         self._admission = admission
@@ -23,9 +23,9 @@ class PermitRequests:
         self._wanted = asyncio.Event()
 
     async def request(self, request: PermitRequest) -> Answer | None:
-        """Return the owner's answer to a durably reserved request, or None if it was withdrawn.
+        """Request the permit for a durable reservation and wait for the answer; return None if it is withdrawn.
 
-        Blocks: until answered, withdrawn or cancelled; a permit may exist in the last two cases.
+        A permit may exist even if the request was withdrawn or cancelled.
         """
         key = (request.binding.run_id, request.binding.attempt)
         answer: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
@@ -37,12 +37,12 @@ class PermitRequests:
             del self._open[key]
 
     def withdraw(self, key: Key) -> None:
-        """End an open request without an answer; nothing happens if there is none."""
+        """Abandon an attempt's pending request, if it has one."""
         if key in self._open:
             self._settle(key, None)
 
     async def run(self) -> None:
-        """Send open requests, until cancelled."""
+        """Send pending requests until cancelled."""
         while True:
             await self._wanted.wait()
             self._wanted.clear()
@@ -58,7 +58,7 @@ class PermitRequests:
                 self._wanted.set()
 
     async def _send(self) -> bool:
-        """Send the oldest open requests once; True if none of those sent is left open. Raises NotAnswered."""
+        """Send one batch of the oldest requests; return whether all got final answers. Raises NotAnswered."""
         requests = [request for request, answer in self._open.values() if not answer.done()][: self._batch.most]
         if not requests:
             return True

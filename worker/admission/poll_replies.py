@@ -1,4 +1,4 @@
-"""Reads the owner's answer to a poll. What this program cannot read of it costs itself alone."""
+"""Decodes poll replies. An item from a newer release does not affect the other items."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -16,12 +16,12 @@ _log = get_logger("worker.polling")
 
 
 def read_poll_reply(raw: bytes) -> PollReply:
-    """Return the reply in a body, without the items that a later program put into it and this one cannot read.
+    """Decode a poll reply, dropping items that this release cannot read.
 
-    A claim with such a target stays, with one in its place that is never launched. So its run is given back, and says why.
+    A claim with an unreadable target gets a placeholder that is never launched, so its run is returned with a reason.
 
     Raises:
-        msgspec.MsgspecError: it is no reply at all.
+        msgspec.MsgspecError: the body is not a poll reply.
     """
     try:
         return _reply.decode(raw)
@@ -44,7 +44,7 @@ def _readable(items: object, form: type) -> Iterator[object]:
 
 
 def _without_target(claim: object) -> object | None:
-    """Return a claim with a target that is never launched in the place of its own; None if there is more that is strange."""
+    """Replace a claim's target with the `UNREADABLE` placeholder; return None if the claim is still invalid."""
     if not isinstance(claim, dict):
         return None
     given_back = {**claim, "target": msgspec.to_builtins(UNREADABLE), "endpoint": None}

@@ -1,4 +1,4 @@
-"""Polls the owner: the worker lists what it holds and has room for, and learns what to start and stop."""
+"""Polls the owner: reports held attempts and free slots, and receives claims and stop requests."""
 
 import asyncio
 from collections.abc import Collection, Sequence
@@ -31,7 +31,7 @@ from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.polling")
-_IN_VAIN: Final = 3  # so many answers in a row may come at once with nothing to start; more are a circle
+_IN_VAIN: Final = 3  # more consecutive immediate replies without new work indicate a busy loop
 
 
 class ClaimHandler(Protocol):
@@ -39,11 +39,11 @@ class ClaimHandler(Protocol):
 
     @property
     def live(self) -> Collection[Key]:
-        """The attempts that this life is working on."""
+        """The attempts that this incarnation is handling."""
         ...
 
     async def take(self, claims: Sequence[Claim]) -> bool:
-        """Start on claims; False if there is nothing to start. They are noted durably when this returns."""
+        """Durably reserve claims and start handling them; return whether any was started."""
         ...
 
     def stop(self, stop: Stop) -> None:
@@ -51,24 +51,24 @@ class ClaimHandler(Protocol):
         ...
 
     def tell(self, wanted: Sequence[OutputWanted]) -> None:
-        """Send output that somebody wants to read."""
+        """Send the requested job output in the background."""
         ...
 
     def has_room(self) -> bool:
-        """Return whether the host has what more work needs."""
+        """Return whether the host has enough disk space for more work."""
         ...
 
     def adopt(self, lineage: Lineage) -> None:
-        """Keep durably which lineage this ledger works for, and never launch what an earlier one left unconsumed."""
+        """Durably switch to a lineage, and fence the unconsumed reservations of earlier generations."""
         ...
 
     def retire(self) -> None:
-        """A human attested that this life is quiescent: launch nothing more, and end. Idempotent."""
+        """Stop launching and shut down, because this incarnation was attested as stopped. Idempotent."""
         ...
 
 
 class Poller:
-    """Long polls, one at a time, for as long as the process lives."""
+    """Sends long polls, one at a time, until the process exits."""
 
     def __init__(
         self,
@@ -87,7 +87,7 @@ class Poller:
     ) -> None:
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
-        # By name: a later owner may know more kinds.
+        # Always listed explicitly, because a newer owner may know more kinds.
         self._serves: list[str] = sorted(KINDS if serves is None else serves)
         self._tasks = list(tasks)
         self._ledger = ledger
@@ -106,24 +106,24 @@ class Poller:
         self._farewell = asyncio.Event()
 
     async def taken_leave(self) -> None:
-        """Wait until the owner knows that there is no more room here, so that it claims nothing for a worker that is gone."""
+        """Wait until the owner has acknowledged the shutdown, and so assigns no more work here."""
         await self._farewell.wait()
 
     def close(self) -> None:
-        """Take no more claims, and tell the owner at once; polling goes on."""
+        """Stop accepting claims and notify the owner immediately. Polling continues."""
         self._closed = True
         self._cut_short()
 
     def room_made(self) -> None:
-        """Cut short a poll that was sent without room for anything, or for some kind of work or pool, if there is some now.
+        """Restart the current poll if a slot has become free in a kind or pool that it reported as full.
 
-        A process that ends lists what it holds anew as well, since nobody asks it later.
+        During shutdown, always restart it: this is the last chance to update the list of held attempts.
         """
         if self._closed or (self._room() > 0 and (self._offers == 0 or not self._full <= self._occupied.full)):
             self._cut_short()
 
     def lost_sight(self) -> None:
-        """Poll anew: the last one lists an attempt as seen, which keeps a human from attesting it."""
+        """Restart the current poll, which lists a lost attempt as observable and so blocks its attestation."""
         self._cut_short()
 
     def _cut_short(self) -> None:
@@ -133,7 +133,7 @@ class Poller:
 
     async def run(self) -> None:
         """Poll, until cancelled."""
-        in_vain = 0  # answers in a row that came at once with nothing to start
+        in_vain = 0  # consecutive immediate replies without new work
         while True:
             message = self._message()
             sent_mono_s = self._clock.mono_s()
@@ -145,7 +145,7 @@ class Poller:
                 await asyncio.sleep(max(self._backoff.pause_s(), fault.retry_after_s or 0.0))
                 continue
             if reply is None:
-                continue  # cut short
+                continue  # interrupted
             relation = self._life.judge(reply)
             if relation is LineageRelation.FOREIGN or reply.relist:
                 self._listing.restart()
@@ -165,7 +165,7 @@ class Poller:
                 await asyncio.sleep(self._timing.poll_pause_s)
 
     def _message(self) -> Poll:
-        """Draw a number and list what is held, with nothing in between."""
+        """Build the next poll. Its sequence number and held list are taken atomically."""
         listed, since = self._listing.next(), self._listing.since
         tells_all = len(listed) < MAX_ITEMS
         leaves = self._closed and not self._farewell.is_set()
@@ -193,7 +193,7 @@ class Poller:
         )
 
     def _room(self) -> int:
-        """Return how many more attempts it would take: as many as find a place, while not too many rows wait for an answer."""
+        """Return the number of slots to offer, limited by unacknowledged rows; 0 during shutdown or on a full disk."""
         room = min(self._occupied.free_in_all, MAX_PLACES - self._ledger.open_rows)
         return 0 if self._closed or not self._handler.has_room() else max(0, room)
 
@@ -202,7 +202,7 @@ class Poller:
         return held(row, self._life.id, resumed=live)
 
     async def _send(self, message: Poll) -> PollReply | None:
-        """Send one poll; None if it was cut short because what it offers is out of date."""
+        """Send one poll; return None if it was interrupted because its content became outdated."""
         try:
             async with asyncio.timeout(None) as waiting:
                 self._waiting, self._offers = waiting, message.slots
@@ -213,7 +213,7 @@ class Poller:
             self._waiting = None
 
     async def _act(self, reply: PollReply, relation: LineageRelation) -> bool:
-        """Hand a reply on; True if it brought something to start."""
+        """Pass a reply to the handler unless its owner is stale; return whether new work was started."""
         if relation is LineageRelation.EARLIER:
             return False
         if relation is LineageRelation.LATER:
@@ -226,12 +226,12 @@ class Poller:
         if reply.wanted:
             self._handler.tell(reply.wanted)
         mine = [claim for claim in reply.claims if self._is_mine(claim)]
-        if not self._closed:  # what comes after that is taken to be given back
+        if not self._closed:  # during shutdown, all claims are taken in order to fence them
             mine = self._fitting(mine)
         return bool(mine) and await self._handler.take(mine)
 
     def _fitting(self, claims: Sequence[Claim]) -> list[Claim]:
-        """Return the claims that find a place; the others come again."""
+        """Return the claims that fit into the free slots. The owner resends the others."""
         left, found = self._occupied.copy(), list[Claim]()
         for claim in claims:
             kind, pool = kind_of(claim.target), claim.binding.authority
@@ -241,7 +241,7 @@ class Poller:
         return found
 
     def _is_mine(self, claim: Claim) -> bool:
-        """Return whether a claim is for this life, and not yet in its hands."""
+        """Return whether a claim is valid, addressed to this incarnation, and not already being handled."""
         binding = claim.binding
         key = (binding.run_id, binding.attempt)
         if key in self._handler.live:
@@ -257,7 +257,7 @@ class Poller:
         return True
 
     def _note(self, *, answered: bool, why: str) -> None:
-        """Log when contact is lost or found, not each try; who was told of the loss is also told of its end."""
+        """Log loss and recovery of contact once each, at the same level so that a log filter shows both."""
         if answered != self._answered:
             self._answered = answered
             if answered:

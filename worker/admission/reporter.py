@@ -1,4 +1,4 @@
-"""Sends the reports that the ledger owes the owner, and repeats each until it is answered for good."""
+"""Sends the ledger's pending reports and retries each until it gets a final answer."""
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
@@ -29,7 +29,7 @@ _log = get_logger("worker.reporting")
 
 
 class Reporter:
-    """Reads its work from the ledger each time, so that it survives anything that the ledger survives."""
+    """Derives reports from ledger rows, so pending reports survive a restart."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Reporter:
         timing: Timing,
         answered: Callable[[], None],
     ) -> None:
-        """Wire it; `answered` is called when rows may have been answered for good."""
+        """`answered` is called after answers have been stored."""
         self._ledger = ledger
         self._admission = admission
         self._life = life
@@ -58,10 +58,12 @@ class Reporter:
             key_of(reports[0]): (row, reports) for row in ledger.unanswered() if (reports := open_reports(row))
         }
         self._not_before_mono_s: dict[Key, float] = {}
-        self._beside: dict[Key, CannotTell | HandOver | None] = {}  # what no row says; None once it was answered
+        self._beside: dict[
+            Key, CannotTell | HandOver | None
+        ] = {}  # reports not derived from a row; None once acknowledged
 
     def wake(self) -> None:
-        """Look at the ledger again: there may be something new to report."""
+        """Trigger a check for new reports."""
         self._quiet.clear()
         self._wakened.set()
 
@@ -77,7 +79,7 @@ class Reporter:
         self.wake()
 
     def hand_over(self, keys: Iterable[Key]) -> None:
-        """Report that this life ends as planned and leaves attempts running, for the next one to take up."""
+        """Report that this incarnation is shutting down and leaves these attempts running for the next one."""
         for key in keys:
             row = self._ledger.row(*key)
             if row is not None and row.consumed_ms is not None:
@@ -99,7 +101,7 @@ class Reporter:
         """Report, until cancelled."""
         while True:
             self._wakened.clear()
-            await self._ledger.steps([])  # what is being written now is reported with the rest
+            await self._ledger.steps([])  # wait for writes in progress, to report them in the same batch
             due, pause_s = self._due()
             if due:
                 pause_s = await self._send(due)
@@ -110,10 +112,10 @@ class Reporter:
                     await self._wakened.wait()
 
     def _due(self) -> tuple[list[OpenReport], float | None]:
-        """Return the next reports, and where none is due how long to wait for one (None: until `wake`)."""
+        """Return the reports that are due and, if none is, the seconds to wait (None: until `wake`)."""
         mono_s, now_ms = self._clock.mono_s(), self._clock.wall_ms()
         self._not_before_mono_s = {key: at_s for key, at_s in self._not_before_mono_s.items() if at_s > mono_s}
-        for key in sorted(self._changed):  # most of what a worker holds has nothing to say for hours
+        for key in sorted(self._changed):  # only changed rows: most have no new report for hours
             row = self._ledger.open_row(key)
             self._owed.pop(key, None)
             if row is not None and (reports := open_reports(row)):
@@ -132,7 +134,7 @@ class Reporter:
         return due[: self._batch.most], None if due else min(waits_s, default=None)
 
     async def _send(self, due: Sequence[OpenReport]) -> float:
-        """Send reports and keep what was answered; return how long to pause, in seconds."""
+        """Send reports and store the answers; return the delay before the next batch, in seconds."""
         fences = [report for report in due if isinstance(report, FenceRequest)]
         reports = [report for report in due if not isinstance(report, FenceRequest)]
         lineage = (self._life.lineage.cluster_id, self._life.lineage.generation)
@@ -146,7 +148,7 @@ class Reporter:
         except NotAnswered as fault:
             _log.debug("not_answered", why=str(fault), items=len(due))
             self._batch.lost()
-            await asyncio.sleep(fault.retry_after_s or 0.0)  # `wake` does not shorten what the other side asked for
+            await asyncio.sleep(fault.retry_after_s or 0.0)  # `wake` must not shorten Retry-After
             return self._backoff.pause_s()
         self._batch.answered()
         self._backoff.reset()

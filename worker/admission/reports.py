@@ -1,4 +1,4 @@
-"""Which reports a ledger row still owes the owner, and what an answer does to the row. Pure."""
+"""Pure functions that map ledger rows to reports, and the owner's answers to ledger commands."""
 
 from typing import Final, TypedDict
 
@@ -21,28 +21,27 @@ from fencepost.worker.protocol import (
 )
 
 OpenReport = AnyReport | FenceRequest
-"""What a worker repeats until the owner has answered it for good."""
+"""A message that the worker repeats until it gets a final answer."""
 
 FINAL: Final = frozenset({"recorded", "evidence", "no_such_run"})
 SHORT_MS: Final = 100
-"""Work that ends within this is reported once: its end brings the acceptance along."""
+"""Work that finishes within this time needs one report, which includes the acceptance."""
 NOT_YET: Final = frozenset({"not_due", "frozen"})  # a permit denied for these may be granted later
 
 
 def key_of(report: OpenReport) -> tuple[str, int]:
-    """Return which attempt a report is about."""
+    """Return the run ID and attempt number of a report."""
     if isinstance(report, FenceRequest):
         return report.binding.run_id, report.binding.attempt
     return report.run_id, report.attempt
 
 
 def open_reports(row: LedgerRow) -> tuple[OpenReport, ...]:
-    """Return what a row has to report now, in order; nothing while the work goes on, or once all was answered.
+    """Return a row's unacknowledged reports, in sending order.
 
-    A fenced row asks the owner for a fence first, which proves that there is no permit. Only if there is one, the row
-    forfeits it. Once a stop was noted the permit is known to exist, and an end is a confirmed stop, unless the engine saw
-    it come before the stop: that is a result.
-    An end brings the acceptance along, unless that was answered before.
+    A fenced row first requests a fence, which proves that no permit exists; if one does, the row forfeits it. After a
+    stop request the permit is known to exist, and completion is reported as a confirmed stop, unless the work finished
+    before the stop reached it. A final report includes any unacknowledged acceptance.
     """
     if row.answer is not None:
         return ()
@@ -65,37 +64,37 @@ def open_reports(row: LedgerRow) -> tuple[OpenReport, ...]:
 
 
 def held_back_s(row: LedgerRow, now_ms: int) -> float:
-    """Return for how many seconds a report can wait: an acceptance does while the end of a short run may bring it."""
+    """Return how long to delay an `Accept`, so that a short run can include it in its final report."""
     if row.state is not RowState.ACCEPTED or row.receipt is None:
         return 0.0
     age_ms = now_ms - row.receipt.started_ms
-    return (SHORT_MS - age_ms) / 1000 if 0 <= age_ms < SHORT_MS else 0.0  # a clock that was set back holds up nothing
+    return (SHORT_MS - age_ms) / 1000 if 0 <= age_ms < SHORT_MS else 0.0  # no delay if the clock stepped back
 
 
 def last_report(row: LedgerRow) -> OpenReport:
-    """Return the report whose answer settled a row; to repeat it changes nothing."""
+    """Return the final report of an acknowledged row. Resending it has no effect."""
     assert row.answer is not None, "nothing was answered for good yet"
     return open_reports(replace(row, answer=None))[-1]
 
 
 def effect_of(report: OpenReport, answer: Answer) -> Command | None:
-    """Return what an answer does to the row, or None if the report must be repeated."""
+    """Return the ledger command that records an answer, or None if the report must be repeated."""
     if isinstance(report, Accept):
-        return SettleAccept()  # a denied one is not repeated: the end that follows says more
+        return SettleAccept()  # not retried even if denied: the final report supersedes it
     if answer.kind in FINAL:
         return Settle(answer.kind)
     if isinstance(report, FenceRequest):
         return Settle("fenced") if answer.kind == "fenced" else LearnPermit(exists=True)
     if isinstance(report, Forfeit):
-        return LearnPermit(exists=False)  # refused: ask for the fence again, which says what there is
+        return LearnPermit(exists=False)  # denied: request the fence again to learn the permit's state
     return None
 
 
 def held(row: LedgerRow, incarnation: str, *, resumed: bool = False) -> Held:
-    """Return how a poll lists a row: how far it came, and whether this life still sees the work or its end.
+    """Return a row's poll entry: its phase, and whether this incarnation can observe the work or its result.
 
     Args:
-        resumed: this life observes the work of an earlier one on.
+        resumed: this incarnation has reattached to work that an earlier one launched.
     """
     phase: Phase = "ended" if row.state is RowState.ENDED else _phase(row)
     seen = row.state in {RowState.ENDED, RowState.FENCED} or (
@@ -112,7 +111,7 @@ class _Subject(TypedDict):
 
 
 def _subject(row: LedgerRow) -> _Subject:
-    """Return the fields by which every report names its attempt."""
+    """Return the fields that identify the attempt in every report."""
     of = row.binding
     return _Subject(run_id=of.run_id, attempt=of.attempt, incarnation=of.incarnation, ledger=of.ledger)
 

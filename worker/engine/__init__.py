@@ -1,1 +1,1 @@
-"""What runs permitted work: one contract (`base`), and the engines that keep it."""
+"""The engines that run jobs, and their common interface (`base`)."""

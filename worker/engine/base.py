@@ -1,4 +1,4 @@
-"""The contract between a worker and what runs the work; `tests/worker/engine/test_contract.py` asks it of every engine."""
+"""The engine interface. `tests/worker/engine/test_contract.py` checks every engine against it."""
 
 from dataclasses import dataclass
 from typing import Final, Protocol
@@ -12,21 +12,21 @@ from fencepost.worker.protocol import Claim, RemoteTarget, StreamName
 from fencepost.worker.protocol.slots import Kind, KindName
 
 OUTLIVES_WORKER: Final = frozenset[Kind]({"command", "remote"})
-"""Work of these kinds goes on without the process that submitted it, and its engine can be asked on by the next one."""
+"""Kinds of work that survive the worker process, so that the next incarnation can reattach."""
 ENDS_WITH_WORKER: Final = frozenset[Kind]({"webhook"})
-"""Of work of these kinds nothing is left once the process that submitted it has ended."""
+"""Kinds of work that stop completely when the worker process exits."""
 LIVES_ON_HOST: Final = frozenset[Kind]({"command", "task"})
-"""Work of these kinds runs on the worker's own host: once that was started again, nothing of it is alive."""
+"""Kinds of work that run on the worker's host, and so cannot survive a reboot."""
 
 
 def kept_of(claim: Claim) -> Claim | None:
-    """Return what a later life needs of a claim to ask a remote engine on; None for work on this host."""
+    """Return a remote job's claim without its body, for later incarnations to poll with; None for other kinds."""
     target = claim.target
     return replace(claim, target=replace(target, body="")) if isinstance(target, RemoteTarget) else None
 
 
 class Refused(Exception):
-    """The engine did not start the work, for certain; the text says why, for a person."""
+    """The engine definitely did not start the work. The message is shown to the operator."""
 
     def __init__(self, why: str = "", *, retry_after_ms: int | None = None) -> None:
         super().__init__(why)
@@ -34,7 +34,7 @@ class Refused(Exception):
 
 
 class NotNow(Refused):
-    """It could not be started now, for no fault of the work: the host has nothing left for it, or it came too late."""
+    """A refusal that is not the job's fault, such as a resource shortage or an expired permit."""
 
 
 class SubmissionUnknown(Exception):
@@ -42,12 +42,12 @@ class SubmissionUnknown(Exception):
 
 
 class OutcomeUnknown(Exception):
-    """The end of accepted work cannot be proved: something of it is or may be alive; the text names what is seen.
+    """The engine cannot prove that accepted work has stopped. The message describes what it observed.
 
-    The proof may still come (`Engine.ended_since`).
+    `Engine.ended_since` may return the outcome later.
 
     Attributes:
-        alive: something of it is alive for certain.
+        alive: part of the work is definitely still running.
     """
 
     def __init__(self, what: str, *, alive: bool = False) -> None:
@@ -57,13 +57,13 @@ class OutcomeUnknown(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Trace:
-    """What the ledger knows of work that an earlier life of the worker submitted, or may have submitted.
+    """The ledger data by which an engine finds work that was, or may have been, submitted earlier.
 
     Attributes:
-        execution_id: the engine's name for it, None if its receipt was never kept.
-        kind: of its target, which tells its engine.
-        claim: of a remote job, as `kept_of` returns it.
-        consumed_ms: when its launch permission was used up, UTC.
+        execution_id: the engine's ID for the work; None if no receipt was stored.
+        kind: selects the engine.
+        claim: for a remote job, the result of `kept_of`.
+        consumed_ms: when the permit was consumed, UTC.
     """
 
     run_id: str
@@ -75,11 +75,11 @@ class Trace:
 
 
 class Work(Protocol):
-    """Work that an engine accepted, from here to its end."""
+    """A handle to submitted work."""
 
     @property
     def receipt(self) -> Receipt | None:
-        """What to keep durably before the work is observed; None while nobody can say whether it has begun."""
+        """The receipt to store before calling `observe`; None while it is unknown whether the work started."""
         ...
 
     def stop(self) -> None:
@@ -87,30 +87,28 @@ class Work(Protocol):
         ...
 
     async def observe(self) -> Outcome | Receipt:
-        """Wait until nothing of the work is alive, and return how it ended. Called once.
+        """Wait until all of the work has stopped and return its outcome. Cancellation leaves the work running.
 
-        Where `receipt` was None it returns one as soon as the engine says that it has the work. To be kept durably, too;
-        then it is called once more.
-
-        Blocks: as long as the work lives and nothing ends it. Cancelling it leaves the work running.
+        Call it once. The exception is work without a `receipt`: it returns one as soon as the engine confirms
+        acceptance, and the caller stores that and calls again.
 
         Raises:
-            OutcomeUnknown: what was to be ended could not be, or is out of sight. An outcome is a proof; this is none.
+            OutcomeUnknown: the work could not be killed or can no longer be observed.
         """
         ...
 
     def release(self) -> None:
-        """Let go of what the engine keeps of the work: what `observe` told is on disk. Never blocks."""
+        """Free the engine's resources, once the result of `observe` is on disk. Never blocks."""
         ...
 
 
 class Proof(Struct, frozen=True):
-    """What is known of work that an earlier life left.
+    """Evidence on whether lost work is still running.
 
     Attributes:
-        words: the same for people.
-        alive: some of it is alive.
-        quiet: nothing of it is alive, nor can begin: for certain.
+        description: the evidence, for the operator.
+        alive: part of the work is running.
+        quiet: the work is definitely not running and cannot start.
     """
 
     words: str
@@ -122,58 +120,59 @@ class Engine(Protocol):
     """Runs one kind of work."""
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
-        """Spend the capability and start the work of a claim, or have it start when it is observed.
+        """Spend the capability, then start the work or prepare it to start in `observe`.
 
-        The capability is spent before anything else is done, and nothing begins later than its `void_from_s`.
+        The work never starts after the capability's `void_from_s`.
 
         Raises:
-            Refused: nothing was started.
-            SubmissionUnknown: something may have been started.
-            CapabilityMisuse: the capability does not cover this attempt, or no more; nothing was started.
+            Refused: the work did not start.
+            SubmissionUnknown: the work may have started.
+            CapabilityMisuse: the capability is spent or belongs to another attempt; the work did not start.
         """
         ...
 
     def reattach(self, trace: Trace) -> Work | None:
-        """Take up the observation of an earlier life's work; None if this engine knows nothing of it, or cannot address it.
+        """Return a handle to an earlier incarnation's work, or None if the engine cannot locate it.
 
-        Never blocks, changes nothing, starts nothing: work that turns out not to be there ends as `OutcomeUnknown`.
-        Called once per attempt and life, before any `submit`, for each whose launch permission was consumed and whose end
-        the ledger does not hold. Of a remote job also later: to have it stopped after its engine had fallen silent.
+        Never blocks or starts work; if the work turns out to be missing, `observe` raises OutcomeUnknown. Called at
+        startup, before any `submit`, once per consumed attempt without an outcome. Also called later to stop a lost
+        remote job.
         """
         ...
 
     def ended_since(self, trace: Trace) -> Outcome | None:
-        """Return how work ended of which `observe` had raised `OutcomeUnknown`, once that is proved after all."""
+        """Return the outcome, if it has become known since `observe` raised OutcomeUnknown."""
         ...
 
     def prove(self, trace: Trace) -> Proof:
-        """Return what is proved about work of an earlier life. Changes nothing."""
+        """Report whether lost work is still running, without side effects."""
         ...
 
 
 class HostEngine(Engine, Protocol):
-    """Runs every kind of work of one worker, and answers for the host that it works on."""
+    """An engine that also manages the host's disk space, stored output and cgroups."""
 
     def has_room(self) -> bool:
-        """Return whether the host has what more work needs. What runs goes on without."""
+        """Return whether the host has enough disk space for more work. Running work is unaffected."""
         ...
 
     def read_output(
         self, run_id: str, attempt: int, stream: StreamName, offset: int, most: int, *, back: bool = False
     ) -> tuple[int, bytes]:
-        """Return what an attempt wrote from an offset on, at most so much, and where that really begins.
+        """Read stored output from `offset`; return the actual start offset and the data.
 
-        Nothing, at the same offset, if there is no more (yet). It begins further on, if what lies between was not kept.
+        The start is later than requested if the bytes in between were discarded. At the end of the output, the data is
+        empty and the offset unchanged.
 
         Args:
-            back: what it wrote up to the offset instead, or up to its end if that comes before.
+            back: read the chunk that ends at `offset`, or at the end of the output if that is earlier.
         """
         ...
 
     def forget(self, run_id: str, attempt: int) -> None:
-        """Delete what is kept of an attempt for people to read: its run is forgotten. Idempotent."""
+        """Delete the files of an attempt whose run was pruned. Idempotent."""
         ...
 
     def is_empty(self, cgroup: str) -> bool:
-        """Return whether the kernel says that nothing is alive in a cgroup that an earlier life had to itself."""
+        """Return whether the kernel confirms that an earlier incarnation's cgroup has no processes."""
         ...

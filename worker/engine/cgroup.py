@@ -1,7 +1,6 @@
-"""The cgroup in which one life of the worker is alone with all that it starts.
+"""A dedicated cgroup for each worker incarnation and its descendants.
 
-Once the kernel says that it is empty, nothing of that is left, whatever it had done to its session, its environment or its
-parents.
+An empty cgroup proves that all of them have exited, even those that changed session, environment or parent.
 """
 
 import os
@@ -11,18 +10,18 @@ from pathlib import Path
 from typing import Final
 
 _OURS: Final = "fencepost-"
-_FIRST_NAMESPACE: Final = "cgroup:[4026531835]"  # the kernel's own number for what is in no container
+_FIRST_NAMESPACE: Final = "cgroup:[4026531835]"  # the kernel's fixed ID for the host's namespace
 
 
 def enter_own() -> str:
-    """Move this process into a new cgroup below its present one, where all that it starts stays; return its path.
+    """Move this process into a new child of its current cgroup and return the path.
 
     Raises:
-        OSError: its present cgroup cannot be divided, or others live in it, too; the text says which.
+        OSError: the current cgroup is not delegated, or contains other processes.
     """
     unit = _present()
     for left in unit.glob(f"{_OURS}*"):
-        with suppress(OSError):  # something lives there
+        with suppress(OSError):  # it still has processes
             left.rmdir()
     own = tempfile.mkdtemp(prefix=_OURS, dir=unit)
     Path(own, "cgroup.procs").write_text("0")
@@ -33,10 +32,10 @@ def enter_own() -> str:
 
 
 def is_empty(earlier: str) -> bool:
-    """Return whether nothing is alive in the cgroup of an earlier life; False if this process cannot know.
+    """Return whether an earlier incarnation's cgroup is provably empty.
 
-    It has to be beside the one of this process, which is in its own. The kernel removes none that holds anything, so one
-    that is gone was empty. Whatever lives beside all of them may have come out of any.
+    It must be a sibling of this process's cgroup. A missing cgroup was empty, because the kernel removes no others. Any
+    process in the parent or in an unrelated sibling may have escaped from it, and voids the proof.
     """
     place = Path(earlier)
     try:
@@ -57,8 +56,8 @@ def _lives(place: Path) -> bool:
 
 
 def _present() -> Path:
-    """Return the cgroup of this process as a folder. Raises OSError."""
-    if os.readlink("/proc/self/ns/cgroup") != _FIRST_NAMESPACE:  # noqa: PTH115 - it leads to no path
+    """Return the directory of this process's cgroup. Raises OSError."""
+    if os.readlink("/proc/self/ns/cgroup") != _FIRST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
         raise OSError("a container cannot tell its cgroup from that of another one")
     mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines() if " - cgroup2 " in line]
     roots = [fields[4] for fields in mounts if fields[3] == "/"]

@@ -1,4 +1,4 @@
-"""The command engine: runs argv as a process tree under a keeper, never through a shell of ours."""
+"""The command engine: runs argv under a keeper process, without a shell."""
 
 import asyncio
 import os
@@ -29,16 +29,17 @@ PASSED_ON: Final = ("PATH", "HOME", "LANG", "TZ")
 _CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
 _IDENTITY: Final = ("HOME", "USER", "LOGNAME")
 _LOOK_S: Final = 0.25
-_ROOM_S: Final = 10.0  # so long a host may have no room for a command
+_ROOM_S: Final = 10.0  # how long to retry a start while the host is out of resources
 _AGAIN_S: Final = 0.25
 
 _log = get_logger("worker.engine")
 
 
 class CommandEngine:
-    """Starts commands on this host, each under a keeper: implements `base.HostEngine`.
+    """Starts commands on this host, each under a keeper. Implements `base.HostEngine`.
 
-    A context manager within a running event loop. What runs when it is left goes on, and the next life takes it up.
+    A context manager that needs a running event loop. Commands keep running after it exits, for the next incarnation to
+    reattach to.
     """
 
     def __init__(
@@ -51,11 +52,11 @@ class CommandEngine:
         limits: Limits | None = None,
         users: Collection[str] = (),
     ) -> None:
-        """Keep output and records below a folder.
+        """Store output and keeper records under `data_dir`.
 
         Args:
-            host_env: the host's variables, of which only `PASSED_ON` and the locale reach a command.
-            users: whom a command may ask to run as, beside the worker's own user.
+            host_env: the worker's environment; commands inherit only `PASSED_ON` and the locale.
+            users: the other users that a command may run as.
         """
         self._users = frozenset(users)
         self._secrets = secrets
@@ -77,7 +78,7 @@ class CommandEngine:
         self._keepers.__exit__()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "CommandWork":
-        """Start the command of a claim; a host that has no room for it is asked again for a while (see `base.Engine`)."""
+        """Start a claim's command, retrying briefly if the host is out of resources (see `base.Engine`)."""
         key = (claim.binding.run_id, claim.binding.attempt)
         token = capability.spend(*key)
         until_s = min(capability.void_from_s, self._clock.mono_s() + _ROOM_S)
@@ -91,7 +92,7 @@ class CommandEngine:
             await asyncio.sleep(_AGAIN_S)
 
     def _job(self, claim: Claim, token: int, *, void_from_s: float) -> bytes:
-        """Return what a keeper has to know. Raises Refused."""
+        """Resolve a claim's environment and secrets and encode the `Job` for a keeper. Raises Refused."""
         binding, target = claim.binding, claim.target
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
         if target.user is not None and target.user not in self._users:
@@ -118,7 +119,7 @@ class CommandEngine:
         return job
 
     async def _start(self, key: tuple[str, int], job: bytes) -> "CommandWork":
-        """Have a keeper start it, once. Raises as `submit` does."""
+        """Make one try to start the job under a keeper. Raises the same exceptions as `submit`."""
         try:
             keeper = await self._keepers.hand(job)
         except OSError as fault:
@@ -136,39 +137,36 @@ class CommandEngine:
         raise (NotNow if record.not_now else Refused)(record.why)
 
     def has_room(self) -> bool:
-        """Return whether the disk has room for the output of more commands (see `base.Engine`)."""
         return self._room.is_there()
 
     def read_output(
         self, run_id: str, attempt: int, stream: StreamName, offset: int, most: int, *, back: bool = False
     ) -> tuple[int, bytes]:
-        """Return a piece of what an attempt wrote (see `base.Engine`)."""
         read = self._output.read_back if back else self._output.read
         return read(run_id, attempt, stream, offset, most)
 
     def forget(self, run_id: str, attempt: int) -> None:
-        """Delete the output of an attempt (see `base.Engine`)."""
+        """Delete an attempt's output and keeper record."""
         self._output.forget(run_id, attempt)
         self._keepers.forget(run_id, attempt)
 
     def reattach(self, trace: Trace) -> "CommandWork | None":
-        """Take up the command of an earlier life by the record of its keeper (see `base.Engine`)."""
+        """Reattach to an earlier incarnation's command through its keeper record (see `base.Engine`)."""
         record = self._keepers.earlier(trace.run_id, trace.attempt)
         if record is None or (record.boot != self._boot and not record.is_final):
             return None
         return CommandWork(self._keepers.take_up(record), record, self._limits)
 
     def ended_since(self, trace: Trace) -> Outcome | None:
-        """Return what a keeper has put on record after it had said that it cannot tell (see `base.Engine`)."""
+        """Return the outcome if the keeper has recorded one since it reported a problem."""
         record = self._keepers.earlier(trace.run_id, trace.attempt)
         return _outcome(record) if record is not None and record.is_final else None
 
     def is_empty(self, cgroup: str) -> bool:
-        """Return whether nothing is left of an earlier life and of what it had started (see `base.Engine`)."""
         return is_empty(cgroup)
 
     def prove(self, trace: Trace) -> Proof:
-        """Say which processes of an earlier life's attempt are alive (see `base.Engine`)."""
+        """Scan /proc for an attempt's surviving processes and describe them."""
         record = self._keepers.earlier(trace.run_id, trace.attempt)
         kept = record.keeper if record is not None and record.boot == self._boot else None
         if trace.execution_id is None:
@@ -186,10 +184,9 @@ class CommandEngine:
 
 
 class CommandWork:
-    """A command that was started, by this life of the worker or an earlier one: implements `base.Work`."""
+    """A command started by this or an earlier incarnation. Implements `base.Work`."""
 
     def __init__(self, keeper: Keeper, record: Record, limits: Limits) -> None:
-        """Take over a keeper whose record says that it has begun, or may have."""
         self._keeper = keeper
         self._record = record
         self._limits = limits
@@ -204,12 +201,12 @@ class CommandWork:
         return Receipt(f"{self._record.boot}/{pid}/{ticks}", self._record.started_ms)
 
     def stop(self) -> None:
-        """Have the keeper end the tree; `observe` returns when it has. Once released, it may keep another command."""
+        """Ask the keeper to terminate the process tree. Ignored after `release`, when it may run another command."""
         if not self._is_released and not self._keeper.stop():
             asyncio.get_running_loop().call_later(_AGAIN_S, self.stop)
 
     async def observe(self) -> Outcome:
-        """Wait for the keeper's last word, and return the result (see `base.Work`)."""
+        """Wait for the keeper's final record. If the keeper dies, kill the orphans and raise OutcomeUnknown."""
         record = await self._keeper.next()
         if record is None:
             await _end_remains(self._record.run_id, self._record.attempt, self._limits)
@@ -222,13 +219,13 @@ class CommandWork:
         return _outcome(record)
 
     def release(self) -> None:
-        """Let the keeper forget it (see `base.Work`)."""
+        """Free the keeper for another command."""
         self._is_released = True
         self._keeper.release()
 
 
 async def _end_remains(run_id: str, attempt: int, limits: Limits) -> None:
-    """End what can be found of a tree that lost its keeper: nobody drains its output or holds its time limit any more."""
+    """Terminate the known processes of an attempt whose keeper died; they have no timeout or output reader left."""
     loop = asyncio.get_running_loop()
     late_s = loop.time() + limits.stop_grace_s
     alive = host.marked(run_id, attempt)
@@ -283,7 +280,7 @@ def _overrides_lang(name: str) -> bool:
 
 
 def environment(claim: Claim, token: int) -> dict[str, str]:
-    """Return the variables that tell a command what it is; the schedule's own never hide them."""
+    """Return the FENCEPOST_* variables that identify the attempt. A schedule cannot override them."""
     binding = claim.binding
     return {
         "FENCEPOST_NAMESPACE": binding.namespace,
@@ -298,7 +295,7 @@ def environment(claim: Claim, token: int) -> dict[str, str]:
 
 
 def _proof(alive: Sequence[host.Process], perhaps: Sequence[host.Process] = (), was: str = "") -> Proof:
-    """Return which processes are alive; of those that are perhaps a stranger's it says so, and counts them as alive."""
+    """Describe the surviving processes. Those in `perhaps` may be unrelated, but count as alive."""
     if not alive and not perhaps:
         gone = "no process of its tree, session, group or environment is alive now; what it did is not known"
         return Proof(was + gone, alive=False)

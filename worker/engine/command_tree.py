@@ -1,4 +1,4 @@
-"""A command's process tree in the eyes of its keeper, from its start to the kernel's word that nothing of it is left."""
+"""Supervises a command's process tree inside the keeper, until the kernel reports that it is empty."""
 
 import os
 import signal
@@ -13,7 +13,7 @@ from fencepost.worker.engine.script_hints import script_hint
 
 _LOOK_FIRST_S: Final = 0.01
 _LOOK_MOST_S: Final = 0.25
-_LOOK_IN_VAIN_S: Final = 5.0  # at what SIGKILL did not end in time
+_LOOK_IN_VAIN_S: Final = 5.0  # scan interval for processes that survived SIGKILL
 _FOR_EVER: Final = float("inf")
 
 
@@ -23,9 +23,9 @@ def leftover_warning(count: int) -> str:
 
 
 class CommandTree:
-    """All children of this process, and theirs: reaped, and ended when something calls for it.
+    """Reaps the keeper's descendants and terminates them when needed.
 
-    What comes first decides how the attempt ended: the command's own exit, a stop, or the end of its time.
+    The first of three events determines the result: the command's exit, a stop request, or the timeout.
     """
 
     def __init__(
@@ -37,11 +37,11 @@ class CommandTree:
         job: Job,
         tell: Callable[[], None],
     ) -> None:
-        """Take over a command that was just started.
+        """Supervise a command that has just started.
 
         Args:
-            record: kept up to date.
-            tell: called when the record says something that cannot wait for the end.
+            record: updated in place.
+            publish: called when the record has a problem that the worker must see immediately.
         """
         self._record = record
         self._streams = streams
@@ -50,22 +50,22 @@ class CommandTree:
         self._job = job
         self._timeout_mono_s = _FOR_EVER if job.timeout_s is None else time.monotonic() + job.timeout_s
         self._tell = tell
-        self._called_mono_s = self._called_ticks = _FOR_EVER  # when something called for its end
+        self._called_mono_s = self._called_ticks = _FOR_EVER  # when termination began
         self._emptied_mono_s = _FOR_EVER
         self._look_mono_s = 0.0
         self._pause_s = _LOOK_FIRST_S
         self._signalled: set[host.Key] = set()
 
     def drain(self, source: int) -> bool:
-        """Keep what one of the pipes holds; False once it has ended."""
+        """Store the output available on one pipe; return False at EOF."""
         if self._open[source].drain():
             return True
         del self._open[source]
         return False
 
     def turn(self, *, stop_asked: bool) -> float | None:
-        """Reap, judge and signal; return how long to wait for the next turn, in seconds, or None once all is over."""
-        empty = self._reap()  # first: an exit that was there before the stop has won
+        """Reap and signal processes; return the seconds until the next call, or None once the record is final."""
+        empty = self._reap()  # first, so that an exit takes precedence over a later stop
         now_s = time.monotonic()
         if self._record.cause is None:
             self._judge(now_s, stop_asked=stop_asked)
@@ -91,7 +91,7 @@ class CommandTree:
         err.close()
 
     def _reap(self) -> bool:
-        """Reap what has ended; True if the kernel answers that there is no child left."""
+        """Reap exited children and record the command's exit code; return True if no children remain."""
         command = self._record.command
         while True:
             try:
@@ -105,7 +105,7 @@ class CommandTree:
                 self._record.ended_ms = time.time_ns() // 1_000_000
 
     def _judge(self, now_s: float, *, stop_asked: bool) -> None:
-        """Note what came first, if anything has come."""
+        """Record why the tree must terminate, if it must: exit, stop request or timeout, in that order."""
         if self._record.exit_code is not None:
             self._record.cause = "exited"
         elif stop_asked:
@@ -117,9 +117,9 @@ class CommandTree:
         self._called_mono_s, self._called_ticks = now_s, host.now_ticks()
 
     def _end(self, now_s: float) -> float:
-        """SIGTERM what lived when its end was called for, SIGKILL what lives after the grace; return the pause.
+        """Send SIGTERM, or SIGKILL after the grace period; return the seconds until the next scan.
 
-        What a cleanup starts is not told to end: it has what is left of the grace.
+        Processes started by cleanup handlers get no SIGTERM, and may use the rest of the grace period.
         """
         if now_s < self._look_mono_s:
             return self._look_mono_s - now_s
@@ -131,9 +131,9 @@ class CommandTree:
             for each in alive:
                 host.end_with_group(
                     each.key
-                )  # sessions of the tree were made in the tree: no stranger is in its groups
+                )  # the tree has its own sessions, so its groups contain no unrelated process
         else:
-            if self._signalled:  # nobody had begun to clean up at the first look: later ones find what that missed
+            if self._signalled:  # the first scan precedes any cleanup; later ones signal only what it missed
                 fresh = [each for each in fresh if each.started_ticks < self._called_ticks]
             fresh = [each for each in fresh if host.send(each.key, signal.SIGTERM)]
         self._signalled.update(each.key for each in fresh)
@@ -150,12 +150,12 @@ class CommandTree:
     def _next_pause_s(self, late_s: float, *, grows: bool) -> float:
         if self._record.trouble:
             return _LOOK_IN_VAIN_S
-        if late_s >= 0:  # what was born since the last look is not left to bear again
+        if late_s >= 0:  # rescan quickly, before new processes can fork again
             return _LOOK_FIRST_S if grows else min(max(2 * self._pause_s, _LOOK_FIRST_S), _LOOK_MOST_S)
         return min(2 * self._pause_s, _LOOK_MOST_S, -late_s)
 
     def _wait_for_output(self, now_s: float) -> float:
-        """Return how long to wait for the end of the output: somebody outside the tree may have been handed it."""
+        """Return how long to wait for EOF; report a problem if a process outside the tree keeps the pipes open."""
         left_s = self._emptied_mono_s + self._limits.drain_s - now_s
         if left_s > 0:
             return left_s
@@ -166,6 +166,6 @@ class CommandTree:
         return _FOR_EVER
 
     def _give_up(self, why: str, *, alive: bool = False) -> None:
-        """Tell that the end cannot be proved now. What is kept goes on: the proof may still come."""
+        """Report that termination cannot be confirmed. Supervision continues and may confirm it later."""
         self._record.trouble, self._record.alive = why[:MAX_WORDS], alive
         self._tell()

@@ -1,4 +1,4 @@
-"""A deadline that holds for a process which stands still: the kernel ends it then, before it can do anything more."""
+"""A kernel timer that kills the process at a deadline, even while it is stopped."""
 
 import ctypes
 import os
@@ -30,15 +30,15 @@ class _Times(ctypes.Structure):
 
 
 class Deadline:
-    """Ends this very process with SIGKILL, stopped or not, if an instant comes while it is set; suspended time counts.
+    """Sends SIGKILL to this process when it expires. Time spent stopped or suspended counts.
 
-    A process that looks at a clock and then acts may be stopped between the two, and act when it is continued.
+    Checking a clock is not enough: a process can be stopped after the check and act much later.
     """
 
     def __init__(self) -> None:
-        """Make the timer, which no child inherits. Raises OSError."""
+        """Create the timer, which children do not inherit. Raises OSError."""
         self._libc = ctypes.CDLL(None, use_errno=True)
-        if not hasattr(self._libc, "timer_create"):  # glibc before 2.34 has it in a library of its own
+        if not hasattr(self._libc, "timer_create"):  # in librt before glibc 2.34
             self._libc = ctypes.CDLL("librt.so.1", use_errno=True)
         self._timer = ctypes.c_void_p()
         event = _Event(signal=signal.SIGKILL, notify=_BY_SIGNAL)
@@ -47,12 +47,12 @@ class Deadline:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
 
     def set(self, at_s: float) -> None:
-        """Let it end this process at an instant of `CLOCK_BOOTTIME`; at once, if that has passed."""
+        """Arm the timer for an absolute `CLOCK_BOOTTIME` time. A past time kills the process immediately."""
         whole, part = divmod(min(at_s, _FAR_S), 1)
         self._arm(_Times(at_s=int(whole), at_ns=max(1, int(part * 1e9))))
 
     def clear(self) -> None:
-        """Let it end nothing."""
+        """Disarm the timer."""
         self._arm(_Times())
 
     def _arm(self, times: _Times) -> None:

@@ -1,4 +1,4 @@
-"""Which addresses an engine may connect to: judged on the address that is really dialled, at every connection."""
+"""SSRF protection: checks the resolved address of every outbound connection."""
 
 import asyncio
 import socket
@@ -14,19 +14,19 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 Network = IPv4Network | IPv6Network
 
 _IPV4_INSIDE: Final = (ip_network("::ffff:0:0/96"), ip_network("64:ff9b::/96"))
-"""IPv6 addresses that lead to the IPv4 address in their last four bytes: mapped ones, and those of a NAT64."""
+"""IPv4-mapped and NAT64 addresses, which reach the IPv4 address in their last four bytes."""
 _PUBLIC_IPV6: Final = ip_network("2000::/3")
-_TUNNELS: Final = (ip_network("2002::/16"), ip_network("2001::/32"))  # to an IPv4 address of the sender's choice
+_TUNNELS: Final = (ip_network("2002::/16"), ip_network("2001::/32"))  # 6to4 and Teredo can reach any IPv4 address
 
 
 class Forbidden(OSError):
-    """Nothing may be sent to this address; the text names it, and what would allow it."""
+    """The address is blocked. The message names it and the setting that would allow it."""
 
 
 def connector(allowed: Sequence[Network]) -> TCPConnector:
-    """Return a connector for aiohttp that reaches public addresses, and beside them only the allowed networks.
+    """Return an aiohttp connector restricted to public addresses and the allowed networks.
 
-    One connection serves one request, so that no answer can be taken for that of another. Closed with its session.
+    Connections are not reused, so a response cannot be attributed to the wrong request. The session closes it.
     """
 
     def judged_socket(info: tuple[Any, ...]) -> socket.socket:
@@ -48,11 +48,7 @@ async def resolve_allowed(host: str, allowed: Sequence[Network]) -> list[Resolve
 
 
 def judge(text: str, allowed: Sequence[Network]) -> None:
-    """Return if an address may be dialled.
-
-    Raises:
-        Forbidden: it is not public, and in none of the allowed networks.
-    """
+    """Raise Forbidden unless an IP address is public or in an allowed network."""
     address = _reached(ip_address(text.partition("%")[0]))
     if any(address in network for network in allowed) or _is_public(address):
         return
@@ -60,14 +56,14 @@ def judge(text: str, allowed: Sequence[Network]) -> None:
 
 
 def _reached(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
-    """Return the IPv4 address that an IPv6 one only wraps."""
+    """Return the IPv4 address embedded in a mapped or NAT64 address; any other address unchanged."""
     if any(address in network for network in _IPV4_INSIDE):
         return IPv4Address(int(address) & 0xFFFF_FFFF)
     return address
 
 
 def _is_public(address: IPv4Address | IPv6Address) -> bool:
-    """Return whether it belongs to the public internet. `is_global` alone lets multicast, tunnels and `::127.0.0.1` pass."""
+    """Return whether an address is public. `is_global` alone accepts multicast, tunnels and `::127.0.0.1`."""
     if isinstance(address, IPv6Address) and (
         address not in _PUBLIC_IPV6 or any(address in network for network in _TUNNELS)
     ):
@@ -76,10 +72,10 @@ def _is_public(address: IPv4Address | IPv6Address) -> bool:
 
 
 class _Resolver(AbstractResolver):
-    """Asks the system for a name's addresses, and refuses the name if one of them is forbidden.
+    """Resolves a host name and rejects it if any of its addresses is blocked.
 
-    Each question has a thread of its own, which no end of the process waits for: a name whose servers are silent holds
-    up no other. The connector asks for a name once at a time, and keeps the answer for 10 seconds.
+    Each lookup has its own daemon thread, so an unresponsive DNS server delays neither other lookups nor shutdown. The
+    connector merges concurrent lookups of a name and caches the result for 10 seconds.
     """
 
     def __init__(self, allowed: Sequence[Network]) -> None:
@@ -111,5 +107,5 @@ def _ask(answer: Future[list[Any]], host: str, port: int, family: int) -> None:
         answer.set_result(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM))
     except OSError as fault:
         answer.set_exception(fault)
-    except UnicodeError:  # a name with a part of over 63 characters
+    except UnicodeError:  # a label longer than 63 characters
         answer.set_exception(OSError("it is no name of a host"))

@@ -1,4 +1,4 @@
-"""Whether the disk of a worker bears more work: what runs writes there, and so does the ledger."""
+"""Checks that the worker's disk has space for more job output and ledger rows."""
 
 import os
 from pathlib import Path
@@ -6,21 +6,21 @@ from typing import Final
 
 from fencepost.log import get_logger
 
-_RESERVE_BYTES: Final = 64 << 20  # for what runs: its output, and the ledger
-_RECOVERY_BYTES: Final = 16 << 20  # on top of that before work is taken again, so that it does not flap
+_RESERVE_BYTES: Final = 64 << 20  # reserved for running work
+_RECOVERY_BYTES: Final = 16 << 20  # hysteresis: extra space needed to accept work again
 
 _log = get_logger("worker.engine")
 
 
 class DiskRoom:
-    """Looks at the disk of one folder."""
+    """Monitors free space on the file system of one directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._is_full = False
 
     def is_there(self) -> bool:
-        """Return whether there is room for more work; a change is logged."""
+        """Return whether there is enough free space for more work, and log when that changes."""
         found = os.statvfs(self._folder)
         free = found.f_bavail * found.f_frsize
         full = free < _RESERVE_BYTES + (_RECOVERY_BYTES if self._is_full else 0)

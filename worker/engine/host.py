@@ -1,4 +1,4 @@
-"""Processes of this host as /proc lists them, and signals that hit exactly the process that is meant."""
+"""Inspects processes through /proc and signals them safely despite PID reuse."""
 
 import errno
 import os
@@ -14,7 +14,7 @@ from typing import Final
 from fencepost import linux
 
 Key = tuple[int, int]
-"""A process by its pid and its start in clock ticks since boot: no other has both for as long as the host runs."""
+"""A PID and its start time in clock ticks since boot, which together are unique within a boot."""
 
 _PROC: Final = Path("/proc")
 _DEAD: Final = frozenset("ZXx")
@@ -22,19 +22,19 @@ _EXHAUSTED: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 _STOPPED: Final = "T"
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
 _MOST_NAMED: Final = 20
-_FIRST_NAMESPACE: Final = "pid:[4026531836]"  # the kernel's own number for what is in no container
+_FIRST_NAMESPACE: Final = "pid:[4026531836]"  # the kernel's fixed ID for the host's namespace
 
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """One process as it was seen.
+    """A snapshot of one process.
 
     Attributes:
-        parent: its parent's pid now.
-        group: its process group.
-        started_ticks: its start in clock ticks since boot.
-        state: the letter of proc(5).
-        alive: False for a zombie, which runs nothing any more.
+        parent: the parent's PID.
+        group: the process group ID.
+        started_ticks: the start time in clock ticks since boot.
+        state: the state letter from proc(5).
+        alive: False for a zombie.
     """
 
     pid: int
@@ -47,22 +47,20 @@ class Process:
 
     @property
     def key(self) -> Key:
-        """What names it."""
         return self.pid, self.started_ticks
 
 
 def boot_id() -> str:
-    """Return the identity of this boot of the host."""
     return (_PROC / "sys/kernel/random/boot_id").read_text().strip()
 
 
 def machine() -> str | None:
-    """Return what tells this machine from any other: its id, and the addresses of its network hardware.
+    """Return this machine's identity: its machine ID and hardware network addresses.
 
-    None in a container, which may be started again on another machine and look the same, and where either is missing.
+    Return None if either is missing, or in a container, which could look identical on another machine.
     """
     try:
-        if os.readlink("/proc/self/ns/pid") != _FIRST_NAMESPACE:  # noqa: PTH115 - it leads to no path
+        if os.readlink("/proc/self/ns/pid") != _FIRST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
             return None
         cards = sorted(card for card in Path("/sys/class/net").iterdir() if (card / "device").exists())
         addresses = [(card / "address").read_text().strip() for card in cards]
@@ -73,9 +71,9 @@ def machine() -> str | None:
 
 
 def process(pid: int) -> Process | None:
-    """Return what is known of a pid now, or None if there is no such process.
+    """Read /proc/PID/stat; return None if the process does not exist or cannot be read.
 
-    Source: proc(5), /proc/pid/stat; the command's name may hold anything, so fields count from its last bracket.
+    The command name may contain any character, so fields are counted from the last parenthesis.
     """
     try:
         text = (_PROC / str(pid) / "stat").read_bytes()
@@ -95,41 +93,39 @@ def process(pid: int) -> Process | None:
 
 
 def key_of(pid: int) -> Key:
-    """Return what names a process that is there, a zombie too, as its parent can be sure of. Raises OSError."""
+    """Return the PID and start time of an existing process, which may be a zombie. Raises OSError."""
     return pid, int((_PROC / str(pid) / "stat").read_bytes().rpartition(b")")[2].split()[19])
 
 
 def is_alive(key: Key) -> bool:
-    """Return whether exactly this process lives."""
+    """Return whether the process with this PID and start time is running."""
     now = process(key[0])
     return now is not None and now.alive and now.key == key
 
 
 def now_ticks() -> int:
-    """Return how many clock ticks ago this host was started: no process that lives was started later."""
+    """Return the clock ticks since boot, for comparison with process start times."""
     return int(time.clock_gettime(time.CLOCK_BOOTTIME) * _TICKS_PER_S)
 
 
 def below(root: Key) -> list[Process]:
-    """Return the living descendants of a process. One that is born or orphaned during the look may be missed once."""
+    """Return the running descendants of a process. A scan may miss one that is forked or orphaned meanwhile."""
     table = _table()
     found = table.get(root[0])
     return _below(table, root[0]) if found is not None and found.key == root else []
 
 
 def marked(run_id: str, attempt: int) -> list[Process]:
-    """Return the living processes whose initial environment names the attempt, wherever they are."""
+    """Return the running processes whose initial environment has this run ID and attempt number."""
     return [found for found in _table().values() if found.alive and _named(found.pid, run_id, attempt)]
 
 
 def traces(run_id: str, attempt: int, *, keeper: Key | None, leader: Key | None) -> list[Process]:
-    """Return the living processes that may belong to an attempt, to name them in evidence; by pid.
+    """Return the running processes that may belong to an attempt, by PID. Use as evidence only, not to signal them.
 
-    These are the descendants of its keeper, if that is alive, and what carries its variables, its session or its
-    group. Enough to say what may be alive, not to signal it.
-
-    The kernel gives no pid anew while a session or a group has that number. So once the leader's pid is another
-    process's, nothing is left of them. Where it is nobody's, the number may have been in use again meanwhile.
+    They are the keeper's descendants, and processes with the attempt's environment, session or group. The kernel does
+    not reuse a PID while a session or group has that ID, so if the leader's PID belongs to another process, both are
+    gone. If the PID is unused, an unrelated session may have taken the ID in the meantime.
     """
     table = _table()
     if leader is not None and leader[0] in table and table[leader[0]].key != leader:
@@ -144,13 +140,13 @@ def traces(run_id: str, attempt: int, *, keeper: Key | None, leader: Key | None)
 
 
 def names(found: Sequence[Process | int]) -> str:
-    """Return the pids of processes in words, those of the first if they are many."""
+    """Format PIDs as a comma-separated list, truncated if long."""
     more = f" and {len(found) - _MOST_NAMED} more" if len(found) > _MOST_NAMED else ""
     return ", ".join(str(each if isinstance(each, int) else each.pid) for each in found[:_MOST_NAMED]) + more
 
 
 def holders(inodes: Iterable[int]) -> list[int]:
-    """Return the pids, this process aside, that have one of these pipes open, as far as this user may see."""
+    """Return the PIDs of other processes, visible to this user, that have one of these pipes open."""
     wanted = {f"pipe:[{inode}]" for inode in inodes}
     return [pid for pid in _pids() if pid != os.getpid() and not wanted.isdisjoint(_open(pid))]
 
@@ -196,14 +192,15 @@ def _send_by_pidfd(target: Key, number: int) -> None:
 
 
 def end_with_group(target: Key) -> None:
-    """SIGKILL this process, and its group in the same stroke, so that no fork of a member slips through.
+    """SIGKILL a process together with its process group, so that a concurrent fork cannot escape.
 
-    The group is hit only while this member of it is seen stopped: so the number is still that of its group.
+    The group is signalled only while the process is confirmed stopped, which guarantees that the group ID is not
+    reused.
     """
     send(target, signal.SIGSTOP)
     now = process(target[0])
     if now is not None and now.key == target and now.state == _STOPPED and now.group != os.getpgrp():
-        with suppress(OSError):  # not ours to signal: the process itself is tried below
+        with suppress(OSError):  # not permitted; the process itself is tried below
             os.killpg(now.group, signal.SIGKILL)
     send(target, signal.SIGKILL)
 
@@ -224,13 +221,13 @@ def _below(table: Mapping[int, Process], root: int) -> list[Process]:
 
 def _pids() -> list[int]:
     try:
-        return [int(name) for name in os.listdir(_PROC) if name.isdigit()]  # noqa: PTH208 - hot: no Path for each
-    except OSError:  # no descriptor is left: this look shows nothing, and the next one may
+        return [int(name) for name in os.listdir(_PROC) if name.isdigit()]  # noqa: PTH208 - hot path
+    except OSError:  # out of descriptors; the next scan may succeed
         return []
 
 
 def _table() -> dict[int, Process]:
-    """Return every process, zombies too: a dead parent still links what is below it."""
+    """Return all processes by PID, including zombies, which still link to their descendants."""
     return {pid: found for pid in _pids() if (found := process(pid)) is not None}
 
 
@@ -251,12 +248,12 @@ def _open(pid: int) -> set[str]:
     found = set[str]()
     folder = f"/proc/{pid}/fd"
     try:
-        names = os.listdir(folder)  # noqa: PTH208 - hot, as above
+        names = os.listdir(folder)  # noqa: PTH208 - hot path
     except OSError:
         return found
     for name in names:
         try:
-            found.add(os.readlink(f"{folder}/{name}"))  # noqa: PTH115 - hot, as above
+            found.add(os.readlink(f"{folder}/{name}"))  # noqa: PTH115 - hot path
         except OSError:
             continue
     return found

@@ -1,12 +1,12 @@
-"""The keeper: the process between worker and command under which the command's whole tree stays until nothing of it is left.
+"""The keeper: a supervisor process between the worker and a command.
 
-It starts the command, drains its output, holds its time limit, ends its tree, and keeps a record of all that in a file, so
-that a worker that dies loses nothing. As a child subreaper it becomes the parent of every orphan of the tree, whatever
-that did to its session, group or environment: no child left is no descendant left, and the kernel says so.
+It starts the command, stores its output, enforces its timeout and terminates its process tree. It records progress in a
+file, so that a worker crash loses nothing. As a child subreaper it adopts every orphan, regardless of session, group or
+environment; having no children therefore proves that it has no descendants.
 
-`main` is the nursery, a small process that forks a keeper for each socket and file that a worker sends it. A keeper takes one
-job after the other, the next only after nothing is left of the last. It ends with its worker; if it has a command then, once
-nothing is left of that. What it runs of this house imports nothing but the standard library.
+`main` is the fork server, which forks a keeper for each socket and record file that the worker sends. A keeper runs one
+job at a time, and exits once its worker and its current process tree are gone. Modules that it imports may depend only
+on the standard library.
 """
 
 import ctypes
@@ -45,15 +45,15 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[3]), most))
     freed = [number for number in _SHIELDED if signal.getsignal(number) is not signal.SIG_IGN]
     for number in freed:
-        signal.signal(number, signal.SIG_IGN)  # a command that signals its parent must not end what keeps it
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel buries keepers
-    gc.freeze()  # what was imported stays shared between all keepers
+        signal.signal(number, signal.SIG_IGN)  # a command that signals its parent must not kill the keeper
+    signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps keepers
+    gc.freeze()  # keeps imported objects in pages shared by all keepers
     while True:
         _, handles, _, _ = socket.recv_fds(asked, 1, 2)
         if not handles:
             return
         for handle in handles:
-            os.set_inheritable(handle, False)  # noqa: FBT003 - it takes no name
+            os.set_inheritable(handle, False)  # noqa: FBT003 - positional-only
         way, file = socket.socket(fileno=handles[0]), handles[1]
         try:
             child = os.fork()
@@ -64,16 +64,16 @@ def main() -> None:
         if child == 0:
             asked.close()
             Keeper(way, file, limits, [*freed, signal.SIGPIPE, signal.SIGXFSZ]).serve()
-            os._exit(0)  # without the interpreter's own end, which takes longer than a command
+            os._exit(0)  # interpreter shutdown takes longer than a short command
         way.close()
         os.close(file)
 
 
 class Keeper:
-    """One keeper process: its way to the worker, its record, and what wakes it."""
+    """The main loop of one keeper process."""
 
     def __init__(self, way: socket.socket, file: int, limits: Limits, freed: list[int]) -> None:
-        """Make this process a keeper; `freed` are the signals that it ignores and its commands do not."""
+        """Become a subreaper. The keeper ignores the signals in `freed`; commands get their default handling."""
         libc = ctypes.CDLL(None)
         libc.prctl(_PR_SET_NAME, b"fencepost-keep", 0, 0, 0)
         self._subreaper = libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
@@ -83,25 +83,25 @@ class Keeper:
         self._stop_asked = False
         self._woken, wakes = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(wakes, warn_on_full_buffer=False)
-        signal.signal(signal.SIGCHLD, lambda *_: None)  # it only has to wake
+        signal.signal(signal.SIGCHLD, lambda *_: None)  # only wakes the poll
         signal.signal(STOP, lambda *_: setattr(self, "_stop_asked", True))
         self._events = select.poll()
         self._events.register(self._woken, select.POLLIN)
 
     def serve(self) -> None:
-        """Take one job after the other, until the worker is gone."""
+        """Run jobs one at a time until the worker closes the socket."""
         with suppress(ConnectionResetError):
             while raw := self._way.recv(MAX_JOB_BYTES):
                 self._keep(Job(**json.loads(raw)))
 
     def _keep(self, job: Job) -> None:
-        """Carry one attempt from its first record to its last."""
+        """Start a job and supervise it to completion, publishing each change of state."""
         record = Record(job.run_id, job.attempt, self._boot, self._key, job.started_ms)
         streams: list[Stream] = []
         try:
             os.pwrite(self._file, record.encoded(), 0)
             self._must_be_wanted(job)
-            self._begin_by.set(job.begin_by_s)  # if it is stopped from here on, it must not begin when it goes on
+            self._begin_by.set(job.begin_by_s)  # a keeper that stalls here must not start the job late
             streams += [Stream(f"{job.output}/out"), Stream(f"{job.output}/err")]
             pid = spawn(job, streams[0].theirs, streams[1].theirs, self._freed)
             self._begin_by.clear()
@@ -128,21 +128,22 @@ class Keeper:
         self._note(record)
 
     def _must_be_wanted(self, job: Job) -> None:
-        """Refuse what would begin late; raises NotStarted.
+        """Raise NotStarted if the permit has expired, the worker has died, or this process is not a subreaper.
 
-        A later life of the worker that found no record counts on it that nothing begins. It looked after this one's
-        worker had ended, and the first record is written by now: so the end of that worker shows here.
+        A later incarnation that finds no record assumes that the command cannot start. It looks only after this
+        keeper's worker has died, and the first record is already written, so either it finds the record or this check
+        fails.
         """
         if not self._subreaper:
             raise NotStarted("this host cannot keep a process tree together")
         if time.clock_gettime(time.CLOCK_BOOTTIME) > job.begin_by_s:
             raise NotStarted("it is too late to begin: its launch permission is void by now", not_now=True)
-        with suppress(BlockingIOError):  # the worker is there, and says nothing
+        with suppress(BlockingIOError):  # no EOF, so the worker is alive
             if not self._way.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
                 raise NotStarted("its worker ended before it began", not_now=True)
 
     def _note(self, record: Record) -> None:
-        """Put the record on file, then tell the worker; neither a failing disk nor a dead worker ends what is kept."""
+        """Write the record to its file, then send it to the worker. Supervision continues if either fails."""
         line = record.encoded()
         with suppress(OSError):
             os.pwrite(self._file, line, 0)
@@ -150,7 +151,7 @@ class Keeper:
             self._way.send(line, socket.MSG_NOSIGNAL)
 
     def _wait(self, tree: CommandTree, pause_s: float) -> None:
-        """Wait for output, a signal or the end of the pause; keep the output."""
+        """Wait for output, a signal or the timeout, and store any output."""
         for handle, _ in self._events.poll(None if pause_s == float("inf") else max(0.0, pause_s) * 1000):
             if handle == self._woken:
                 os.read(handle, 512)

@@ -1,4 +1,4 @@
-"""The worker's side of keepers: has them forked, hands each one command at a time, and reads their records."""
+"""The worker's pool of keeper processes: creates them, assigns commands and reads their records."""
 
 import asyncio
 import json
@@ -24,40 +24,35 @@ _NURSERY: Final = (
 )
 _ROOT: Final = str(Path(__file__).parents[3])
 _LOADED_WITH: Final = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
-"""What this Python may need to start at all; no command gets it."""
+"""Variables that the interpreter may need to start. Commands do not inherit them."""
 _OPEN_FILES: Final = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-"""The soft limit that this process was started with, which a command gets, whatever the worker itself needs."""
-_SPARE_S: Final = 10.0  # a keeper that nobody needed for so long may end
-_BUSY_S: Final = 0.001  # between two tries to reach a nursery that has many keepers to fork
-_LOOK_S: Final = 0.2  # between two looks at the record of an earlier life's keeper
+"""The original soft limit, which commands inherit even after the worker raises its own."""
+_SPARE_S: Final = 10.0  # idle time after which a keeper exits
+_BUSY_S: Final = 0.001  # retry interval while the fork server is busy
+_LOOK_S: Final = 0.2  # poll interval for the record of an earlier incarnation's keeper
 
 
 class Keeper(Protocol):
     """The keeper of one attempt."""
 
     async def next(self) -> Record | None:
-        """Return the next record that says something new; None if the keeper was killed. Blocks: until then."""
+        """Wait for the keeper's next record; return None if the keeper died."""
         ...
 
     def stop(self) -> bool:
-        """Have the command and all that is below it ended; False if that has to be asked for again. Never blocks."""
+        """Ask the keeper to terminate the process tree; return False if the caller must retry. Never blocks."""
         ...
 
     def release(self) -> None:
-        """Let go of the keeper and of its record; one that could not prove an end goes on, and its record stays."""
+        """Release the keeper and its record. If termination is unconfirmed, both remain."""
         ...
 
 
 class OwnKeeper:
-    """A keeper that this life of the worker had forked: implements `Keeper`, for one attempt after the other."""
+    """A reusable keeper created by this incarnation and reached through a socket. Implements `Keeper`."""
 
     def __init__(self, way: socket.socket, path: Path, give_back: "Callable[[OwnKeeper], None]") -> None:
-        """Listen to a keeper that is about to be there.
-
-        Args:
-            path: where its record stands.
-            give_back: called when it is let go of.
-        """
+        """`path` is the keeper's record file; `give_back` is called on release."""
         self.path = path
         self.is_fit = True
         self.trouble: Record | None = None
@@ -69,16 +64,15 @@ class OwnKeeper:
         self._loop.add_reader(way, self._read)
 
     def hand(self, job: bytes) -> None:
-        """Have it start a command. Raises OSError: it did not get the job."""
+        """Send an encoded job to the keeper. Raises OSError if it was not delivered."""
         self._way.send(job)
 
     def has_begun(self, run_id: str, attempt: int) -> bool:
-        """Return whether its file says that it had begun with an attempt."""
+        """Return whether the record file names this attempt, in which case the command may have started."""
         record = read(self.path)
         return record is not None and (record.run_id, record.attempt) == (run_id, attempt)
 
     async def next(self) -> Record | None:
-        """Return its next record (see `Keeper`)."""
         record = await self._records.get()
         if record is None or record.trouble:
             self.is_fit, self.trouble = False, record
@@ -87,17 +81,16 @@ class OwnKeeper:
         return record
 
     def stop(self) -> bool:
-        """Have the tree ended (see `Keeper`)."""
         assert self._key is not None, "it has started a command"
         self.is_fit = False  # the signal may come late, and must not hit another command
         return host.send(self._key, STOP)
 
     def release(self) -> None:
-        """Give it back (see `Keeper`)."""
+        """Return the keeper to the pool."""
         self._give_back(self)
 
     def close(self) -> None:
-        """Leave it alone: it ends, or does so once nothing of its command is left. Idempotent."""
+        """Close the socket, so that the keeper exits once its process tree is empty. Idempotent."""
         if self._way.fileno() >= 0:
             self._loop.remove_reader(self._way)
             self._way.close()
@@ -116,17 +109,16 @@ class OwnKeeper:
 
 
 class EarlierKeeper:
-    """A keeper that outlived the worker that had it forked: implements `Keeper` for its one attempt."""
+    """A keeper that outlived its worker, reached through its record file and signals. Implements `Keeper`."""
 
     def __init__(self, path: Path, record: Record) -> None:
-        """Take up a keeper by its record."""
         self.record = record
         self._path = path
 
     async def next(self) -> Record | None:
-        """Wait until its record says how the attempt ended, or that this cannot be proved (see `Keeper`)."""
+        """Poll until the record is final or reports a problem; return None if the keeper died first."""
         while True:
-            lives = host.is_alive(self.record.keeper)  # asked first: then the record is the last one if it is dead
+            lives = host.is_alive(self.record.keeper)  # checked first: a dead keeper's record cannot change
             record = read(self._path)
             if record is not None and (record.is_final or record.trouble):
                 self.record = record
@@ -136,24 +128,23 @@ class EarlierKeeper:
             await asyncio.sleep(_LOOK_S)
 
     def stop(self) -> bool:
-        """Have the tree ended (see `Keeper`)."""
         return host.send(self.record.keeper, STOP)
 
     def release(self) -> None:
-        """Forget it, unless it goes on (see `Keeper`)."""
+        """Delete the record, unless termination is still unconfirmed."""
         if not self.record.trouble:
             self._path.unlink(missing_ok=True)
 
 
 class Keepers:
-    """All keepers that this life of the worker knows: a context manager, within a running event loop.
+    """All keepers known to this incarnation. A context manager that needs a running event loop.
 
-    Keepers are used again, since a fork costs more than the rest of what they do. Each has a file for its record, made in
-    full size before there is anything to record. The next command overwrites it, and comes only after `release`.
+    Keepers are reused, because forking is their main cost. Each has a preallocated record file, which the next command
+    overwrites only after `release`.
     """
 
     def __init__(self, folder: Path, limits: Limits) -> None:
-        """Keep records in a folder, which is made if only it is missing."""
+        """Store records in `folder`, which is created if its parent exists."""
         self._folder = folder
         self._limits = limits
         self._own = set[OwnKeeper]()
@@ -174,7 +165,7 @@ class Keepers:
                 continue
             if not record.is_final and host.is_alive(record.keeper):
                 self._left.discard(path)
-            # A keeper that had no room for an attempt may have noted that before another one started it.
+            # One keeper may have refused the attempt for lack of resources before another started it.
             key = (record.run_id, record.attempt)
             if key not in self._earlier or record.state != "refused":
                 self._earlier[key] = (path, record)
@@ -189,34 +180,34 @@ class Keepers:
         self._end_nursery()
 
     def earlier(self, run_id: str, attempt: int) -> Record | None:
-        """Return how far an attempt has come whose keeper this life did not have forked, or has let go on alone; else None."""
+        """Return an attempt's current record if its keeper is inherited or detached from the pool; otherwise None."""
         path, record = self._earlier.get((run_id, attempt), (None, None))
         return record if path is None else read(path) or record
 
     def forget(self, run_id: str, attempt: int) -> None:
-        """Delete the record that an attempt left, if there is one."""
+        """Delete an attempt's leftover record, if any."""
         path, _ = self._earlier.pop((run_id, attempt), (None, None))
         if path is not None:
             path.unlink(missing_ok=True)
 
     def take_up(self, record: Record) -> EarlierKeeper:
-        """Return the keeper that such a record is of. Before the first `hand`, which forgets all others."""
+        """Return the inherited keeper of a record. Call before the first `hand`, which deletes unclaimed records."""
         path, _ = self._earlier[record.run_id, record.attempt]
         self._left.discard(path)
         return EarlierKeeper(path, record)
 
     async def hand(self, job: bytes) -> OwnKeeper:
-        """Have a keeper take an encoded job; its next record tells what became of that.
+        """Send an encoded job to an idle or new keeper, whose next record shows whether it started.
 
         Raises:
-            OSError: the host refuses what a keeper needs; nothing was started.
+            OSError: the host lacks the resources for a keeper; the job did not start.
         """
-        while self._left:  # the ledger holds the end of what nobody took up, and of what was final then
+        while self._left:  # by now the ledger accounts for every record that was not reattached
             self._left.pop().unlink(missing_ok=True)
         while self._idle:
             keeper = self._idle.pop()
             self._spare = min(self._spare, len(self._idle))
-            with suppress(BrokenPipeError, ConnectionResetError):  # it was killed while it had nothing to do
+            with suppress(BrokenPipeError, ConnectionResetError):  # it died while idle
                 if keeper.is_fit:
                     keeper.hand(job)
                     return keeper
@@ -226,8 +217,8 @@ class Keepers:
         return keeper
 
     def take_back(self, keeper: OwnKeeper) -> None:
-        """Let a keeper have the next command, if it is fit for that."""
-        if keeper.trouble is not None:  # it goes on by itself, and may still prove the end
+        """Return a released keeper to the idle list, or detach or discard it if it cannot be reused."""
+        if keeper.trouble is not None:  # it keeps running, and may still confirm termination
             self._earlier[keeper.trouble.run_id, keeper.trouble.attempt] = (keeper.path, keeper.trouble)
             keeper.close()
             self._own.discard(keeper)
@@ -241,7 +232,7 @@ class Keepers:
             self._sweep = asyncio.get_running_loop().call_later(_SPARE_S, self._end_spare)
 
     def _end_spare(self) -> None:
-        """Let those end that have been idle since the last look: the last to come is the first to go to work."""
+        """Discard the keepers that have been idle since the last sweep. The idle list is a stack."""
         for keeper in self._idle[: self._spare]:
             self._drop(keeper)
         del self._idle[: self._spare]
@@ -254,7 +245,7 @@ class Keepers:
         self._own.discard(keeper)
 
     async def _forked(self) -> OwnKeeper:
-        """Have one more keeper forked. Raises OSError."""
+        """Create a keeper with its socket and record file. Raises OSError."""
         with ExitStack() as done, ExitStack() as undo:
             file, name = tempfile.mkstemp(dir=self._folder)
             done.callback(os.close, file)
@@ -263,7 +254,7 @@ class Keepers:
             ours, theirs = _socket_pair()
             done.callback(theirs.close)
             undo.callback(ours.close)
-            ours.setblocking(False)  # noqa: FBT003 - it takes no name
+            ours.setblocking(False)  # noqa: FBT003 - positional-only
             await self._ask([theirs.fileno(), file])
             undo.pop_all()
         keeper = OwnKeeper(ours, Path(name), self.take_back)
@@ -271,13 +262,13 @@ class Keepers:
         return keeper
 
     async def _ask(self, handles: list[int]) -> None:
-        """Hand the nursery what a new keeper gets; start another nursery if that one was killed. Raises OSError."""
+        """Send a new keeper's descriptors to the fork server, restarting that if it has died. Raises OSError."""
         while True:
             if self._nursery is None:
                 self._nursery = self._started()
             try:
                 socket.send_fds(self._nursery[1], [b"k"], handles)
-            except BlockingIOError:  # it has many to fork
+            except BlockingIOError:  # its queue is full
                 await asyncio.sleep(_BUSY_S)
             except (BrokenPipeError, ConnectionResetError):
                 self._end_nursery()
@@ -285,12 +276,12 @@ class Keepers:
                 return
 
     def _started(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
-        """Start a nursery. Raises OSError."""
+        """Start the fork server and return its process and socket. Raises OSError."""
         ours, theirs = _socket_pair()
-        ours.setblocking(False)  # noqa: FBT003 - it takes no name
+        ours.setblocking(False)  # noqa: FBT003 - positional-only
         words = [_ROOT, str(theirs.fileno()), json.dumps(astuple(self._limits)), str(_OPEN_FILES)]
         try:
-            process = subprocess.Popen(  # noqa: S603 - this very Python, and a module of ours
+            process = subprocess.Popen(  # noqa: S603 - fixed interpreter and module
                 [sys.executable, "-I", "-S", "-c", _NURSERY, *words],
                 env=_LOADED_WITH,
                 stdin=subprocess.DEVNULL,
@@ -307,7 +298,7 @@ class Keepers:
         return process, ours
 
     def _end_nursery(self) -> None:
-        """Let the nursery end; its keepers go on."""
+        """Stop the fork server. Its keepers keep running."""
         if self._nursery is not None:
             process, way = self._nursery
             with suppress(OSError):
@@ -326,7 +317,7 @@ def _socket_pair() -> tuple[socket.socket, socket.socket]:
 
 
 def read(path: Path) -> Record | None:
-    """Return the record in a file, or None if it holds none, or not a whole one."""
+    """Read a keeper's record file; return None if it is missing, empty or partly written."""
     try:
         return _decoded(path.read_bytes())
     except OSError:

@@ -1,7 +1,7 @@
-"""Output of a command in bounded memory and bounded files: the first bytes and the last ones are kept.
+"""Stores the head and tail of a command's output, using bounded memory and disk space.
 
-A stream's first file is named after it. The files behind that are named by where in the stream they begin, and only the
-last of them stay. So each file only ever grows, and whoever reads one sees what the command wrote, also while it runs.
+A stream's first file is named after the stream. Later files are named by their start offset, and only the newest are
+kept. Files are append-only, so they can be read while the command runs.
 """
 
 import os
@@ -11,20 +11,19 @@ from typing import Final
 
 PART_BYTES: Final = 256 * 1024
 KEPT_PARTS: Final = 3
-"""Files that are kept behind the first one; the last of them is being written."""
+"""The number of files kept after the first, including the one being written."""
 MAX_BYTES: Final = (1 + KEPT_PARTS) * PART_BYTES
 _CHUNK_BYTES: Final = 1 << 16
 _LAST_BYTES: Final = 1024
 
 
 class BoundedOutput:
-    """Files that take any number of bytes and keep the first and the last of them; the first byte makes the first one.
+    """Rotating files that keep the head and tail of a stream. Files and their directory are created on demand.
 
-    A write that fails (disk full) ends the keeping, never the work: what was kept so far stays.
+    After a write error, such as a full disk, further output is discarded and the job continues.
     """
 
     def __init__(self, path: str, *, part_bytes: int = PART_BYTES) -> None:
-        """Keep a stream in files of this name, in a folder that is made if it is missing."""
         self._path = path
         self._part_bytes = part_bytes
         self._handle = -1
@@ -36,11 +35,11 @@ class BoundedOutput:
 
     @property
     def last(self) -> bytes:
-        """The last bytes taken, at most 1 KiB."""
+        """The last 1 KiB of the stream."""
         return self._last
 
     def take(self, chunk: bytes) -> None:
-        """Keep some more."""
+        """Append a chunk, rotating files as needed."""
         self._last = (self._last + chunk[-_LAST_BYTES:])[-_LAST_BYTES:]
         rest = memoryview(chunk)
         try:
@@ -55,7 +54,7 @@ class BoundedOutput:
             self._failed = True
 
     def close(self) -> None:
-        """Take nothing more. Idempotent."""
+        """Close the current file and discard later writes. Idempotent."""
         if self._handle >= 0:
             os.close(self._handle)
         self._handle, self._failed = -1, True
@@ -66,7 +65,7 @@ class BoundedOutput:
             self._handle = -1
             self._parts.append(f"{self._path}.{self._taken}")
         else:
-            os.makedirs(os.path.dirname(self._path), mode=0o700, exist_ok=True)  # noqa: PTH103, PTH120 - bytes survive
+            os.makedirs(os.path.dirname(self._path), mode=0o700, exist_ok=True)  # noqa: PTH103, PTH120 - preserves the path as given
         name = self._parts[-1] if self._parts else self._path
         self._handle = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
         self._room = self._part_bytes
@@ -76,20 +75,20 @@ class BoundedOutput:
 
 
 class Stream:
-    """One output stream of a command, from its pipe into bounded files.
+    """A pipe that carries a command's stdout or stderr into bounded files.
 
     Attributes:
-        source: our end of the pipe, to be read.
+        source: the read end.
         theirs: the command's end.
     """
 
     def __init__(self, path: str) -> None:
-        """Make the pipe. Raises OSError."""
+        """Create the pipe. Raises OSError."""
         self.source, self.theirs = os.pipe2(os.O_CLOEXEC)
         self._kept = BoundedOutput(path)
 
     def let_go(self) -> None:
-        """Close the command's end here, so that the command's own is the last one. Called once."""
+        """Close the keeper's copy of the write end, so that the command's exit causes EOF. Call once."""
         os.close(self.theirs)
 
     @property
@@ -98,7 +97,7 @@ class Stream:
         return self._kept.last
 
     def drain(self) -> bool:
-        """Keep what is in the pipe; False once every process that could write has closed its end. Blocks: if nothing is."""
+        """Read and store one chunk; return False at EOF. Blocks if the pipe is empty."""
         chunk = os.read(self.source, _CHUNK_BYTES)
         self._kept.take(chunk)
         return bool(chunk)
@@ -115,7 +114,7 @@ class Stream:
 
 
 def tail_text(*streams: bytes) -> str:
-    """Return the end of the first stream that holds anything, at most 1 KiB of UTF-8, broken characters replaced."""
+    """Return the last 1 KiB of the first non-blank stream as text, replacing invalid UTF-8."""
     for stream in streams:
         text = stream.decode(errors="replace").strip()
         if text:

@@ -1,4 +1,4 @@
-"""Where the output of all attempts stands on a worker's disk: a folder for each day, and in it one for each attempt."""
+"""The on-disk layout of job output: one directory per day, containing one per attempt."""
 
 import os
 import shutil
@@ -7,18 +7,17 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-_INSTANT_DIGITS: Final = 12  # of a run id: its instant in milliseconds (docs/reference/run-states.md, Run ids)
+_INSTANT_DIGITS: Final = 12  # a run ID starts with its scheduled time in milliseconds, as hex
 
 
 class OutputFolder:
-    """The output that keepers write, as the worker finds, reads and deletes it."""
+    """Locates, reads and deletes the output that keepers write."""
 
     def __init__(self, root: Path) -> None:
-        """Keep everything below a folder, which keepers make."""
         self._root = root
 
     def place(self, run_id: str, attempt: int) -> Path:
-        """Return the folder of an attempt."""
+        """Return an attempt's output directory, which may not exist yet."""
         try:
             instant_ms = int(run_id.replace("-", "")[:_INSTANT_DIGITS], 16)
             day = datetime.fromtimestamp(instant_ms / 1000, UTC).strftime("%Y-%m-%d")
@@ -27,15 +26,15 @@ class OutputFolder:
         return self._root / day / f"{run_id}.{attempt}"
 
     def read(self, run_id: str, attempt: int, stream: str, offset: int, most: int) -> tuple[int, bytes]:
-        """Return output from an offset on, at most so much, and where it really begins: further on, if some was cut out.
+        """Read from `offset`, skipping discarded bytes; return the actual start offset and the data.
 
-        Nothing, at the same offset, if there is no more (yet).
+        At the end of the output, the data is empty and the offset unchanged.
         """
         place = self.place(run_id, attempt)
         parts = self._parts(place, stream)
         within = max((begin for begin in parts if begin <= offset), default=None)
         for begin in sorted(begin for begin in parts if begin == within or begin > offset):
-            with suppress(FileNotFoundError), (place / parts[begin]).open("rb") as file:  # cut out since it was listed
+            with suppress(FileNotFoundError), (place / parts[begin]).open("rb") as file:  # may have been rotated away
                 file.seek(max(0, offset - begin))
                 found = file.read(most)
                 if found:
@@ -43,9 +42,9 @@ class OutputFolder:
         return offset, b""
 
     def read_back(self, run_id: str, attempt: int, stream: str, end: int, most: int) -> tuple[int, bytes]:
-        """Return output up to an offset, or up to its end if that comes before, and where it begins.
+        """Read the chunk that ends at `end`, or at the end of the output; return its start offset and the data.
 
-        At most so much, and nothing from before a place where something was cut out.
+        The chunk never spans discarded bytes.
         """
         place = self.place(run_id, attempt)
         begins, found = end, b""
@@ -63,15 +62,15 @@ class OutputFolder:
         return begins if found else 0, found
 
     def forget(self, run_id: str, attempt: int) -> None:
-        """Delete the output of an attempt, and the folder of its day if that is empty then."""
+        """Delete an attempt's output, and the day's directory if it becomes empty."""
         place = self.place(run_id, attempt)
         shutil.rmtree(place, ignore_errors=True)
         with suppress(OSError):
             place.parent.rmdir()
 
     def _parts(self, place: Path, stream: str) -> dict[int, str]:
-        """Return the names of a stream's files, by where in it they begin."""
-        names = os.listdir(place) if place.exists() else []  # noqa: PTH208 - their names are all that matters
+        """Return a stream's file names by start offset."""
+        names = os.listdir(place) if place.exists() else []  # noqa: PTH208 - only names are needed
         return {0 if name == stream else int(name.rpartition(".")[2]): name for name in names if _is_of(name, stream)}
 
 

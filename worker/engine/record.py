@@ -1,7 +1,7 @@
-"""What is handed to a keeper, and what a keeper puts on record of it.
+"""The job that a worker sends to a keeper, and the record that the keeper writes.
 
-Both sides import this, and a keeper has nothing but the standard library. All instants in milliseconds since the epoch,
-UTC; a process is named by its pid and its start in clock ticks since boot.
+The keeper imports this, so it may use only the standard library. Timestamps are Unix milliseconds. A process is
+identified by its PID and its start time in clock ticks since boot.
 """
 
 import json
@@ -11,24 +11,24 @@ from typing import Final, Literal
 from zlib import crc32
 
 MAX_JOB_BYTES: Final = 160 * 1024  # one message of a local socket; a claim's target has at most 64 KiB
-RECORD_BYTES: Final = 8192  # a tail of 1 KiB in which every byte needs an escape, and the rest
+RECORD_BYTES: Final = 8192  # fits a fully escaped 1 KiB tail and the other fields
 MAX_WORDS: Final = 500
 STOP: Final = signal.SIGRTMIN + 7
-"""Tells a keeper to end its command: a later life of the worker has no other way to it than a signal.
+"""Asks a keeper to terminate its command. It is a signal because later incarnations have no socket to the keeper.
 
-A keeper that was sent it is given no other command, which a late one could hit.
+A signalled keeper is never reused, since a delayed signal could stop the wrong command.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """How long the parts of an end may take, in seconds.
+    """Timeouts for terminating a process tree.
 
     Attributes:
-        stop_grace_s: from SIGTERM to SIGKILL when the work is stopped or its time is over.
-        leftover_grace_s: the same for what a command left running when it ended by itself.
-        kill_s: from the first SIGKILL to giving up, if something stays alive.
-        drain_s: how long output is read after the last process of the tree has ended.
+        stop_grace_s: from SIGTERM to SIGKILL after a stop request or timeout.
+        leftover_grace_s: the same for background processes left when the command exits.
+        kill_s: from the first SIGKILL until surviving processes are reported.
+        drain_s: how long to wait for EOF after the last process exits.
     """
 
     stop_grace_s: float = 10.0
@@ -39,13 +39,12 @@ class Limits:
 
 @dataclass
 class Job:
-    """One command to start and to keep.
+    """A command for a keeper to run. The user, umask and limits are inherited from the keeper if None.
 
     Attributes:
-        output: the folder for its output, which the first byte makes.
-        started_ms: when the engine was asked.
-        begin_by_s: it must not begin later than this, on the clock of `CLOCK_BOOTTIME`.
-        user: whom it runs as; this and what follows is the keeper's own where it is None.
+        output: the output directory, created on the first write.
+        started_ms: when the job was submitted to the engine.
+        begin_by_s: the latest allowed start, on `CLOCK_BOOTTIME`.
     """
 
     run_id: str
@@ -64,7 +63,7 @@ class Job:
     cpu_s: int | None = None
 
     def encoded(self) -> bytes:
-        """Return it as a message to a keeper; bytes that are no UTF-8 in a name survive that."""
+        """Encode the job as JSON, preserving bytes in paths that are not valid UTF-8."""
         return json.dumps(vars(self)).encode()
 
 
@@ -74,20 +73,20 @@ Cause = Literal["exited", "stopped", "timed_out"]
 
 @dataclass
 class Record:
-    """How far an attempt has come.
+    """An attempt's progress. Workers of other releases read this format.
 
     Attributes:
-        boot: identity of this boot of the host.
-        state: `beginning` before the command is started, `refused` if it was not, `over` once nothing of it is left.
-        command: the command's own process, once it runs.
-        exit_code: how that ended, None before; -N for signal N.
-        cause: what came first: its own exit, a stop, or the end of its time.
-        ended: how many processes that it had left running were ended.
-        trouble: why its end cannot be proved now; its keeper goes on, and `over` may follow.
-        alive: something of it was seen alive then.
-        why: why it was refused.
-        not_now: it was, for no fault of the work.
-        tail: the end of the output of a command that did not succeed.
+        boot: the host's boot ID.
+        state: `beginning` before the start, `refused` if the start failed, `over` once every process has exited.
+        command: the main process, once started.
+        exit_code: its exit code, or -N for signal N; None while it runs.
+        cause: whichever came first of exit, stop request and timeout.
+        ended: the number of leftover background processes that were killed.
+        trouble: why termination cannot be confirmed; the keeper continues, and `over` may follow.
+        alive: processes were still running when `trouble` was set.
+        why: the reason for a refusal.
+        not_now: the refusal is not the job's fault.
+        tail: the end of a failed command's output.
     """
 
     run_id: str
@@ -109,17 +108,17 @@ class Record:
 
     @property
     def is_final(self) -> bool:
-        """Nothing of it is left, or nothing was started."""
+        """Whether every process has exited, or the command never started."""
         return self.state in {"over", "refused"}
 
     def encoded(self) -> bytes:
-        """Return it as one line that tells whether it is whole, at most `RECORD_BYTES` long."""
+        """Encode the record as one checksummed line of at most `RECORD_BYTES`."""
         text = json.dumps(vars(self), ensure_ascii=False).encode(errors="replace")
         return b"%08x %s\n" % (crc32(text), text)
 
 
 def whole(raw: bytes) -> bytes | None:
-    """Return the JSON of a record, or None if these bytes are not what a keeper wrote."""
+    """Return the JSON of an encoded record, or None if its checksum does not match."""
     line, _, _ = raw.partition(b"\n")
     total, _, text = line.partition(b" ")
     return text if total == b"%08x" % crc32(text) else None

@@ -1,4 +1,4 @@
-"""The engine of remote jobs: a service accepts each with 202, says how it stands, and confirms that it has stopped."""
+"""The remote job engine: submits a job to an HTTP service, polls its status, and requests stops."""
 
 import asyncio
 from collections.abc import Sequence
@@ -41,20 +41,21 @@ _log = get_logger("worker.remote")
 
 
 class _NotSent(NoAnswer):
-    """There was no connection, so the engine got nothing."""
+    """The connection failed, so the request was definitely not sent."""
 
 
 @dataclass(frozen=True, slots=True)
 class Pace:
-    """How often an engine is asked, and how long an answer is waited for.
+    """Intervals and timeouts for polling remote jobs.
 
     Attributes:
-        first_s: the first pause between two questions about a job, if the engine names none; the next ones double.
-        most_s: the longest of these, unless it takes longer to ask after all jobs once.
-        most_a_second: so many jobs are asked after in a second, about: a question costs some 1 ms of CPU.
-        missing_s: as `Timing.engine_missing_s`, like `silent_s`.
-        again_s: once a job's outcome is unknown, its engine is asked so often.
-        most_asked: and about so many such jobs at once.
+        first_s: the initial interval, unless the service requests one; it then doubles.
+        most_s: the maximum interval, unless the rate limit requires a longer one.
+        most_a_second: the approximate rate limit across all jobs; a poll costs about 1 ms of CPU.
+        missing_s: see `Timing.engine_missing_s`.
+        silent_s: see `Timing.engine_silent_s`.
+        again_s: the interval for jobs whose outcome is unknown.
+        most_asked: the maximum number of concurrent polls for such jobs.
     """
 
     first_s: float = 0.5
@@ -67,12 +68,12 @@ class Pace:
 
 
 class RemoteEngine:
-    """Has services run jobs: implements `base.Engine`. An asynchronous context manager within a running event loop.
+    """Runs jobs on remote services. Implements `base.Engine`, as an async context manager.
 
-    Between two questions a job costs no connection.
+    A job holds no connection between polls.
 
     Attributes:
-        watched: how many jobs are asked after.
+        watched: the number of jobs being polled.
     """
 
     def __init__(
@@ -84,14 +85,14 @@ class RemoteEngine:
         pace: Pace | None = None,
         proxy: Proxy | None = None,
     ) -> None:
-        """Reach public addresses, and the `networks`."""
+        """Allow public addresses and `networks`."""
         self.clock = clock
         self.pace = pace or Pace()
         self._secrets = secrets
         self._networks = networks
         self._proxy = proxy
         self._asked: dict[tuple[str, int], tuple[float, asyncio.Task[Outcome | None]]] = {}
-        self._asking = 0  # of these, how many have no answer yet
+        self._asking = 0  # polls of lost jobs in flight
         self._taken_up = 0
         self.watched = 0
 
@@ -107,7 +108,7 @@ class RemoteEngine:
         await self._client.close()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "RemoteJob":
-        """Submit a job, once. If the answer is lost, `observe` asks what became of it (see `base.Engine`)."""
+        """POST a job once. If the response is lost, `observe` looks it up by submission key (see `base.Engine`)."""
         token = capability.spend(claim.binding.run_id, claim.binding.attempt)
         left_s = capability.void_from_s - self.clock.mono_s()
         if left_s <= 0:
@@ -130,11 +131,11 @@ class RemoteEngine:
 
     @property
     def round_s(self) -> float:
-        """How long it takes to ask after all jobs once."""
+        """The time needed to poll every job once at the rate limit."""
         return self.watched / self.pace.most_a_second
 
     def reattach(self, trace: Trace) -> "RemoteJob | None":
-        """Ask on about a job that an earlier life submitted, or may have; one after the other (see `base.Engine`)."""
+        """Resume polling a job that may have been submitted earlier. First polls are staggered."""
         job = self._job_of(trace, pause_s=self._taken_up / self.pace.most_a_second)
         self._taken_up += job is not None
         return job
@@ -146,7 +147,7 @@ class RemoteEngine:
         return RemoteJob(self, trace.claim, receipt, trace.consumed_ms, pause_s=pause_s)
 
     def ended_since(self, trace: Trace) -> Outcome | None:
-        """Return how a job ended, once its engine says so after all; it is asked beside the caller (see `base.Engine`)."""
+        """Return a lost job's outcome if a background poll has found it; otherwise start a poll if one is due."""
         key, now_s = (trace.run_id, trace.attempt), self.clock.mono_s()
         since_s, asking = self._asked.get(key, (float("-inf"), None))
         if asking is not None and asking.done() and (outcome := asking.result()) is not None:
@@ -167,32 +168,32 @@ class RemoteEngine:
         self._asking -= 1
 
     def prove(self, _trace: Trace) -> Proof:
-        """Return that this host knows nothing: the job runs elsewhere (see `base.Engine`)."""
+        """Return no proof: only the remote service knows whether the job is running."""
         return Proof("it runs elsewhere, if it runs: its engine knows", alive=False)
 
     async def ask(self, claim: Claim, place: str) -> tuple[Job, float | None]:
-        """Return how a job stands, and how long its engine asks to wait before the next question.
+        """Fetch a job's status, and the delay that the service requests before the next poll.
 
         Raises:
-            Missing: the engine does not know it.
-            NoAnswer: it says nothing about it.
+            Missing: the service does not know the job.
+            NoAnswer: there was no usable response.
         """
         answer, _ = await self._send("GET", claim, place)
         return job_of(answer), answer.pause_s
 
     async def tell_to_stop(self, claim: Claim, place: str) -> None:
-        """Have the engine stop a job. Its answer counts for nothing: only `ask` confirms a stop."""
+        """Send a stop request. The response is ignored: only the job's status confirms a stop."""
         with suppress(NoAnswer):
             await self._send("DELETE", claim, place)
 
     async def _send(
         self, method: Method, claim: Claim, place: str = "", *, token: int | None = None, within_s: float = float("inf")
     ) -> tuple[Answer, str | None]:
-        """Return what an endpoint answered to one request, and the path to which its `Location` leads.
+        """Send one request; return the response and the path in its `Location` header.
 
         Raises:
-            Refused: it is a POST, and nothing may be sent there.
-            NoAnswer: there is none, or nothing can be sent at present.
+            Refused: a POST is invalid or its destination is blocked.
+            NoAnswer: any other failure.
         """
         try:
             return await self._sent(method, claim, place, token=token, within_s=within_s)
@@ -217,7 +218,7 @@ class RemoteEngine:
                 await self._client.send(method, request, connect_s=limit_s / 2) as response,
             ):
                 body = await start_of(response.content, MAX_BODY_BYTES + 1)
-                response.close()  # whatever more it would send
+                response.close()  # discard the rest of the body
         except aiohttp.ConnectionTimeoutError:
             raise _NotSent(f"{request.host}: no connection within {limit_s / 2:g} s") from None
         except TimeoutError:
@@ -227,7 +228,7 @@ class RemoteEngine:
                 raise Refused(f"{request.host}: {why}") from None
             kind = _NotSent if is_unsent(fault) else NoAnswer
             raise kind(f"{request.host}: {words_for(fault)}") from None
-        is_secret = isinstance(claim.endpoint.url, SecretName)  # then no part of an address there is kept or shown
+        is_secret = isinstance(claim.endpoint.url, SecretName)  # then no part of the URL may be stored or shown
         location = None if is_secret else place_of(response.headers.get("Location"), request.url)
         wait_ms = retry_after_ms(
             response.headers.get("Retry-After"), response.headers.get("Date"), now_ms=self.clock.wall_ms()
@@ -236,20 +237,16 @@ class RemoteEngine:
 
 
 class Doubt:
-    """What speaks against the hope that an engine will still say how a job stands. Pure."""
+    """Decides when consecutive failed polls make a job's outcome unknown."""
 
     def __init__(self, pace: Pace, now_s: float) -> None:
-        """Begin at an instant at which it said so, or was first asked."""
+        """`now_s` is the time of the last successful poll, or the start of polling."""
         self._pace = pace
         self._since_s = now_s
         self._missing_s: float | None = None
 
     def grow(self, fault: NoAnswer, now_s: float) -> None:
-        """Count one more question without an answer.
-
-        Raises:
-            OutcomeUnknown: that lasts too long.
-        """
+        """Record a failed poll. Raises OutcomeUnknown if the failures have lasted too long."""
         if not isinstance(fault, Missing):
             self._missing_s = None
         elif self._missing_s is None:
@@ -266,13 +263,13 @@ class RemoteJob:
     def __init__(
         self, engine: RemoteEngine, claim: Claim, receipt: Receipt | None, began_ms: int, *, pause_s: float = 0.0
     ) -> None:
-        """Take it up.
+        """Prepare to poll a job.
 
         Args:
-            claim: without its body.
-            receipt: holds the place of its status resource; without one it is asked after by its submission key.
-            began_ms: when it was submitted; from then on its time limit counts.
-            pause_s: how long to wait before the first question.
+            claim: the claim without its body.
+            receipt: holds the status path; without it, the job is looked up by submission key.
+            began_ms: the submission time, from which the timeout counts.
+            pause_s: the delay before the first poll.
         """
         self.receipt = receipt
         self._engine = engine
@@ -283,17 +280,17 @@ class RemoteJob:
         self._now_s = engine.clock.mono_s
         self._to_end_s = self._now_s() + _left_s(claim, engine.clock.wall_ms() - began_ms)
         self._stop_asked = asyncio.Event()
-        self._told: Literal["stopped", "timeout"] | None = None  # why its engine was told to stop it
+        self._told: Literal["stopped", "timeout"] | None = None  # set once a stop request is sent
 
     def stop(self) -> None:
-        """Have its engine told to stop it (see `base.Work`)."""
+        """Make `observe` send a stop request to the service."""
         self._stop_asked.set()
 
     def release(self) -> None:
-        """Let go of nothing: what is kept of it, its engine keeps."""
+        """Do nothing: a remote job holds no local resources."""
 
     async def observe(self) -> Outcome | Receipt:
-        """Ask until the job has ended, and return how (see `base.Work`). An end that came before a stop stays what it was."""
+        """Poll until the job finishes (see `base.Work`). A result that precedes a stop request is kept."""
         self._engine.watched += 1
         try:
             return await self._observed()
@@ -327,7 +324,7 @@ class RemoteJob:
                 pause_s = min(pause_s, next_s)
 
     async def ended(self) -> Outcome | None:
-        """Ask once, and return how it ended; None if that is not known."""
+        """Poll once; return the outcome, or None if the job is running or the poll fails."""
         try:
             job, _ = await self._engine.ask(self._claim, self._place)
         except NoAnswer:
@@ -335,7 +332,7 @@ class RemoteJob:
         return None if job.state == "running" else self._outcome(job)
 
     async def _pause(self, length_s: float) -> None:
-        """Wait until the next question is due; a stop, and the end of the time limit, are reasons to ask at once."""
+        """Sleep until the next poll, waking early for a new stop request or the job's timeout."""
         if self._told is not None:
             await asyncio.sleep(length_s)
             return
@@ -367,17 +364,17 @@ _PAST: Final = {"succeeded": "succeeded", "failed": "failed", "stopped": "was st
 
 
 def _left_s(claim: Claim, passed_ms: int) -> float:
-    """Return how much is left of a job's time limit; a clock that was set back makes it no longer."""
+    """Return the seconds left until the job's timeout; never more than the timeout, even if the clock stepped back."""
     assert isinstance(claim.target, RemoteTarget), "engines get targets of their kind"
     limit_ms = claim.target.timeout_ms
     return float("inf") if limit_ms is None else (limit_ms - max(0, passed_ms)) / 1000
 
 
 def _key_of(claim: Claim) -> str:
-    """Return the submission key: no two submissions have the same, whatever cluster they are of."""
+    """Return the attempt's submission key, which is unique across clusters."""
     return f"{claim.binding.cluster_id}/{claim.binding.run_id}/{claim.binding.attempt}"
 
 
 def _by_key(claim: Claim) -> str:
-    """Return the place at which an engine answers for a submission key."""
+    """Return the query string that looks up a job by submission key."""
     return f"?submission={quote(_key_of(claim))}"

@@ -1,4 +1,4 @@
-"""What a remote engine's answers mean (`contracts/openapi/engine.yaml`). Pure."""
+"""Interprets the responses of a remote engine (`contracts/openapi/engine.yaml`)."""
 
 from collections.abc import Collection
 from dataclasses import dataclass, field
@@ -23,7 +23,7 @@ _NOT_STARTED: Final = frozenset({301, 307, 308, *range(400, 500)})
 
 
 class NoAnswer(Exception):
-    """The engine gave no answer that says anything about a job; the text says what came instead."""
+    """The request yielded no information about the job. The message describes the failure."""
 
     def __init__(self, message: str, pause_s: float | None = None) -> None:
         super().__init__(message)
@@ -31,15 +31,15 @@ class NoAnswer(Exception):
 
 
 class Missing(NoAnswer):
-    """The engine knows no such job, at the moment at least."""
+    """The service does not currently know the job."""
 
 
 class Job(Struct, frozen=True):
-    """The body of an answer of the status resource.
+    """The body of a status response.
 
     Attributes:
-        state: every one but `running` says that nothing of the job runs, nor will.
-        message: what there is to say of it, for people.
+        state: any state but `running` guarantees that the job has fully stopped and will not start.
+        message: text for the operator.
     """
 
     state: Literal["running", "succeeded", "failed", "stopped"]
@@ -51,11 +51,10 @@ _job: Final = msgspec.json.Decoder(Job)
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """One answer of an engine.
+    """An HTTP response from a remote engine.
 
     Attributes:
-        host: who gave it.
-        hidden: what is not to be shown of it.
+        hidden: the secrets to redact from the body.
     """
 
     host: str
@@ -75,12 +74,12 @@ class Answer:
 
 
 def demand_accepted(answer: Answer) -> None:
-    """Return if an engine has accepted a job.
+    """Raise unless the response to a submission is 202 Accepted.
 
     Raises:
-        NotNow: it has not, and would later.
-        Refused: it has not.
-        NoAnswer: nobody can tell: somebody between here and the engine may have given this answer.
+        NotNow: the job was rate limited.
+        Refused: the job was rejected.
+        NoAnswer: the job may have started; the response could be from an intermediary.
     """
     if answer.status == _TOO_MANY:
         raise NotNow(str(answer), retry_after_ms=answer.retry_after_ms)
@@ -91,9 +90,9 @@ def demand_accepted(answer: Answer) -> None:
 
 
 def place_of(location: str | None, asked: URL) -> str | None:
-    """Return the path of a job's status resource; None if there is none on the host that was asked.
+    """Return the status path from a `Location` header; None if it is invalid or on another origin.
 
-    Requests carry the endpoint's secrets, so no answer sends them to another host.
+    Requests carry the endpoint's secrets, so a response must not redirect them to another host.
     """
     if location is None or not location.isascii() or not location.isprintable():
         return None
@@ -107,11 +106,11 @@ def place_of(location: str | None, asked: URL) -> str | None:
 
 
 def job_of(answer: Answer) -> Job:
-    """Return how a job stands.
+    """Parse a status response and redact its message.
 
     Raises:
-        Missing: the engine does not know it.
-        NoAnswer: the answer says nothing about it.
+        Missing: the service does not know the job.
+        NoAnswer: the response is an error or is malformed.
     """
     if answer.status in _GONE:
         raise Missing(str(answer))

@@ -1,4 +1,4 @@
-"""The values that a worker keeps for targets and endpoints: files that only it can read."""
+"""Reads the secrets of targets and endpoints from files private to the worker's user."""
 
 import os
 import re
@@ -15,24 +15,24 @@ _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
 
 class SecretFiles:
-    """The folder `secrets/`, with a folder for each namespace and in it a file for each secret.
+    """The directory of secrets, laid out as `NAMESPACE/NAME`.
 
-    Files are read at each use, so a new value counts from the next attempt on.
+    Files are read at each use, so a changed value applies from the next attempt.
     """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def text_of(self, namespace: str, value: Value) -> str:
-        """Return a value as it stands, or the secret that it names.
+        """Return a literal value unchanged, or the secret that a reference names.
 
         Raises:
-            Refused: there is no such secret here, or others may read it; names the file and nothing of its content.
+            Refused: the file is missing, invalid or accessible to other users. The message never quotes its content.
         """
         return self.read(namespace, value.secret) if isinstance(value, SecretName) else value
 
     def read(self, namespace: str, name: str) -> str:
-        """Return a secret, without the newline at its end (raises as `text_of`)."""
+        """Return a secret without its trailing newline. Raises Refused."""
         if _NAME.fullmatch(namespace) is None or _NAME.fullmatch(name) is None:
             raise Refused("a secret's namespace and name are names, never a path")
         return read_secret(self._folder / namespace / name)

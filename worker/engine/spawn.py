@@ -1,4 +1,4 @@
-"""How a keeper starts a command: in a session of its own, never through a shell of ours."""
+"""Starts a command in a new session, without a shell."""
 
 import errno
 import os
@@ -16,10 +16,10 @@ _NO_ROOM: Final = frozenset({errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENF
 
 
 class NotStarted(Exception):
-    """The command was not started, for certain; the text says what failed, and why.
+    """The command definitely did not start.
 
     Attributes:
-        not_now: for no fault of the work: the host had no process, descriptor or memory left just then, or it came too late.
+        not_now: it is not the job's fault: the host ran out of processes, descriptors or memory, or the permit expired.
     """
 
     def __init__(self, why: str, *, not_now: bool = False) -> None:
@@ -28,20 +28,20 @@ class NotStarted(Exception):
 
     @classmethod
     def because(cls, fault: OSError, what: str = "") -> Self:
-        """Return the refusal that a system call's fault stands for."""
+        """Convert an OSError, naming `what` if the error has no file name."""
         named = fault.filename or what
         why = fault.strerror or str(fault)
         return cls(f"{named}: {why}" if named else why, not_now=fault.errno in _NO_ROOM)
 
 
 def spawn(job: Job, out: int, err: int, freed: Sequence[int]) -> int:
-    """Start the command of a job with these handles as its output; return its pid.
+    """Start a job's command with `out` and `err` as its output descriptors; return its PID.
 
     Args:
-        freed: signals that this process ignores, and the command does not.
+        freed: the signals to reset to their default handling.
 
     Raises:
-        NotStarted: nothing was started.
+        NotStarted: the command did not start.
     """
     try:
         home = os.open(".", os.O_PATH | os.O_CLOEXEC)
@@ -54,7 +54,7 @@ def spawn(job: Job, out: int, err: int, freed: Sequence[int]) -> int:
         path = _program(job.argv[0], job.env)
         if is_plain:
             actions = [(os.POSIX_SPAWN_DUP2, out, 1), (os.POSIX_SPAWN_DUP2, err, 2)]
-            # A Python that was built for older systems makes no session this way, and says so before anything begins.
+            # A Python built for older systems lacks `setsid` here, and raises before starting the process.
             with suppress(RuntimeError):
                 return os.posix_spawn(path, job.argv, job.env, file_actions=actions, setsid=True, setsigdef=freed)
         return _forked(job, path, (out, err), freed)
@@ -68,10 +68,10 @@ def spawn(job: Job, out: int, err: int, freed: Sequence[int]) -> int:
 
 
 def _forked(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) -> int:
-    """Start a command that is to have another user or limits of its own, which takes a fork and three times as long.
+    """Start a command with fork and exec, which can set a user and limits but takes three times as long.
 
     Raises:
-        NotStarted: the process that was to become the command could not, and has ended.
+        NotStarted: the child failed before exec and has exited.
     """
     source, sink = os.pipe2(os.O_CLOEXEC)
     with os.fdopen(source, "rb") as said:
@@ -79,11 +79,11 @@ def _forked(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) 
         if child == 0:
             try:
                 _become(job, path, output, freed)
-            except BaseException as fault:  # noqa: BLE001 - nothing of the keeper may run on here
+            except BaseException as fault:  # noqa: BLE001 - the child must never return to keeper code
                 os.write(sink, str(fault).encode(errors="replace")[:MAX_WORDS])
             os._exit(127)
         os.close(sink)
-        why = said.read().decode(errors="replace")  # ends when the command begins
+        why = said.read().decode(errors="replace")  # exec closes the pipe
     if why:
         os.waitpid(child, 0)
         raise NotStarted(why)
@@ -91,8 +91,8 @@ def _forked(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) 
 
 
 def _become(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) -> None:
-    """Turn this process into the command; returns never, or raises."""
-    Deadline().set(job.begin_by_s)  # until the command begins, which deletes it: to find a user may take long
+    """In the forked child, apply the job's limits and user, then exec. Never returns normally."""
+    Deadline().set(job.begin_by_s)  # a user lookup can be slow; exec deletes the timer
     os.setsid()
     for number, handle in enumerate(output, 1):
         os.dup2(handle, number)
@@ -122,15 +122,15 @@ def _become(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) 
 
 
 def _program(name: str, env: dict[str, str]) -> str:
-    """Return where a program is: where its name says, or the first that may be run in the command's own PATH.
+    """Return a program's path, searching the command's PATH unless the name contains a slash.
 
     Raises:
-        FileNotFoundError: there is none of that name.
-        PermissionError: there is, and this user may not run it.
+        FileNotFoundError: the program was not found.
+        PermissionError: it is not executable by this user.
     """
     if "/" in name:
         return name
-    paths = [os.path.join(place, name) for place in env.get("PATH", os.defpath).split(":")]  # noqa: PTH118 - bytes survive
+    paths = [os.path.join(place, name) for place in env.get("PATH", os.defpath).split(":")]  # noqa: PTH118 - preserves the path as given
     found = [path for path in paths if os.path.isfile(path)]  # noqa: PTH113 - the same
     for path in found:
         if os.access(path, os.X_OK):

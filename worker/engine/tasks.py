@@ -97,7 +97,7 @@ class TaskEngine:
             call.report_if_blocking(culprit, location)
 
     def reattach(self, _trace: Trace) -> None:
-        """Return None: a function ends with its process (see `base.Engine`)."""
+        """Return None: an in-process task dies with its worker."""
 
     def ended_since(self, _trace: Trace) -> None:
         """Return None: the result of an interrupted function is lost (see `base.Engine`)."""
@@ -114,7 +114,6 @@ class TaskEngine:
         )
 
     def has_room(self) -> bool:
-        """Return whether the disk has room for the ledger of more work (see `base.HostEngine`)."""
         return self._room.is_there()
 
     def read_output(

@@ -1,4 +1,4 @@
-"""The webhook engine: one request for each permitted attempt, never a second one of its own."""
+"""The webhook engine: sends one request per permitted attempt and never retries by itself."""
 
 import asyncio
 from collections.abc import Sequence
@@ -21,12 +21,12 @@ from fencepost.worker.protocol import Claim, FailureReason
 
 
 class WebhookEngine:
-    """Sends deliveries: implements `base.Engine`. An asynchronous context manager within a running event loop."""
+    """Sends webhooks. Implements `base.Engine`, as an async context manager."""
 
     def __init__(
         self, secrets: SecretFiles, *, networks: Sequence[Network], clock: Clock, proxy: Proxy | None = None
     ) -> None:
-        """Send to public addresses, and to the `networks`."""
+        """Allow public addresses and `networks`."""
         self._secrets = secrets
         self._networks = networks
         self._proxy = proxy
@@ -52,13 +52,13 @@ class WebhookEngine:
         )
 
     def reattach(self, _trace: Trace) -> None:
-        """Return None: a delivery ends with the process that sends it (see `base.Engine`)."""
+        """Return None: a request dies with the process that sends it."""
 
     def ended_since(self, _trace: Trace) -> None:
-        """Return None: what an endpoint answered to nobody is not known (see `base.Engine`)."""
+        """Return None: the response to an interrupted request is lost."""
 
     def prove(self, _trace: Trace) -> Proof:
-        """Return that nothing is on its way any more (see `base.Engine`)."""
+        """Report that the request is no longer in flight, but may have been received."""
         return Proof("whether the endpoint got it is not known", alive=False)
 
 
@@ -85,17 +85,17 @@ class Delivery:
         self._is_stopped = False
 
     def stop(self) -> None:
-        """Close its connection, or never open one (see `base.Work`)."""
+        """Abort the request, or prevent it from being sent."""
         self._is_stopped = True
         self._void_from_s = float("-inf")
         if self._sending is not None and not self._sending.expired():
             self._sending.reschedule(asyncio.get_running_loop().time())
 
     def release(self) -> None:
-        """Let go of nothing: nothing is kept."""
+        """Do nothing: a finished delivery holds no resources."""
 
     async def observe(self) -> Outcome:
-        """Send the request, once, and return what came of it (see `base.Work`). Cancelled, it closes the connection."""
+        """Send the request once and return the outcome. Cancellation closes the connection."""
         if self._clock.mono_s() > self._void_from_s:
             return refusal("it was stopped, or its permit had expired, before it was sent", self._clock.wall_ms())
         status: int | None = None
@@ -106,7 +106,7 @@ class Delivery:
             ):
                 status = response.status
                 body = await start_of(response.content)
-                response.close()  # whatever more it would send
+                response.close()  # discard the rest of the body
         except TimeoutError:
             if self._is_stopped:
                 outcome = self._failed("no_answer", "it was stopped while the endpoint had not answered yet", status)
@@ -121,7 +121,7 @@ class Delivery:
         return replace(outcome, before_stop=not self._is_stopped)
 
     def _judged(self, fault: Exception, status: int | None) -> Outcome:
-        """Return what a fault of the connection means; its own text may hold the address, and is not shown."""
+        """Return the outcome for a connection error, without its text, which may contain a secret URL."""
         if (why := forbidden(fault)) is not None:
             return refusal(f"{self._request.host}: {why}", self._clock.wall_ms())
         return self._failed("no_answer", words_for(fault), status)

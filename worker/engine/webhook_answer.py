@@ -1,4 +1,4 @@
-"""What an endpoint's answer means for a delivery. Pure."""
+"""Converts a webhook response into an outcome."""
 
 import re
 from collections.abc import Collection, Mapping
@@ -15,14 +15,14 @@ _SECONDS: Final = re.compile(r"[0-9]+(\.[0-9]*)?")
 
 
 def answered(status: int, headers: Mapping[str, str], body: bytes, *, hidden: Collection[str], now_ms: int) -> Outcome:
-    """Return the outcome of a try that was answered: a 2xx is success, which says that it was seen, and no more.
+    """Return the outcome for an HTTP response. A 2xx is a success, which confirms only receipt.
 
     Args:
-        headers: of the answer; names in any case.
-        body: its start.
-        hidden: what is not to be shown if the answer repeats it.
+        headers: a case-insensitive mapping.
+        body: the start of the response body.
+        hidden: the secrets to redact.
     """
-    if 200 <= status < 300:  # noqa: PLR2004 - the class of answers
+    if 200 <= status < 300:  # noqa: PLR2004 - the 2xx range
         return Outcome(succeeded=True, reason=None, exit_code=None, ended_ms=now_ms, http_status=status)
     location = headers.get("Location")
     said = body.decode(errors="replace")
@@ -46,7 +46,7 @@ def failed(
     http_status: int | None = None,
     retry_after_ms: int | None = None,
 ) -> Outcome:
-    """Return the outcome of a try that did not succeed, with the start of what there is to say."""
+    """Return a failed outcome whose tail is the redacted start of the message."""
     return Outcome(
         succeeded=False,
         reason=reason,
@@ -59,7 +59,7 @@ def failed(
 
 
 def shown(text: str, hidden: Collection[str] = ()) -> str:
-    """Return the start of what an endpoint said, at most `MAX_TAIL_BYTES`, without what is `hidden`."""
+    """Redact secrets from response text, then truncate it to `MAX_TAIL_BYTES`."""
     text = text.replace("\0", "")
     for word in sorted(hidden, key=len, reverse=True):
         text = text.replace(word, HIDDEN)
@@ -67,11 +67,11 @@ def shown(text: str, hidden: Collection[str] = ()) -> str:
 
 
 def retry_after_ms(text: str | None, date: str | None, *, now_ms: int) -> int | None:
-    """Return how long an answer asks to wait, at most `MAX_RETRY_AFTER_MS`; None if it does not say so in a known form.
+    """Parse `Retry-After`, capped at `MAX_RETRY_AFTER_MS`; return None if it is absent or invalid.
 
     Args:
-        text: seconds, or an instant in one of HTTP's three forms.
-        date: when the answer was written by its own clock, which such an instant is of.
+        text: a number of seconds or an HTTP date.
+        date: the response's `Date` header, so that a date is compared with the server's own clock.
     """
     text = (text or "").strip()
     if _SECONDS.fullmatch(text):
@@ -86,7 +86,7 @@ def retry_after_ms(text: str | None, date: str | None, *, now_ms: int) -> int | 
 def _instant_ms(text: str) -> int | None:
     try:
         found = parsedate_to_datetime(text)
-        # Of HTTP's three forms one names no zone, and all are GMT.
+        # HTTP dates are always GMT, but the asctime format names no zone.
         return int((found if found.tzinfo is not None else found.replace(tzinfo=UTC)).timestamp() * 1000)
     except (ValueError, OverflowError):
         return None

@@ -1,4 +1,4 @@
-"""What is sent to an endpoint: the same body and key on every try, a fresh time stamp and signature. Pure but for secrets."""
+"""Builds requests to endpoints. Every attempt has the same body and key, but a new timestamp and signature."""
 
 import binascii
 import re
@@ -24,7 +24,7 @@ OURS: Final = (
     *("X-Idempotency-Key", "X-Schedule-Id", "X-Run-Id", "X-Attempt", "X-Scheduled-For"),
     *("webhook-id", "webhook-timestamp", *SIGNATURES),
 )
-"""The headers of the contract (`contracts/openapi/scheduler.yaml`): an endpoint's own never stand in their place."""
+"""The headers defined in `contracts/openapi/scheduler.yaml`, which an endpoint cannot override."""
 
 _HARMLESS: Final = frozenset({"content-type", "accept", "user-agent"})
 _PIECES: Final = re.compile(r"[/?&=;:,\s]+")
@@ -35,11 +35,11 @@ _LEAST_KEY_BYTES: Final = 24
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One request.
+    """A request that is ready to send.
 
     Attributes:
-        host: where it goes, as people may read it.
-        hidden: what must not be shown of an answer that repeats it.
+        host: the destination, safe to display.
+        hidden: the secrets to redact if the response echoes them.
     """
 
     method: str
@@ -51,13 +51,13 @@ class Request:
 
 
 def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, place: str = "") -> Request:
-    """Return the request of a claim to its endpoint.
+    """Build and sign the request to a claim's endpoint.
 
     Args:
-        place: where on the endpoint's host it goes: a path; or a query, which is added to the endpoint's own address.
+        place: a path that replaces the endpoint's, or a query string to append to its URL.
 
     Raises:
-        Refused: its address, a header or a secret is not as it must be; the text holds none of them.
+        Refused: the URL, a header or a secret is invalid. The message quotes none of their values.
     """
     target, endpoint = claim.target, claim.endpoint
     if not isinstance(target, WebhookTarget | RemoteTarget) or endpoint is None:
@@ -82,9 +82,9 @@ def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, place: str = 
 
 
 def _address(text: str, place: str) -> tuple[URL, str | None]:
-    """Return an address that is sent as it is written, and the user and password that it holds.
+    """Return the URL, without normalization, and the `user:password` removed from it.
 
-    The whole request target is handed over as a path: yarl would drop the `?` of an empty query.
+    The whole request target is passed as the path, because yarl would drop the `?` of an empty query.
     """
     scheme, userinfo, authority, target = split_url(text)
     path = target if target.startswith("/") else f"/{target}"
@@ -125,7 +125,7 @@ def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
 
 
 def _signature(key: str, body: bytes, endpoint: Endpoint, secrets: SecretFiles, namespace: str, now_ms: int) -> str:
-    """Return one signature for each secret, the newest first, with blanks between them."""
+    """Return one signature per signing secret, space-separated, newest first."""
     signed_at = datetime.fromtimestamp(now_ms // 1000, UTC)
     signers = [Webhook(_signing_key(secrets.read(namespace, name), name)) for name in endpoint.sign_with]
     return " ".join(each.sign(key, signed_at, body) for each in signers)
@@ -144,9 +144,9 @@ def _signing_key(text: str, name: str) -> bytes:
 
 
 def _hidden(secret: list[str], path: str) -> frozenset[str]:
-    """Return what may be secret, whole and in pieces, as a page of faults would write it.
+    """Return the strings to redact: each secret and the path, whole and in parts, as an error page might echo them.
 
-    Of a path, a short word of lower-case letters is none: `ledger` in an answer helps whoever reads it.
+    Short lower-case words in the path are exempt, because they help to diagnose errors.
     """
     pieces = {path, *(piece for part in secret for piece in (part, *_PIECES.split(part)))}
     pieces |= {piece for piece in _PIECES.split(path) if _PLAIN_WORD.fullmatch(piece) is None}

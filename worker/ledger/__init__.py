@@ -1,1 +1,1 @@
-"""What a worker's disk remembers of each attempt."""
+"""The worker's durable record of attempts."""

@@ -1,4 +1,4 @@
-"""Workers that share one credential: each draws a name of its own, and has a ledger of that name."""
+"""Ledgers for worker instances that share a credential (`copies = true`). Each instance has a random ID."""
 
 import re
 from pathlib import Path
@@ -13,13 +13,13 @@ _BITS: Final = 32
 
 
 def open_copy(data_dir: Path, *, credential: str, clock: Clock, randomness: Randomness) -> tuple[Ledger, Path]:
-    """Open a ledger below a folder that several processes share, and return it with its own folder.
+    """Open an unused ledger under a shared directory, or create one; return it and its subdirectory.
 
-    One whose process has ended is taken up again, so that what it left is reported. If there is none, a name is drawn.
-    The folder's name is the copy's; the worker is called `CREDENTIAL/COPY`.
+    Reusing the ledger of an exited process gets its attempts reported. The subdirectory's name is the instance ID, and
+    the worker is named `CREDENTIAL/ID`.
 
     Raises:
-        Unfit: the folder cannot be used.
+        Unfit: the directory is unusable.
     """
     try:
         data_dir.mkdir(mode=0o700, exist_ok=True)
@@ -30,7 +30,7 @@ def open_copy(data_dir: Path, *, credential: str, clock: Clock, randomness: Rand
         try:
             return _open(folder, credential, clock, randomness), folder
         except Unfit:
-            continue  # a copy that lives holds it
+            continue  # locked by a running instance
     folder = data_dir / f"{randomness.getrandbits(_BITS):08x}"
     return _open(folder, credential, clock, randomness), folder
 

@@ -1,4 +1,4 @@
-"""Judges the rows that earlier incarnations left open: the work is observed on or lost, and never launched again."""
+"""Crash recovery: unfinished work of earlier incarnations is reattached or marked lost, and never relaunched."""
 
 from collections.abc import Iterable
 from typing import Final
@@ -22,15 +22,14 @@ _log = get_logger("worker.earlier_lives")
 def judge(
     rows: Iterable[LedgerRow], engine: HostEngine, incarnation: str, host: Host | None = None
 ) -> tuple[list[tuple[LedgerRow, Work]], list[tuple[Key, Lose | KeepReceipt]]]:
-    """Return what becomes of the open rows of earlier incarnations; recorded ends and fences are reported as they stand.
+    """Reattach to the unfinished rows of earlier incarnations where possible, and plan to mark the others lost.
 
     Args:
-        host: where this life runs, if that is known: perhaps it proves that nothing is left of what is lost.
+        host: the identity of this host, if known; it may prove that lost work has stopped.
 
     Returns:
-        The rows that stay open, each with its work, which its engine can still address: this life observes it on. And
-        what is to be noted before anything else: the receipt of such work, if no life had kept it, and the loss of each
-        other row, with what ledger and host prove as evidence. A crash before that leaves all for the next life.
+        The reattached rows with their work, and the ledger commands to commit first. These store missing receipts
+        and mark the other rows lost, with evidence. After a crash before that commit, recovery starts over.
     """
     open_states = {RowState.RESERVED, RowState.CONSUMED, RowState.ACCEPTED}
     resumed: list[tuple[LedgerRow, Work]] = []
@@ -58,10 +57,10 @@ def judge(
 def news_of(
     row: LedgerRow, engine: HostEngine, host: Host | None = None, *, searches: bool = False
 ) -> End | Lose | None:
-    """Return what has come to light of lost work since its loss was noted; None if nothing has.
+    """Recheck a lost attempt; return the command that records a late outcome or new evidence, if there is any.
 
     Args:
-        searches: whether to look through all processes for those that lived when it was lost, which takes its time.
+        searches: also scan all processes for survivors, which is slow.
     """
     outcome = engine.ended_since(trace_of(row))
     if outcome is not None:
@@ -77,7 +76,7 @@ def news_of(
 
 
 def _proof(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
-    """Return in words what proves that nothing of an attempt is alive, nor can begin; None if nothing does."""
+    """Describe the reboot or empty cgroup that proves an attempt stopped for good; None without such proof."""
     if host is None or row.host is None or row.kind not in LIVES_ON_HOST:
         return None
     if host.was_restarted_since(row.host):
@@ -87,7 +86,7 @@ def _proof(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
 
 
 def loss_of(row: LedgerRow, engine: Engine) -> Lose:
-    """Return how far the row came in its own life, and what the host shows now."""
+    """Return the command that marks a row lost, with its last phase and the host's current state as evidence."""
     if row.state is RowState.RESERVED:
         return Lose(
             "reserved_only: this ledger never consumed its launch permission, so the worker never launched it;"
@@ -104,7 +103,7 @@ def loss_of(row: LedgerRow, engine: Engine) -> Lose:
 
 
 def trace_of(row: LedgerRow) -> Trace:
-    """Return what an engine is asked by about the work of a row."""
+    """Extract the fields that an engine needs to find a row's work."""
     return Trace(
         run_id=row.binding.run_id,
         attempt=row.binding.attempt,

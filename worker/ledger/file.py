@@ -1,10 +1,10 @@
-"""The file of a ledger: locked, looked at before anything in it is changed, then made or opened.
+"""Locks, validates and opens or creates the ledger's SQLite file.
 
-Each row has a sum, and so has what the ledger says of itself: bytes that changed on the disk are not taken for what was
-written. A row that has changed is left out: the cluster hears nothing of its attempt, which becomes Unknown.
+Checksums on each row and on the metadata detect corruption. A corrupt row is ignored, so its attempt is not reported
+and becomes Unknown.
 """
 
-# ruff: noqa: S608 -- the names of the columns stand here; values are always bound
+# ruff: noqa: S608 -- only constant column names are interpolated; values are always bound
 
 import fcntl
 import os
@@ -38,7 +38,7 @@ _SCHEMA: Final = (
         body TEXT NOT NULL,           -- LedgerRow as JSON
         sum INTEGER,                  -- CRC-32 of all of that; NULL if format 2 has written it
         PRIMARY KEY (run_id, attempt)
-    )""",  # with a rowid: a page takes several bodies, where without one each would take a page of its own
+    )""",  # a rowid table fits several bodies on a page; WITHOUT ROWID would need a page for each
     "CREATE INDEX unanswered ON attempt (run_id, attempt) WHERE answered_ms IS NULL",
     "CREATE INDEX answered ON attempt (answered_ms) WHERE answered_ms IS NOT NULL",
     "CREATE INDEX lost ON attempt (run_id, attempt) WHERE state = 'lost'",
@@ -63,15 +63,15 @@ Stored = tuple[str, int, str, int | None, str, int | None]  # as `COLUMNS`
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """A file that this process alone uses, and what it says of itself.
+    """A locked ledger file and the state loaded from it.
 
     Attributes:
-        locks: descriptors that lock the folder until they are closed.
-        ledger_id: drawn when the file was made.
-        life: how often it was opened, this time included.
-        unanswered: the rows whose last report was not finally answered, by run and attempt (run ids grow with time).
-        lost: the rows whose outcome is out of sight, whatever was answered.
-        answered: how many rows were finally answered.
+        locks: descriptors that lock the directory until they are closed.
+        ledger_id: a random ID, generated when the file was created.
+        life: the start counter, including this start.
+        unanswered: rows without a final acknowledgement, by run ID (and so by time) and attempt.
+        lost: rows whose outcome cannot be observed, acknowledged or not.
+        answered: the number of acknowledged rows.
     """
 
     db: sqlite3.Connection
@@ -85,7 +85,7 @@ class Opened:
 
 
 def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> Opened:
-    """Open the ledger of a data directory, or make it. Raises Unfit, as `Ledger.open` does."""
+    """Lock a data directory and open or create its ledger. Raises Unfit, as `Ledger.open` does."""
     path = data_dir / "ledger.db"
     with ExitStack() as undoing:
         locks = []
@@ -124,7 +124,7 @@ def legacy_lineage(data_dir: Path) -> Lineage | None:
 
 
 def _advice(fault: Exception) -> str:
-    """Return what to do about a ledger that cannot be opened. On a full disk SQLite may speak of an I/O error alone."""
+    """Return the fix for a ledger that cannot be opened. SQLite may report a full disk as a generic I/O error."""
     if isinstance(fault, sqlite3.OperationalError | OSError):
         return (
             "make room if its disk is full, else see that this user may write there. Keep the folder: with another data_dir"
@@ -134,17 +134,17 @@ def _advice(fault: Exception) -> str:
 
 
 def stored(run_id: str, attempt: int, row: LedgerRow) -> Stored:
-    """Return what is kept of a row."""
+    """Encode a row as the values of `COLUMNS`, including its checksum."""
     said = (run_id, attempt, row.state.value, row.answered_ms, _encoder.encode(row).decode())
     return *said, _row_sum(*said)
 
 
 def sound(found: Iterable[Stored]) -> list[LedgerRow]:
-    """Return the rows in what was stored, without those that have changed on the disk."""
+    """Decode stored rows, logging and skipping those that fail their checksum."""
     rows = []
     for row in found:
         said, body, checksum = row[:-1], row[-2], row[-1]
-        # Text whose type has changed as well comes as bytes.
+        # Corruption can also turn a text column into bytes.
         if isinstance(body, str) and checksum in {None, _row_sum(*said)}:
             rows.append(_decoder.decode(body))
         else:
@@ -155,7 +155,7 @@ def sound(found: Iterable[Stored]) -> list[LedgerRow]:
 
 
 def seal(db: sqlite3.Connection) -> None:
-    """Keep the sum of what the ledger says of itself, inside the transaction that changes it."""
+    """Update the metadata checksum. Call it in the transaction that changes the metadata."""
     db.execute("INSERT OR REPLACE INTO ledger VALUES ('sum', ?)", (str(_sum_of(db.execute(_SEALED).fetchall())),))
 
 
@@ -164,13 +164,13 @@ def _sum_of(said: Sequence[object]) -> int:
 
 
 def _row_sum(run_id: str, attempt: int, state: str, answered_ms: int | None, body: str) -> int:
-    """Return the CRC-32 of a row; each step of an attempt pays for it, so the body is taken as it is."""
+    """Return a row's CRC-32. This runs on every write, so it avoids reformatting the body."""
     of = f"{run_id}/{attempt}/{state}/{answered_ms}"
     return crc32(body.encode(errors="replace"), crc32(of.encode(errors="replace")))
 
 
 def _lock(data_dir: Path, name: str, mode: int) -> int:
-    """Take the lock of a data directory, which is made (mode 0700) if only it is missing, not its parent."""
+    """Lock a file in the data directory and return its descriptor. Creates the directory, but not its parent."""
     try:
         data_dir.mkdir(mode=0o700, exist_ok=True)
         lock = os.open(data_dir / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -185,7 +185,7 @@ def _lock(data_dir: Path, name: str, mode: int) -> int:
 
 
 def _make_private(path: Path) -> None:
-    """Let only the owner read the ledger's files; what SQLite makes beside the first takes over that one's mode."""
+    """Set the ledger's files to mode 0600. New WAL files inherit the main file's mode."""
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     for each in (path, *(path.with_name(path.name + end) for end in ("-wal", "-shm"))):
         with suppress(FileNotFoundError):
@@ -216,14 +216,14 @@ def _inspect(path: Path, worker: str) -> None:
         if version == 0:
             if db.execute("SELECT 1 FROM sqlite_schema").fetchone():
                 raise Unfit(f"{path} is not a ledger: give another data_dir")
-            return  # its making was cut off before anything was in it
+            return  # its creation was interrupted, and it is empty
         (owner,) = db.execute("SELECT value FROM ledger WHERE name = 'worker'").fetchone() or (None,)
         if owner is None:
             raise Unfit(f"{path} has lost whose ledger it is: check the disk, and give another data_dir")
         if owner != worker:
             raise Unfit(f"{path} is the ledger of worker {owner!r}, not of {worker!r}: give each its own data_dir")
         kept = db.execute("SELECT value FROM ledger WHERE name = 'sum'").fetchone()
-        # A page that is damaged would end the worker at a later write.
+        # A corrupt page would otherwise crash the worker at a later write.
         damaged = db.execute("PRAGMA integrity_check(1)").fetchone() != ("ok",)
         if damaged or (
             version == FORMAT and kept is not None and kept[0] != str(_sum_of(db.execute(_SEALED).fetchall()))
@@ -234,7 +234,7 @@ def _inspect(path: Path, worker: str) -> None:
 
 
 def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomness: Randomness) -> Opened:
-    """Set the connection to sync every commit, and make the tables if there are none."""
+    """Enable durable commits, create or migrate the schema, increment the start counter and load the open rows."""
     db.execute("PRAGMA journal_mode = WAL")
     db.execute("PRAGMA synchronous = FULL")
     db.execute("BEGIN IMMEDIATE")
@@ -264,7 +264,7 @@ def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomne
 
 
 def _sync_folder(folder: Path) -> None:
-    """Make the new file's name durable, and the folder's own, in case it was just made."""
+    """Fsync a directory and its parent, because both the ledger and the directory may be new."""
     for place in (folder, folder.parent):
         handle = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
         try:

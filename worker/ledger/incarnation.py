@@ -1,4 +1,4 @@
-"""One life of the worker process, as the owner sees it."""
+"""The identity of one worker process, from start to exit."""
 
 from itertools import count
 
@@ -8,15 +8,15 @@ from fencepost.worker.protocol import PollReply
 
 
 class Incarnation:
-    """Who this process life is, the growing number of its messages, and the newest owner epoch it knows.
+    """A worker process's identity, message counter and latest known owner.
 
     Attributes:
-        id: drawn fresh at each start, 32 hex digits.
-        ledger: identity of the ledger file.
-        life: counts the lives of that ledger; a later one is higher.
+        id: 32 random hex digits, new at each start.
+        ledger: the ledger's ID.
+        life: the ledger's start counter.
         worker: the worker's name.
-        epoch: the owner epoch of the newest reply, 0 before the first.
-        lineage: cluster and highest generation, as the ledger keeps them; every message carries it.
+        epoch: the owner epoch of the latest reply; initially 0.
+        lineage: the cluster and highest generation stored in the ledger; sent with every message.
     """
 
     def __init__(self, *, worker: str, ledger: str, life: int, lineage: Lineage, randomness: Randomness) -> None:
@@ -29,20 +29,20 @@ class Incarnation:
         self._numbers = count(1)
 
     def next_number(self) -> int:
-        """Return the number of the next message.
+        """Return the next message sequence number.
 
-        A poll draws it together with its list of held rows, a permit request after its reservation is durable: so a
-        poll with a higher number than a permit request lists that reservation.
+        A poll takes its number together with its held list, and a permit request after its reservation is durable. A
+        poll numbered after a permit request therefore lists that reservation.
         """
         return next(self._numbers)
 
     def judge(self, reply: PollReply) -> LineageRelation:
-        """Return what the owner that replied is to this life: an owner that was already replaced is an earlier one."""
+        """Compare a reply's lineage with ours. A reply from a superseded epoch also counts as EARLIER."""
         relation = relation_of(self.lineage, lineage_of(reply))
         return LineageRelation.EARLIER if relation is LineageRelation.SAME and reply.epoch < self.epoch else relation
 
     def note_reply(self, reply: PollReply) -> None:
-        """Remember a reply's epoch, and its lineage, which the ledger keeps already."""
+        """Adopt a reply's epoch and lineage. The lineage must already be stored in the ledger."""
         self.lineage, self.epoch = lineage_of(reply), reply.epoch
 
 

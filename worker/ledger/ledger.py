@@ -1,6 +1,6 @@
-"""The worker's durable memory of attempts: one SQLite file, synced before anything that builds on it happens.
+"""The ledger: a SQLite file of attempts, synced before any action that depends on it.
 
-A restart can never turn a consumed reservation back into permission: rows only move along `row.MOVES`.
+Rows follow only `row.MOVES`, so a restart can never make a consumed permit usable again.
 """
 
 # ruff: noqa: S608 -- the names of the columns are constants; values are always bound
@@ -32,17 +32,17 @@ _KEEP: Final = (
 
 
 class Ledger:
-    """Rows of attempts in `data_dir/ledger.db`, guarded by a lock on `data_dir/lock`.
+    """The attempts in `data_dir/ledger.db`, guarded by a lock on `data_dir/lock`.
 
-    Every method returns only after its change is on disk. A write that fails raises LedgerBroken, for all that wait.
-    The file is the truth; the rows that still have something to say are also kept in memory, as they stand on disk.
+    Methods return only after their change is on disk. A failed write raises LedgerBroken in every waiting caller.
+    Unacknowledged and lost rows are cached in memory, in their committed state.
 
     Attributes:
-        id: identity of this file, 32 hex digits drawn when it was made.
-        worker: the worker that it belongs to.
-        life: how often this file was opened to work with, this time included: orders the lives of one ledger.
-        lineage: the cluster that it belongs to and the highest generation it heard of.
-        answered: how many of its rows were finally answered.
+        id: 32 random hex digits, generated when the file was created.
+        worker: the name of the worker that owns the ledger.
+        life: the start counter, including this start; it orders incarnations.
+        lineage: the ledger's cluster and the highest generation seen.
+        answered: the number of rows with a final acknowledgement.
     """
 
     def __init__(self, file: Opened, clock: Clock, worker: str) -> None:
@@ -62,16 +62,16 @@ class Ledger:
 
     @classmethod
     def open(cls, data_dir: Path, *, worker: str, clock: Clock, randomness: Randomness, is_copy: bool = False) -> Self:
-        """Open the ledger of a data directory, or make it.
+        """Open or create the ledger of a data directory.
 
         Raises:
-            Unfit: the directory cannot be used, another process uses it, or the ledger is another worker's, of a
-                newer format, or not a ledger; nothing in it was changed.
+            Unfit: the directory is unusable or locked, or the file is invalid, has a newer format or belongs to another
+                worker. No data was changed.
         """
         return cls(open_file(data_dir, worker, randomness, is_copy=is_copy), clock, worker)
 
     def close(self, *, keep_lock: bool = False) -> None:
-        """Close the file and let go of the lock, or keep that until this process has ended. Idempotent."""
+        """Close the database and release the lock; with `keep_lock`, hold it until the process exits. Idempotent."""
         self._db.close()
         if not keep_lock:
             self._close_locks()
@@ -81,7 +81,7 @@ class Ledger:
             os.close(self._locks.pop())
 
     def row(self, run_id: str, attempt: int) -> LedgerRow | None:
-        """Return one row, or None: then this ledger proves nothing of that attempt."""
+        """Return an attempt's row, if any. A missing row does not prove that it was never launched."""
         known = self._unanswered.get((run_id, attempt))
         if known is not None:
             return known
@@ -89,50 +89,48 @@ class Ledger:
         return found[0] if found else None
 
     def unanswered(self) -> Sequence[LedgerRow]:
-        """Return the rows whose last report was not finally answered, the oldest first."""
+        """Return the rows without a final acknowledgement, oldest first."""
         return tuple(self._unanswered.values())
 
     @property
     def open_rows(self) -> int:
-        """How many rows `unanswered` returns."""
+        """The number of rows without a final acknowledgement."""
         return len(self._unanswered)
 
     def open_row(self, key: Key) -> LedgerRow | None:
-        """Return one of the rows that `unanswered` returns, or None."""
+        """Return an attempt's row if it has no final acknowledgement yet, otherwise None."""
         return self._unanswered.get(key)
 
     def changes(self) -> set[Key]:
-        """Return a set for one reader, who empties it: it gets the key of each row that is written, from now on."""
+        """Subscribe to changes: return a set that receives the key of every row written. The subscriber clears it."""
         changed = set[Key]()
         self._followers.append(changed)
         return changed
 
     def lost(self) -> Sequence[LedgerRow]:
-        """Return the rows whose outcome is out of sight, finally answered or not, the oldest first."""
+        """Return the rows whose outcome cannot be observed, acknowledged or not, oldest first."""
         return tuple(self._lost.values())
 
     async def step(self, run_id: str, attempt: int, command: Command) -> Decision:
-        """Decide one command against one row (see `steps`)."""
+        """Durably apply one command to one row (see `steps`)."""
         return (await self.steps([((run_id, attempt), command)]))[0]
 
     async def steps(self, commands: Sequence[tuple[Key, Command]]) -> list[Decision]:
-        """Decide commands in order, and return once all results are on disk.
+        """Apply commands in order, in one transaction, and return their decisions once it is on disk.
 
-        Calls that wait at the same time share one commit; each list is in one commit as a whole.
-
-        Blocks: for one write to the disk. Cancelled, the commands take effect all the same.
+        Concurrent calls share a commit. The commands take effect even if the caller is cancelled.
         """
         decided: asyncio.Future[list[Decision]] = asyncio.get_running_loop().create_future()
         self._asked.append((commands, decided))
         if len(self._asked) == 1:
             try:
-                await asyncio.sleep(0)  # calls that are ready to write join now
+                await asyncio.sleep(0)  # let other ready callers join this commit
             finally:
                 self._commit()
         return await decided
 
     async def consume(self, run_id: str, attempt: int, command: Consume) -> LaunchCapability | Denied:
-        """Durably use up the launch permission of a reserved row; the only place that makes a capability."""
+        """Durably consume a reserved row's permit. This is the only source of launch capabilities."""
         decision = await self.step(run_id, attempt, command)
         if isinstance(decision, Denied):
             return decision
@@ -140,12 +138,9 @@ class Ledger:
         return LaunchCapability(run_id, attempt, command.token, mint=MINT, void_from_s=void_from_s)
 
     def adopt(self, lineage: Lineage, why: str) -> list[Key]:
-        """Keep a lineage, and fence what earlier generations reserved and never consumed, in one commit.
+        """Store a lineage and fence earlier generations' unconsumed reservations in one commit; return their keys.
 
-        Synchronous, so that nothing is asked for or launched between hearing of a lineage and keeping it.
-
-        Returns:
-            The attempts that were fenced.
+        Synchronous, so that no request or launch can happen between learning of the lineage and storing it.
         """
         now_ms = self._clock.wall_ms()
         fenced: dict[Key, LedgerRow] = {}
@@ -159,12 +154,12 @@ class Ledger:
         return list(fenced)
 
     def settled(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
-        """Return at most `limit` rows that were finally answered, or last asked about, before an instant; oldest first."""
+        """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first."""
         query = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms < ? ORDER BY answered_ms, run_id, attempt LIMIT ?"
         return self._read(query, (before_ms, limit))
 
     def forget(self, keys: Iterable[Key]) -> None:
-        """Delete rows that were finally answered; a row with an open report stays."""
+        """Delete rows, except those with an unacknowledged report."""
         named = [key for key in keys if key not in self._unanswered]
         with self._transaction():
             gone = self._db.executemany("DELETE FROM attempt WHERE run_id = ? AND attempt = ?", named)
@@ -173,7 +168,7 @@ class Ledger:
         self.answered -= gone.rowcount
 
     def _commit(self) -> None:
-        """Decide all waiting commands in order, and return from no call before the last one is on disk."""
+        """Apply all queued commands in one transaction, then wake their callers."""
         asked, self._asked = self._asked, []
         now_ms = self._clock.wall_ms()
         rows: dict[Key, LedgerRow] = {}
@@ -182,7 +177,7 @@ class Ledger:
             if rows:
                 self._write(rows)
         except LedgerBroken as fault:
-            for _, decided in asked[1:]:  # the first one called this, and sees the fault itself
+            for _, decided in asked[1:]:  # the first caller is running this method and gets the exception directly
                 if not decided.done():
                     decided.set_exception(fault)
             raise
@@ -191,7 +186,7 @@ class Ledger:
                 decided.set_result(answer)
 
     def _decide(self, rows: dict[Key, LedgerRow], key: Key, command: Command, now_ms: int) -> Decision:
-        """Decide one command against a row as the commands before it leave it, and keep what is to be written."""
+        """Apply a command on top of the uncommitted changes in `rows`, and add its change to them."""
         before = rows[key] if key in rows else self.row(*key)
         after, decision = step(before, command, now_ms=now_ms)
         if after is not None and after != before:
@@ -199,7 +194,7 @@ class Ledger:
         return decision
 
     def _write(self, rows: Mapping[Key, LedgerRow], lineage: Lineage | None = None) -> None:
-        """Write rows, and the lineage if there is one, in one commit; only then is it what this ledger knows."""
+        """Commit rows and an optional lineage together, then update the caches and notify subscribers."""
         with self._transaction():
             if lineage is not None:
                 kept = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]

@@ -1,4 +1,4 @@
-"""Lineage: which cluster, and which generation of it, a ledger has worked for, and how an owner relates to it. Pure."""
+"""The identities that a ledger records: its lineage (cluster and restore generation) and its host."""
 
 from dataclasses import dataclass
 from enum import Enum
@@ -6,11 +6,11 @@ from enum import Enum
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """What a ledger knows of its owners.
+    """A cluster and its restore generation.
 
     Attributes:
-        cluster_id: of the cluster whose owner answered its first poll, "" before.
-        generation: the highest that an owner of it named, 0 before the first.
+        cluster_id: the cluster that answered the ledger's first poll; initially "".
+        generation: the highest generation seen; initially 0.
     """
 
     cluster_id: str = ""
@@ -19,12 +19,12 @@ class Lineage:
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """Where a life of the worker runs.
+    """Where an incarnation runs.
 
     Attributes:
-        machine: what tells it from any other machine; None where nothing does for certain, as in a container.
-        boot: identity of its boot.
-        cgroup: in which it is alone with all that it starts; None where it is not.
+        machine: a unique machine identity; None if there is no reliable one, as in a container.
+        boot: the boot ID.
+        cgroup: the incarnation's dedicated cgroup, if it has one.
     """
 
     machine: str | None
@@ -32,7 +32,7 @@ class Host:
     cgroup: str | None = None
 
     def was_restarted_since(self, earlier: "Host | None") -> bool:
-        """Return whether this is the same machine, started again: then nothing that ran there before is alive."""
+        """Return whether this is the same machine after a reboot, which proves that earlier processes are gone."""
         return (
             earlier is not None
             and self.machine is not None
@@ -42,16 +42,16 @@ class Host:
 
 
 class LineageRelation(Enum):
-    """What an owner is to a ledger."""
+    """How an owner's lineage compares with the ledger's."""
 
     SAME = "same"
-    LATER = "later"  # the first one, or after a restore: what was not consumed before is never launched
-    EARLIER = "earlier"  # out of an image that was not declared as restored, or long replaced: ignored
-    FOREIGN = "foreign"  # of another cluster: refused for ever
+    LATER = "later"  # first contact, or a restore: unconsumed reservations are fenced
+    EARLIER = "earlier"  # an undeclared restore or a superseded owner: ignored
+    FOREIGN = "foreign"  # another cluster: always rejected
 
 
 def relation_of(known: Lineage, heard: Lineage) -> LineageRelation:
-    """Return what the owner of one lineage is to a ledger that knows another."""
+    """Compare the lineage received from an owner with the ledger's."""
     if known.cluster_id not in {"", heard.cluster_id}:
         return LineageRelation.FOREIGN
     if heard.generation < known.generation:

@@ -1,6 +1,6 @@
-"""The state machine of a ledger row: its table keeps an attempt from a second submission.
+"""The state machine of a ledger row. Its transition table prevents a second submission of an attempt.
 
-Pure: a row, a command and the instant in; the new row and a decision out. `ledger/ledger.py` loads and stores.
+The functions are pure; `ledger/ledger.py` loads and stores the rows.
 """
 
 from dataclasses import dataclass
@@ -20,35 +20,34 @@ MAX_EVIDENCE: Final = 1024
 
 
 class RowState(Enum):
-    """How far an attempt has come on this worker."""
+    """An attempt's progress on this worker."""
 
-    RESERVED = "reserved"  # noted before a permit is asked for
-    CONSUMED = "consumed"  # launch permission used up; the engine may have been asked
-    ACCEPTED = "accepted"  # the engine's receipt is kept
-    ENDED = "ended"  # a definite result is kept
+    RESERVED = "reserved"  # stored before the permit is requested
+    CONSUMED = "consumed"  # the permit is used; the work may have been submitted
+    ACCEPTED = "accepted"  # the engine's receipt is stored
+    ENDED = "ended"  # a definite result is stored
     FENCED = "fenced"  # never consumed, and never will be
     LOST = "lost"  # the outcome cannot be observed any more
 
 
 class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """All that this worker knows of one attempt, durably.
+    """The durable state of one attempt. Field names are part of the stored format.
 
     Attributes:
-        binding: the claim, its incarnation being the life that reserved it.
-        reservation: id under which the permit is asked for, the same on every ask.
-        kind: of the target, which tells a later life whose work it is. A later program may have kept one that this one
-            does not know.
-        host: where the life ran that reserved it, and so the work; None if it did not say so.
-        claim: of a remote job, as its engine keeps it for a later life (`engine.base.kept_of`).
-        permit_known: the owner said that a permit exists.
-        token: fencing token of the consumed permit.
-        accept_answered: the owner has answered the report of the receipt.
-        stop_noted_ms: when a cancellation was noted; from then on any end is reported as a confirmed stop.
+        binding: the claim's binding, which names the incarnation that reserved it.
+        reservation: the idempotency key of the permit request.
+        kind: selects the engine after a restart. A newer release may have stored an unknown kind.
+        host: where the attempt was reserved and launched, if known.
+        claim: for a remote job, the result of `engine.base.kept_of`.
+        permit_known: the owner confirmed that a permit exists.
+        token: the fencing token of the consumed permit.
+        accept_answered: the owner has answered the `Accept` report.
+        stop_noted_ms: when a cancellation was recorded; later completion is reported as a confirmed stop.
         evidence: why the row was fenced or lost.
-        alive: the host showed processes of the work when it was lost.
-        quiet: the host proved that nothing of it is alive, nor can begin.
-        answer: the final answer to its last report, None while that is still repeated.
-        answered_ms: when that came, or when the owner was last asked whether it still keeps the run.
+        alive: the work had running processes when it was lost.
+        quiet: the host proved that the work is not running and cannot start.
+        answer: the final answer to the last report; None while the report is pending.
+        answered_ms: when that answer arrived, or when the owner last confirmed that it still has the run.
         isolated_task: the work is a task under a keeper. Its `kind` is `command`, so that version 0.1, which ignores
             this field, resumes it instead of reporting it dead.
     """
@@ -77,7 +76,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 @dataclass(frozen=True, slots=True)
 class Reserve:
-    """Note an invocation before asking for its permit; `host` is where this life runs, `claim` as in `LedgerRow`."""
+    """Create the row, before its permit is requested. The fields are as in `LedgerRow`."""
 
     binding: Binding
     reservation: str
@@ -89,12 +88,12 @@ class Reserve:
 
 @dataclass(frozen=True, slots=True)
 class Consume:
-    """Use up the launch permission that a grant gave.
+    """Consume a granted permit.
 
     Attributes:
-        incarnation: the process life that wants to launch.
-        waited_s: seconds since it first asked for the permit, suspended time included.
-        limit_s: grants that took longer are dropped.
+        incarnation: the incarnation that wants to launch.
+        waited_s: the time since the first permit request, including suspension.
+        limit_s: the wait after which the grant has expired.
     """
 
     incarnation: str
@@ -105,7 +104,7 @@ class Consume:
 
 @dataclass(frozen=True, slots=True)
 class Fence:
-    """Close the row before it was consumed."""
+    """Close an unconsumed row, so that it can never launch."""
 
     why: str
     permit_known: bool = False
@@ -127,7 +126,7 @@ class KeepReceipt:
 
 @dataclass(frozen=True, slots=True)
 class End:
-    """The engine stated a definite result."""
+    """The engine reported a definite result."""
 
     outcome: Outcome
 
@@ -139,11 +138,11 @@ class NoteStop:
 
 @dataclass(frozen=True, slots=True)
 class Lose:
-    """The outcome cannot be observed any more. Of what is lost already, and answered: there is something new to say.
+    """Mark the outcome as unobservable, or add new evidence to an acknowledged lost row.
 
     Attributes:
-        alive: the host shows processes of the work.
-        quiet: the host proves that nothing of it is alive, and that nothing of it can begin.
+        alive: the work has running processes.
+        quiet: the host proves that the work is not running and cannot start.
     """
 
     evidence: str
@@ -153,19 +152,19 @@ class Lose:
 
 @dataclass(frozen=True, slots=True)
 class SettleAccept:
-    """The owner answered the report of the receipt."""
+    """The owner answered the `Accept` report."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settle:
-    """The owner finally answered the last report of this row."""
+    """The owner gave a final answer to the row's last report."""
 
     answer: str
 
 
 @dataclass(frozen=True, slots=True)
 class Remember:
-    """The owner was asked again, long after its final answer, and still keeps the run."""
+    """Restart the row's retention period, because the owner still has the run."""
 
 
 Command = (
@@ -231,7 +230,7 @@ MOVES: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState]
 
 
 def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[LedgerRow | None, Decision]:
-    """Decide one command against one row (None: there is no row). Same inputs, same answer."""
+    """Apply a command to a row (None if it does not exist); return the resulting row and the decision."""
     state = row.state if row is not None else None
     target = MOVES.get((state, type(command)))
     if target is None:
@@ -248,7 +247,7 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
             isolated_task=command.isolated_task,
         )
         return fresh, Done()
-    # News of what is lost waits for the answer to what was said of it before, which would pass for an answer to the news.
+    # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
     is_news = row.state is RowState.LOST and isinstance(command, End | Lose)
     is_aside = isinstance(command, Remember) or (row.state is RowState.LOST and isinstance(command, NoteStop))
     if (row.answer is not None) is not (is_news or is_aside):
@@ -262,9 +261,9 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
 
 
 def _guard(row: LedgerRow, command: Command) -> Reason | None:
-    """Return why this row must not take a command that its state allows."""
+    """Return the reason to deny a command that the transition table allows, if there is one."""
     if row.state is RowState.LOST and isinstance(command, NoteStop) and row.claim is None:
-        return Reason.ILLEGAL_MOVE  # only a remote engine can still be told
+        return Reason.ILLEGAL_MOVE  # only a remote job can still be stopped
     if not isinstance(command, Consume):
         return None
     if command.incarnation != row.binding.incarnation:

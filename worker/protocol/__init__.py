@@ -1,12 +1,9 @@
-"""The messages between a worker and the owner, over the admission listener (docs/reference/http-api.md).
+"""The messages between a worker and the owner. This package is the only worker code that the runner imports.
 
-Bodies are msgspec structs, as JSON by default and as msgpack by `Content-Type: application/msgpack`. Every changing
-request is a list of at most `MAX_ITEMS` items with one `Answer` per item, in order. All instants are integers in
-milliseconds since the Unix epoch, UTC, and end in `_ms`; lengths of time are in seconds and end in `_s`.
-Either side may run a later program. What the other does not know costs itself alone (cluster/DESIGN.md, Versions).
+Bodies are JSON, or msgpack with `Content-Type: application/msgpack` (docs/reference/http-api.md). Every mutating
+request has at most `MAX_ITEMS` items and gets one `Answer` per item, in order. Timestamps are Unix milliseconds. Either
+side may run a newer release; an item that the other cannot read must not affect the rest (cluster/DESIGN.md, Versions).
 """
-
-# ruff: noqa: PLC0414 -- `X as X` re-exports the target types, which are part of the protocol
 
 from typing import Annotated, Final, Literal
 
@@ -37,20 +34,20 @@ MAX_TAIL_BYTES: Final = 1024
 MAX_PIECE_BYTES: Final = 128 * 1024
 
 GRANT_EXPIRY_S: Final = 60.0
-"""A worker drops a grant that comes later than this after its first ask, so an unused permit is void by then."""
+"""A permit expires this long after the worker first requested it."""
 
 MAX_RETRY_AFTER_MS: Final = 3_600_000
-"""A worker reports a longer `Retry-After` as this: a delivery is tried many times before its deadline."""
+"""The cap on `Retry-After`, so that a delivery still gets many attempts before its deadline."""
 
 COPY_HEADER: Final = "Fencepost-Copy"
-"""Names one of several workers that share a credential: each is a worker of its own, called `CREDENTIAL/COPY`."""
+"""Identifies an instance among workers that share a credential. Each is a separate worker, `CREDENTIAL/COPY`."""
 COPY_PATTERN: Final = r"[0-9a-f]{8}"
 
 Count = Annotated[int, Meta(ge=0, le=LARGEST)]
 Instant = Annotated[int, Meta(ge=-LARGEST, le=LARGEST)]
 ExitCode = Annotated[int, Meta(ge=-(1 << 31), lt=1 << 32)]
 Id = Annotated[str, Meta(max_length=64)]
-Word = Annotated[str, Meta(max_length=64)]  # one of several, of which a later program may know more
+Word = Annotated[str, Meta(max_length=64)]  # an enumeration that newer releases may extend
 Text = Annotated[str, Meta(max_length=1024)]
 
 

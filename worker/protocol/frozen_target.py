@@ -1,4 +1,4 @@
-"""Frozen targets: their one spelling in bytes, and the digest that names it. Owner and worker believe only what fits it."""
+"""The canonical encoding and digest of a target. Owner and worker both reject a target that fails its digest."""
 
 import hashlib
 from typing import Final
@@ -12,21 +12,21 @@ NOT_ITS_OWN: Final = (
     " too old to know all of it"
 )
 UNREADABLE: Final = CommandTarget(argv=("unreadable",))
-"""Stands for a target that this program cannot read. It fits the digest of no other, so it is never launched."""
+"""The placeholder for a target that this release cannot decode. It fails the digest check, so it is never launched."""
 
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 def target_bytes(target: Target) -> bytes:
-    """Return the target as it is stored: JSON with sorted keys behind the fields in their order, so that equal targets have equal bytes."""
+    """Encode a target as canonical JSON: fields in declaration order, dictionary keys sorted."""
     return _encoder.encode(target)
 
 
 def target_digest(target: Target) -> str:
-    """Return lower-case hex sha256 of `target_bytes`: what claims and permits name a target by."""
+    """Return the hex SHA-256 of `target_bytes`, which identifies the target in claims and permits."""
     return digest_of(target_bytes(target))
 
 
 def digest_of(target: bytes) -> str:
-    """Return the digest of a target that is in its bytes already."""
+    """Return the hex SHA-256 of an encoded target."""
     return hashlib.sha256(target).hexdigest()

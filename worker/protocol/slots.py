@@ -1,4 +1,4 @@
-"""How many attempts a worker takes at once, by kind of work and by pool. The worker and the owner both keep to it. Pure."""
+"""Slot accounting by kind of work and by pool. The worker and the owner enforce the same limits."""
 
 from collections import Counter
 from collections.abc import Iterable
@@ -7,17 +7,17 @@ from typing import Annotated, Final, Literal, Self
 from msgspec import Meta, Struct
 
 MAX_PLACES: Final = 10_000
-"""A worker has so many places at most, over all kinds of work."""
+"""The maximum number of slots per worker, across all kinds."""
 MAX_POOLS: Final = 100
 
 Kind = Literal["command", "webhook", "task", "remote"]
-"""What a target can be. Each kind has an engine of its own."""
+"""The kinds of target, each with its own engine."""
 KINDS: Final[tuple[Kind, ...]] = ("command", "webhook", "task", "remote")
 KindName = Annotated[str, Meta(max_length=64)]
-"""A kind as messages and ledgers name it: a later program may know more of them than this one."""
+"""A kind in messages and ledgers, where newer releases may use unknown ones."""
 
 Group = tuple[str | None, str | None]
-"""A kind and a pool that have places of their own; None stands for all that have none."""
+"""A kind and a pool with dedicated slots; None stands for all kinds or pools without them."""
 
 PlaceCount = Annotated[int, Meta(ge=0, le=MAX_PLACES)]
 PoolName = Annotated[str, Meta(max_length=64)]
@@ -39,15 +39,15 @@ class Places(Struct, frozen=True):
 
     @property
     def in_all(self) -> int:
-        """How many attempts it takes at once, whatever they are."""
+        """The total number of slots."""
         return self.other + sum(self.kinds.values())
 
     def of_kind(self, kind: str | None) -> int:
-        """Return how many places a kind has; None stands for what the others share."""
+        """Return a kind's slot count; the shared count for None or a kind without dedicated slots."""
         return self.other if kind is None else self.kinds.get(kind, self.other)
 
     def group_of(self, kind: str, pool: str) -> Group:
-        """Return with what an attempt shares its places."""
+        """Return the slot group that attempts of this kind and pool use."""
         return kind if kind in self.kinds else None, pool if pool in self.pools else None
 
 
@@ -60,12 +60,12 @@ class Taken(Struct, frozen=True):
 
 
 class Occupancy:
-    """Which places of a worker are taken, while attempts come and go."""
+    """Counts a worker's occupied slots."""
 
     __slots__ = ("_by_kind", "_by_pool", "_counts", "_kept", "_of_the_rest", "places")
 
     def __init__(self, places: Places, taken: Iterable[Taken] = ()) -> None:
-        """Begin with what is at work; that may be more than there are places, if those were more before."""
+        """`taken` may exceed the slot count if that was lowered while work was running."""
         self.places = places
         self._kept = sum(places.pools.values())
         self._counts = Counter[tuple[str, str]]()
@@ -77,30 +77,29 @@ class Occupancy:
 
     @property
     def taken(self) -> list[Taken]:
-        """What is at work, by kind and pool."""
+        """The number of active attempts by kind and pool."""
         return [Taken(kind, pool, count) for (kind, pool), count in sorted(self._counts.items()) if count > 0]
 
     @property
     def free_in_all(self) -> int:
-        """How many places are free, of whatever kind."""
+        """The number of free slots across all kinds."""
         return sum(max(0, self.places.of_kind(kind) - self._by_kind[kind]) for kind in (*self.places.kinds, None))
 
     @property
     def full(self) -> frozenset[Group]:
-        """What finds no place now."""
+        """The groups without a free slot."""
         kinds, pools = (*self.places.kinds, None), (*self.places.pools, None)
         return frozenset((kind, pool) for kind in kinds for pool in pools if self._free((kind, pool)) <= 0)
 
     def copy(self) -> Self:
-        """Return the same, to try out what would fit."""
         return type(self)(self.places, self.taken)
 
     def free(self, kind: str, pool: str) -> int:
-        """Return how many more attempts of a kind and a pool find a place; not above 0 if none does."""
+        """Return how many more attempts of this kind and pool fit; zero or less if none does."""
         return self._free(self.places.group_of(kind, pool))
 
     def add(self, kind: str, pool: str, count: int = 1) -> None:
-        """Take places, or give them back with a count below 0."""
+        """Occupy slots, or release them if `count` is negative."""
         of_kind, of_pool = self.places.group_of(kind, pool)
         self._counts[kind, pool] += count
         self._by_kind[of_kind] += count

@@ -14,7 +14,7 @@ from fencepost.worker.protocol.slots import Kind
 
 MAX_SECRETS: Final = 2
 NAME_PATTERN: Final = r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?"
-LARGEST: Final = (1 << 53) - 1  # what every JSON reader keeps exactly
+LARGEST: Final = (1 << 53) - 1  # the largest integer that every JSON parser preserves
 Ordinal = Annotated[int, Meta(ge=1, le=LARGEST)]
 Name = Annotated[str, Meta(max_length=64, pattern=rf"^{NAME_PATTERN}\Z")]
 

@@ -1,4 +1,4 @@
-"""What a worker tells of a task, so that the owner can hold the arguments of a schedule to it."""
+"""Task signatures as a worker advertises them, so that the owner can validate a schedule's arguments."""
 
 from typing import Annotated, Final, Literal
 
@@ -9,7 +9,7 @@ MAX_PARAMETERS: Final = 100
 Name = Annotated[str, Meta(max_length=64)]
 Choice = Annotated[str, Meta(max_length=1024)] | Annotated[int, Meta(ge=-(1 << 53) + 1, lt=1 << 53)]
 Shape = Literal["string", "integer", "number", "boolean", "array", "object", "null"]
-"""What a JSON value can be."""
+"""The JSON types."""
 
 
 class Parameter(Struct, frozen=True):

@@ -18,7 +18,7 @@ app = FastAPI()
 
 
 def book(key: str, body: bytes) -> None:
-    with psycopg.connect(DATABASE) as db:  # commits at its end, or rolls back after an error
+    with psycopg.connect(DATABASE) as db:  # commits on exit, or rolls back after an error
         if once(db, key):
             db.execute("INSERT INTO booking (body) VALUES (%s)", [body.decode()])
 

@@ -15,62 +15,61 @@ _KEY = re.compile(r"[0-9a-f]{64}")
 
 
 class Refused(Exception):
-    """The request does not come from your Fencepost, or is too old: answer 401 and do nothing."""
+    """The request has an invalid or expired signature. Respond with 401 and do not process it."""
 
 
 class NoTransaction(Exception):
-    """`once` was called outside a transaction: the key would be kept even if your work is not."""
+    """`once` was called outside a transaction, where the key would be stored even if your work failed."""
 
 
 def verify(body: bytes, headers: Mapping[str, str], secrets: str | Sequence[str]) -> str:
-    """Return the idempotency key of a genuine request.
+    """Verify a request's signature and return its idempotency key.
 
     Args:
-        body: as it came, before anything parses it.
-        headers: of the request, with names in any case.
-        secrets: the endpoint's `whsec_…`; two while one replaces the other.
+        body: the raw bytes, before any parsing.
+        headers: the request headers; names are case-insensitive.
+        secrets: the endpoint's `whsec_…` secret, or both secrets during a rotation.
 
     Raises:
-        Refused: no secret fits, or the request was signed more than 5 minutes ago.
+        Refused: no secret matches, or the request was signed more than 5 minutes ago.
     """
     found = {name.lower(): value for name, value in headers.items()}
     for secret in [secrets] if isinstance(secrets, str) else secrets:
         signer = Webhook(secret)
         try:
             signer.verify(body, found, json_parse=False)
-        except (WebhookVerificationError, ValueError):  # a header that is no text at all is a ValueError
+        except (WebhookVerificationError, ValueError):  # a malformed header raises ValueError
             continue
-        key = found["webhook-id"]  # the signature covers this one, and no other header with the key
+        key = found["webhook-id"]  # the only copy of the key that the signature covers
         if _KEY.fullmatch(key):
             return key
     raise Refused("no secret of yours signed this request in the last 5 minutes")
 
 
 def once(connection: Any, key: str) -> bool:
-    """Note a key in your transaction; True the first time, False if its work was done before.
+    """Record a key in your transaction. Return True the first time and False for a duplicate.
 
-    Do the work on the same connection and commit both together. If you roll back, the key is forgotten with the work, and
-    the next request does it. Of two requests at the same time, one waits here for the other's commit.
+    Do the work on the same connection and commit both together. A rollback discards the key too, so the next request
+    does the work. A concurrent duplicate waits here for the other transaction.
 
     Args:
-        connection: an open one of `sqlite3` or `psycopg`, in a transaction (both begin one by themselves, unless you set
-            them to commit each statement).
+        connection: a `sqlite3` or `psycopg` connection in a transaction. Both begin one unless set to autocommit.
 
     Raises:
-        NoTransaction: the connection commits each statement by itself; nothing is noted.
-        ValueError: this is no key.
+        NoTransaction: the connection is in autocommit mode; the key was not recorded.
+        ValueError: the key is malformed.
     """
     if not _KEY.fullmatch(key):
         raise ValueError("this is no idempotency key: give what `verify` returned")
     if not _is_transaction(connection):
         raise NoTransaction("begin a transaction first, so that the key and your work are committed together")
-    noted = connection.execute(f"INSERT INTO fencepost_seen (key) VALUES ('{key}') ON CONFLICT DO NOTHING")  # noqa: S608 -- hex alone
+    noted = connection.execute(f"INSERT INTO fencepost_seen (key) VALUES ('{key}') ON CONFLICT DO NOTHING")  # noqa: S608 -- validated as hex
     return bool(noted.rowcount == 1)
 
 
 def _is_transaction(connection: Any) -> bool:
-    """Return whether the next statement stands in a transaction, an own one or one that the driver begins for it."""
-    if hasattr(connection, "in_transaction"):  # sqlite3; Python 3.12 gave it a second way of saying the same
+    """Return whether the next statement runs in a transaction, explicit or begun by the driver."""
+    if hasattr(connection, "in_transaction"):  # sqlite3, which gained `autocommit` in Python 3.12
         autocommit = getattr(connection, "autocommit", -1)
         begins = connection.isolation_level is not None if autocommit == -1 else not autocommit
         return bool(connection.in_transaction or begins)
