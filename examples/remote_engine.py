@@ -39,14 +39,14 @@ class Engine:
         self.db.executescript(SCHEMA)
         self.running: dict[int, asyncio.Task[str]] = {}
         # Jobs die with this process, possibly after doing part of their work.
-        self.db.execute("UPDATE job SET state = 'failed', message = 'the engine ended' WHERE state = 'running'")
+        self.db.execute("UPDATE job SET state = 'failed', message = 'the engine restarted' WHERE state = 'running'")
 
     async def submit(self, request: web.Request) -> web.Response:
         """Accept a job at most once. It is committed before it starts and before the response is sent."""
         try:
             told = json.loads(await request.read())
         except ValueError:
-            raise web.HTTPBadRequest(text="the body is no JSON") from None
+            raise web.HTTPBadRequest(text="invalid JSON body") from None
         headers = request.headers
         submission, schedule, token = headers["X-Submission-Key"], headers["X-Schedule-Id"], headers["X-Fencing-Token"]
         # There is no await before the INSERT, so concurrent submissions cannot interleave.
@@ -54,7 +54,7 @@ class Engine:
         if found is None:
             (newest,) = self.db.execute("SELECT MAX(token) FROM job WHERE schedule = ?", [schedule]).fetchone()
             if newest is not None and int(token) < newest:  # with `overlap = "allow"`, compare within X-Run-Id
-                raise web.HTTPConflict(text=f"token {token} comes too late: {newest} was here before it")
+                raise web.HTTPConflict(text=f"stale fencing token {token}: the newest is {newest}")
             insert = "INSERT INTO job (submission, schedule, token) VALUES (?, ?, ?) RETURNING id"
             found = self.db.execute(insert, [submission, schedule, int(token)]).fetchone()
             self.running[found[0]] = task = asyncio.create_task(work(headers, told))
@@ -78,7 +78,7 @@ class Engine:
         select = f"SELECT id, state, message FROM job WHERE {column} = ?"
         job: tuple[int, str, str] | None = self.db.execute(select, [value]).fetchone()
         if job is None:
-            raise web.HTTPNotFound(text="there is no such job")
+            raise web.HTTPNotFound(text="job not found")
         return job
 
     async def status(self, request: web.Request) -> web.Response:

@@ -41,7 +41,7 @@ class LaunchCapability:
             CapabilityMisuse: it is already spent or belongs to another attempt. The caller must not launch.
         """
         if self._spent:
-            raise CapabilityMisuse(f"the launch capability of {self._run_id}.{self._attempt} was spent before")
+            raise CapabilityMisuse(f"the launch capability of {self._run_id}.{self._attempt} is already spent")
         if (run_id, attempt) != (self._run_id, self._attempt):
             raise CapabilityMisuse(
                 f"the launch capability of {self._run_id}.{self._attempt} does not cover {run_id}.{attempt}"

@@ -173,7 +173,7 @@ class Invocation:
     async def _consume(self, answer: Answer | None, asked_mono_s: float) -> LaunchCapability | None:
         """Consume a granted permit and return the launch capability; otherwise fence the attempt and return None."""
         if answer is None:
-            await self._fence("no permit was seen in time")
+            await self._fence("no permit arrived in time")
             return None
         if answer.kind != "granted" or answer.token is None:
             await self._fence(f"its permit was refused: {answer.reason or answer.kind}")

@@ -45,7 +45,7 @@ class Lookout:
             if found is not None:
                 news.append(((row.binding.run_id, row.binding.attempt), found))
         if news:
-            _log.info("news_of_lost_work", attempts=[f"{run_id}.{attempt}" for (run_id, attempt), _ in news])
+            _log.info("lost_attempts_updated", attempts=[f"{run_id}.{attempt}" for (run_id, attempt), _ in news])
             await self._ledger.steps(news)
             self._changed()
 

@@ -70,8 +70,8 @@ async def _seen(work: Work, key: Key) -> End | Lose | Receipt:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
         return Lose(f"outcome_unknown: {fault}", fault.alive)
     except OSError as fault:  # a host error affects only this attempt
-        _log.exception("host_refused", run_id=key[0], attempt=key[1])
-        return Lose(f"outcome_unknown: this host refused what was needed to see it: {fault}")
+        _log.exception("host_error", run_id=key[0], attempt=key[1])
+        return Lose(f"outcome_unknown: a host error prevented monitoring the job: {fault}")
 
 
 class Resumed:

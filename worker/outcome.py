@@ -47,6 +47,6 @@ def refusal(why: str, now_ms: int, *, by_work: bool = True, retry_after_ms: int 
         exit_code=None,
         ended_ms=now_ms,
         tail=why.encode(errors="replace")[:MAX_TAIL_BYTES].decode(errors="ignore"),
-        evidence="the engine refused it: nothing was started",
+        evidence="the engine refused the job; it was not started",
         retry_after_ms=retry_after_ms,
     )

@@ -69,7 +69,7 @@ class Worker:
             ValueError: the slot count is not between 1 and `MAX_PLACES`.
         """
         if not 1 <= places.in_all <= MAX_PLACES:
-            raise ValueError(f"there are {places.in_all} places: give a number between 1 and {MAX_PLACES}")
+            raise ValueError(f"invalid slot count {places.in_all}: use a number between 1 and {MAX_PLACES}")
         life = _life_of(ledger, randomness)
         self.incarnation = life.id
         self._ledger, self._engine, self._timing = ledger, engine, timing
@@ -148,7 +148,7 @@ class Worker:
 
         During shutdown they are fenced immediately, so that their runs need not wait for the claim deadline.
         """
-        assert self._group is not None, "claims come while it runs"
+        assert self._group is not None, "claims arrive only while the worker runs"
         invocations = [Invocation(claim, self._context) for claim in claims]
         decisions = await self._ledger.steps([each.reservation for each in invocations])
         fresh = [
@@ -164,7 +164,7 @@ class Worker:
 
     def stop(self, stop: Stop) -> None:
         """Stop an attempt of any incarnation of this worker, or report what is known of it."""
-        assert self._group is not None, "stops come while it runs"
+        assert self._group is not None, "stop requests arrive only while the worker runs"
         key = (stop.run_id, stop.attempt)
         watched, row = self._live.get(key), self._ledger.row(*key)
         if watched is not None:
@@ -180,7 +180,7 @@ class Worker:
 
     def _stop_elsewhere(self, row: LedgerRow) -> None:
         """Resume polling a lost remote job, in order to stop it once its engine responds."""
-        assert self._group is not None, "stops come while it runs"
+        assert self._group is not None, "stop requests arrive only while the worker runs"
         work = self._engine.reattach(earlier_lives.trace_of(row))
         if work is not None:
             resumed = Resumed(row, work, self._ledger, self._reporter.wake)
@@ -193,12 +193,12 @@ class Worker:
 
     def tell(self, wanted: Sequence[OutputWanted]) -> None:
         """Send the requested job output in the background."""
-        assert self._group is not None, "questions come while it runs"
+        assert self._group is not None, "output requests arrive only while the worker runs"
         self._own(self._group.create_task(self._outputs.tell(wanted, self.live)))
 
     def adopt(self, lineage: Lineage) -> None:
         """Store a new lineage, fence earlier generations' reservations, and withdraw their permit requests."""
-        why = f"the checkpoint was restored (generation {lineage.generation}): no permit of an earlier one counts"
+        why = f"the checkpoint was restored (generation {lineage.generation}): earlier permits are invalid"
         fenced = self._ledger.adopt(lineage, why)
         for key in fenced:
             self._permits.withdraw(key)
@@ -209,7 +209,7 @@ class Worker:
     def retire(self) -> None:
         """After an attestation, stop launching and exit once running work finishes. A new incarnation may then start."""
         if not self._drain_asked.is_set():
-            _log.error("retired", incarnation=self.incarnation, why="a human attested that nothing of it runs")
+            _log.error("retired", incarnation=self.incarnation, why="this incarnation was attested as stopped")
             self._drain_s, self._hands_over = None, False
             self.drain()
 

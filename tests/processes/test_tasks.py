@@ -143,7 +143,7 @@ def test_a_task_runs_where_it_is_known_and_its_end_is_what_its_process_could_tel
         with programs(cluster, words, jobs=WORK):
             wait_for("what is known", lambda: newest(cluster, "test/killed")["state"] == "Unknown")
             (attempt,) = newest(cluster, "test/killed")["attempts"]
-            assert f"process {process} has ended, and the function with it" in attempt["evidence"]
+            assert f"process {process} exited, which stopped the task" in attempt["evidence"]
             assert "its process is dead, and no report will come" in newest(cluster, "test/killed")["unknown_because"]
             assert len(begun(killed)) == 1
 

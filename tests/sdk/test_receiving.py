@@ -117,5 +117,5 @@ def test_a_connection_that_commits_each_statement_is_refused_before_anything_is_
         db.execute("BEGIN")
         assert once(db, KEY)
         db.execute("COMMIT")
-        with pytest.raises(ValueError, match="no idempotency key"):
+        with pytest.raises(ValueError, match="invalid idempotency key"):
             once(db, "x")

@@ -17,7 +17,7 @@ def made() -> LaunchCapability:
 def test_it_is_spent_once() -> None:
     capability = made()
     assert capability.spend("r1", 1) == 7
-    with pytest.raises(CapabilityMisuse, match="spent before"):
+    with pytest.raises(CapabilityMisuse, match="already spent"):
         capability.spend("r1", 1)
 
 

@@ -24,4 +24,4 @@ def test_nobody_says_that_nothing_is_left_of_it(loop: VirtualLoop, world: World)
     attempt = world.owner.attempts[RUN]
     assert attempt.state == "Unknown"
     assert [type(each) for each in attempt.heard] == [Accept, CannotTell]
-    assert "does not know work of this kind" in attempt.heard[-1].evidence
+    assert "unsupported kind of job" in attempt.heard[-1].evidence

@@ -716,7 +716,7 @@ def test_cancelling_the_worker_leaves_work_and_row_alone(loop: VirtualLoop, worl
 
 @pytest.mark.parametrize("slots", [0, -1, 10_001])
 def test_slots_out_of_range_stop_the_start(world: World, slots: int) -> None:
-    with pytest.raises(ValueError, match=f"there are {slots} places"), world.worker(slots=slots, timing=Timing()):
+    with pytest.raises(ValueError, match=f"invalid slot count {slots}"), world.worker(slots=slots, timing=Timing()):
         pass
 
 

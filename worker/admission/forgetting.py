@@ -67,13 +67,13 @@ class Forgetter:
         try:
             answers = await self._repeat([last_report(row) for row in asked])
         except NotAnswered as fault:
-            _log.debug("not_answered", why=str(fault))
+            _log.debug("request_failed", why=str(fault))
             return max(AWAY_S, fault.retry_after_s or 0.0)
         gone = [row for row in asked if answers[_key(row)].kind == GONE]
         self._delete(gone)
         await self._ledger.steps([(_key(row), Remember()) for row in asked if row not in gone])
         if known_gone or gone:
-            _log.debug("forgotten", rows=len(known_gone) + len(gone))
+            _log.debug("ledger_pruned", rows=len(known_gone) + len(gone))
         if too_many:
             return SHORT_PAUSE_S if known_gone or gone else self._timing.prune_every_s  # the owner still has these runs
         return PAUSE_S

@@ -129,7 +129,7 @@ class HttpAdmission:
             return [*answered, *await self._exchange(path, replace(message, items=second))]
         answers = await self._send(path, body, _read_answers, _REPLY_S)
         if len(answers.items) != count:
-            raise ReplyLost(f"{path}: {len(answers.items)} answers came to {count} items")
+            raise ReplyLost(f"{path}: received {len(answers.items)} answers for {count} items")
         return answers.items
 
     async def _send(self, path: str, body: bytes, read: Callable[[bytes], T], within_s: float) -> T:
@@ -182,7 +182,7 @@ class HttpAdmission:
                 self._route.hinted(url, msgspec.json.decode(raw, type=NotOwner).urls)
                 raise Unreachable(f"{url}: not the owner")
         except msgspec.MsgspecError as fault:
-            raise ReplyLost(f"{url}: its reply cannot be read: {fault}") from fault
+            raise ReplyLost(f"{url}: the reply cannot be read: {fault}") from fault
         raise _refusal(url, status, headers, raw)
 
 

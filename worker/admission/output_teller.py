@@ -29,7 +29,7 @@ class OutputTeller:
         try:
             await self._admission.outputs(Outputs(VERSION, self._life.next_number(), pieces, *lineage))
         except NotAnswered as fault:
-            _log.debug("not_answered", why=str(fault))
+            _log.debug("request_failed", why=str(fault))
 
     def _piece(self, wanted: OutputWanted, *, may_grow: bool) -> OutputPiece:
         offset, data = self._engine.read_output(

@@ -40,7 +40,7 @@ def _readable(items: object, form: type) -> Iterator[object]:
             if form is Claim and (given_back := _without_target(item)) is not None:
                 yield given_back
             else:
-                _log.warning("left out what this program cannot read", what=form.__name__, why=str(fault))
+                _log.warning("ignored an unreadable item in a poll reply", what=form.__name__, why=str(fault))
 
 
 def _without_target(claim: object) -> object | None:

@@ -249,7 +249,7 @@ class Poller:
         ours = (self._life.worker, self._life.id, self._life.ledger, self._life.lineage)
         bound = Lineage(binding.cluster_id, binding.generation)
         if (binding.worker, binding.incarnation, binding.ledger, bound) != ours:
-            _log.warning("claim_of_another", run_id=key[0], attempt=key[1], worker=binding.worker)
+            _log.warning("claim_for_another_worker", run_id=key[0], attempt=key[1], worker=binding.worker)
             return False
         if not key[0].replace("-", "").isalnum():  # it becomes part of a file's name
             _log.error("bad_run_id", run_id=key[0])

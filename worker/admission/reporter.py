@@ -72,7 +72,7 @@ class Reporter:
         if key in self._beside:
             return
         run_id, attempt = key
-        evidence = "the ledger has no row for this attempt: nothing can be told, not even that it was never launched"
+        evidence = "the ledger has no row for this attempt: it may or may not have been launched"
         self._beside[key] = CannotTell(
             run_id=run_id, attempt=attempt, incarnation=self._life.id, ledger=self._life.ledger, evidence=evidence
         )
@@ -89,7 +89,7 @@ class Reporter:
                     incarnation=row.binding.incarnation,
                     ledger=self._life.ledger,
                     by=self._life.id,
-                    evidence="its worker ended as planned and left it running, for the next start to take up",
+                    evidence="the worker shut down gracefully and left the job running; it reattaches on restart",
                 )
         self.wake()
 
@@ -146,7 +146,7 @@ class Reporter:
                 rest = Reports(VERSION, self._life.next_number(), reports, *lineage)
                 await self._settle(reports, await self._admission.reports(rest))
         except NotAnswered as fault:
-            _log.debug("not_answered", why=str(fault), items=len(due))
+            _log.debug("request_failed", why=str(fault), items=len(due))
             self._batch.lost()
             await asyncio.sleep(fault.retry_after_s or 0.0)  # `wake` must not shorten Retry-After
             return self._backoff.pause_s()

@@ -73,7 +73,7 @@ def held_back_s(row: LedgerRow, now_ms: int) -> float:
 
 def last_report(row: LedgerRow) -> OpenReport:
     """Return the final report of an acknowledged row. Resending it has no effect."""
-    assert row.answer is not None, "nothing was answered for good yet"
+    assert row.answer is not None, "the row has no final answer"
     return open_reports(replace(row, answer=None))[-1]
 
 
@@ -156,10 +156,10 @@ def _stopped(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
     outcome, noted_ms = row.outcome, row.stop_noted_ms
     assert noted_ms is not None, "a stop was noted"
     if outcome is None:
-        evidence = f"fenced in the ledger before its launch permission was consumed: {row.evidence}"
+        evidence = f"fenced in the ledger before its permit was consumed: {row.evidence}"
     else:
         result = "success" if outcome.succeeded else f"failure ({outcome.reason})"
-        evidence = f"ended after the stop was noted; its own result was {result}. {outcome.evidence}"
+        evidence = f"finished after the stop request; its own result was {result}. {outcome.evidence}"
     return ConfirmStopped(
         **_subject(row),
         evidence=evidence.strip()[:MAX_EVIDENCE],

@@ -27,7 +27,7 @@ def enter_own() -> str:
     Path(own, "cgroup.procs").write_text("0")
     others = Path(unit, "cgroup.procs").read_text().split()
     if others:
-        raise OSError(f"{unit} is not this process's alone: process(es) {', '.join(others)} live in it")
+        raise OSError(f"cgroup {unit} contains other processes: {', '.join(others)}")
     return own
 
 
@@ -58,10 +58,10 @@ def _lives(place: Path) -> bool:
 def _present() -> Path:
     """Return the directory of this process's cgroup. Raises OSError."""
     if os.readlink("/proc/self/ns/cgroup") != _FIRST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
-        raise OSError("a container cannot tell its cgroup from that of another one")
+        raise OSError("cgroups cannot be identified reliably inside a container")
     mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines() if " - cgroup2 " in line]
     roots = [fields[4] for fields in mounts if fields[3] == "/"]
     paths = [line[3:] for line in Path("/proc/self/cgroup").read_text().splitlines() if line.startswith("0::")]
     if not roots or not paths or paths == ["/"]:
-        raise OSError("this process is in no cgroup (version 2) of its own")
+        raise OSError("this process is not in a dedicated cgroup v2")
     return Path(roots[0] + paths[0])

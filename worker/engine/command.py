@@ -96,7 +96,7 @@ class CommandEngine:
         binding, target = claim.binding, claim.target
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
         if target.user is not None and target.user not in self._users:
-            raise Refused(f"no command may run as {target.user} here: `users` of this worker's file does not name it")
+            raise Refused(f"user {target.user} is not allowed on this worker; add it to `users` in worker.toml")
         own = {name: self._secrets.text_of(binding.namespace, value) for name, value in target.env.items()}
         job = Job(
             run_id=binding.run_id,
@@ -115,7 +115,7 @@ class CommandEngine:
             cpu_s=target.cpu_s,
         ).encoded()
         if len(job) > MAX_JOB_BYTES:
-            raise Refused(f"its argv and environment are too long: {len(job)} bytes of at most {MAX_JOB_BYTES}")
+            raise Refused(f"argv and environment are too long: {len(job)} bytes, limit {MAX_JOB_BYTES}")
         return job
 
     async def _start(self, key: tuple[str, int], job: bytes) -> "CommandWork":
@@ -123,7 +123,7 @@ class CommandEngine:
         try:
             keeper = await self._keepers.hand(job)
         except OSError as fault:
-            raise NotNow(f"this host has nothing left for a process to keep it: {fault.strerror}") from fault
+            raise NotNow(f"cannot create a supervisor process: {fault.strerror}") from fault
         record = await keeper.next()
         if record is not None and record.state == "running":
             return CommandWork(keeper, record, self._limits)
@@ -131,9 +131,9 @@ class CommandEngine:
         keeper.release()
         if has_begun:
             await _end_remains(*key, self._limits)
-            raise SubmissionUnknown("the process that was to start it was killed before it could tell: it may have run")
+            raise SubmissionUnknown("the supervisor died while starting the command: it may have run")
         if record is None:
-            raise NotNow("the process that was to start it was killed before it began")
+            raise NotNow("the supervisor died before starting the command")
         raise (NotNow if record.not_now else Refused)(record.why)
 
     def has_room(self) -> bool:
@@ -173,7 +173,7 @@ class CommandEngine:
             return _proof(host.traces(trace.run_id, trace.attempt, keeper=kept, leader=None))
         boot, pid, started = trace.execution_id.split("/")
         if boot != self._boot:
-            return Proof("the host was restarted since (its boot id changed): nothing of it is alive", alive=False)
+            return Proof("the host was restarted (its boot ID changed), so the job is not running", alive=False)
         alive = host.traces(trace.run_id, trace.attempt, keeper=kept, leader=(int(pid), int(started)))
         was = f"it was process {pid}; "
         if host.process(int(pid)) is not None:
@@ -211,8 +211,8 @@ class CommandWork:
         if record is None:
             await _end_remains(self._record.run_id, self._record.attempt, self._limits)
             raise OutcomeUnknown(
-                f"the process that kept its tree together (pid {self._record.keeper[0]}) was killed: what was found of"
-                " the tree was ended, what left its session and cleared its environment may be alive"
+                f"the supervisor (pid {self._record.keeper[0]}) died. The worker terminated the job processes it found;"
+                " any that cleared their environment may still be running"
             )
         if record.trouble:
             raise OutcomeUnknown(record.trouble, alive=record.alive)
@@ -297,10 +297,10 @@ def environment(claim: Claim, token: int) -> dict[str, str]:
 def _proof(alive: Sequence[host.Process], perhaps: Sequence[host.Process] = (), was: str = "") -> Proof:
     """Describe the surviving processes. Those in `perhaps` may be unrelated, but count as alive."""
     if not alive and not perhaps:
-        gone = "no process of its tree, session, group or environment is alive now; what it did is not known"
+        gone = "no process of the job was found by parent, session, group or environment; its result is unknown"
         return Proof(was + gone, alive=False)
     told = [f"process(es) {host.names(alive)}"] if alive else []
     if perhaps:
         who = host.names(perhaps)
-        told.append(f"perhaps {who}, known by the number of a session or group that may be in use again")
+        told.append(f"possibly {who}, matched only by a session or group ID that may have been reused")
     return Proof(f"{was}alive now: {'; '.join(told)}", alive=True)

@@ -141,7 +141,7 @@ class CommandTree:
             self._record.ended = len(self._signalled)
         if late_s >= limits.kill_s and not self._record.trouble:
             self._give_up(
-                f"not ended by SIGKILL within {limits.kill_s:.0f} s: alive: process(es) {host.names(alive)}", alive=True
+                f"still running {limits.kill_s:.0f} s after SIGKILL; alive: process(es) {host.names(alive)}", alive=True
             )
         self._pause_s = self._next_pause_s(late_s, grows=bool(fresh))
         self._look_mono_s = now_s + self._pause_s
@@ -161,8 +161,8 @@ class CommandTree:
             return left_s
         if not self._record.trouble:
             pids = host.holders(os.fstat(source).st_ino for source in self._open)
-            who = f"process(es) {host.names(pids)}" if pids else "one that this user cannot see"
-            self._give_up(f"its tree has ended, but a process outside of it still holds its output open: {who}")
+            who = f"process(es) {host.names(pids)}" if pids else "not visible to the worker's user"
+            self._give_up(f"the job's processes exited, but another process still holds its output open: {who}")
         return _FOR_EVER
 
     def _give_up(self, why: str, *, alive: bool = False) -> None:

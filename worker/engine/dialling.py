@@ -52,7 +52,7 @@ def judge(text: str, allowed: Sequence[Network]) -> None:
     address = _reached(ip_address(text.partition("%")[0]))
     if any(address in network for network in allowed) or _is_public(address):
         return
-    raise Forbidden(f"{address} is no public address, and `networks` in this worker's file does not hold it")
+    raise Forbidden(f"private address {address} is blocked; add it to `networks` in worker.toml")
 
 
 def _reached(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
@@ -108,4 +108,4 @@ def _ask(answer: Future[list[Any]], host: str, port: int, family: int) -> None:
     except OSError as fault:
         answer.set_exception(fault)
     except UnicodeError:  # a label longer than 63 characters
-        answer.set_exception(OSError("it is no name of a host"))
+        answer.set_exception(OSError("invalid host name"))

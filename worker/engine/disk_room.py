@@ -26,5 +26,5 @@ class DiskRoom:
         full = free < _RESERVE_BYTES + (_RECOVERY_BYTES if self._is_full else 0)
         if full != self._is_full:
             self._is_full = full
-            _log.warning("disk_full" if full else "disk_has_room", folder=str(self._folder), free_mib=free >> 20)
+            _log.warning("disk_full" if full else "disk_space_recovered", folder=str(self._folder), free_mib=free >> 20)
         return not full

@@ -10,7 +10,7 @@ from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 
 ISOLATED_TASK: Final = "isolated_task"
 """The engine name for tasks with `isolation="process"`. To the owner, and for slots, their kind is `task`."""
-_STRANGE: Final = "this program does not know work of this kind: start the newer one that launched it"
+_STRANGE: Final = "unsupported kind of job: start the newer worker version that launched it"
 
 
 def is_isolated(claim: Claim, isolated_tasks: Collection[str]) -> bool:

@@ -58,7 +58,7 @@ def main() -> None:
         try:
             child = os.fork()
         except OSError as fault:
-            why = f"no process can be made to keep it: {fault.strerror}"
+            why = f"cannot create a supervisor process: {fault.strerror}"
             way.send(Record("", 0, "", (0, 0), 0, state="refused", why=why, not_now=True).encoded())
             child = -1
         if child == 0:
@@ -135,12 +135,12 @@ class Keeper:
         fails.
         """
         if not self._subreaper:
-            raise NotStarted("this host cannot keep a process tree together")
+            raise NotStarted("cannot supervise processes: this host lacks PR_SET_CHILD_SUBREAPER")
         if time.clock_gettime(time.CLOCK_BOOTTIME) > job.begin_by_s:
-            raise NotStarted("it is too late to begin: its launch permission is void by now", not_now=True)
+            raise NotStarted("the permit expired before the command could start", not_now=True)
         with suppress(BlockingIOError):  # no EOF, so the worker is alive
             if not self._way.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
-                raise NotStarted("its worker ended before it began", not_now=True)
+                raise NotStarted("the worker exited before the command could start", not_now=True)
 
     def _note(self, record: Record) -> None:
         """Write the record to its file, then send it to the worker. Supervision continues if either fails."""

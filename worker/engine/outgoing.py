@@ -124,7 +124,7 @@ def words_for(fault: Exception) -> str:
     """Describe a connection error without quoting the request, which may contain secrets."""
     match fault:
         case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as refused):
-            words = f"its certificate was not accepted ({refused.verify_message})"
+            words = f"TLS certificate verification failed ({refused.verify_message})"
         case aiohttp.ClientProxyConnectionError():
             words = f"cannot connect to the proxy ({fault.os_error.strerror or 'no reason given'})"
         case aiohttp.ClientHttpProxyError():
@@ -133,14 +133,14 @@ def words_for(fault: Exception) -> str:
             words = "DNS lookup failed; if only the proxy can resolve this name, add it to `proxy.hosts`"
         case aiohttp.ClientConnectorError():
             is_dns = isinstance(fault, aiohttp.ClientConnectorDNSError)
-            what = f"the name {fault.host} was not found" if is_dns else "no connection"
+            what = f"DNS lookup of {fault.host} failed" if is_dns else "no connection"
             words = f"{what} ({fault.os_error.strerror or 'no reason given'})"
         case aiohttp.ClientPayloadError():
-            words = "its answer was cut off"
+            words = "the response was truncated"
         case aiohttp.ClientResponseError():
             words = "invalid HTTP response, or response headers too large"
         case _:
-            words = "it closed the connection without an answer"
+            words = "connection closed without a response"
     return words
 
 

@@ -112,7 +112,7 @@ class RemoteEngine:
         token = capability.spend(claim.binding.run_id, claim.binding.attempt)
         left_s = capability.void_from_s - self.clock.mono_s()
         if left_s <= 0:
-            raise NotNow("its permit had expired before it was submitted")
+            raise NotNow("the permit expired before the job was submitted")
         began_ms, pause_s, receipt = self.clock.wall_ms(), None, None
         try:
             answer, location = await self._send("POST", claim, token=token, within_s=left_s)
@@ -169,7 +169,7 @@ class RemoteEngine:
 
     def prove(self, _trace: Trace) -> Proof:
         """Return no proof: only the remote service knows whether the job is running."""
-        return Proof("it runs elsewhere, if it runs: its engine knows", alive=False)
+        return Proof("only the remote engine knows whether the job is running", alive=False)
 
     async def ask(self, claim: Claim, place: str) -> tuple[Job, float | None]:
         """Fetch a job's status, and the delay that the service requests before the next poll.
@@ -222,7 +222,7 @@ class RemoteEngine:
         except aiohttp.ConnectionTimeoutError:
             raise _NotSent(f"{request.host}: no connection within {limit_s / 2:g} s") from None
         except TimeoutError:
-            raise NoAnswer(f"{request.host}: no whole answer within {limit_s:g} s") from None
+            raise NoAnswer(f"{request.host}: no complete response within {limit_s:g} s") from None
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             if (why := forbidden(fault)) is not None:
                 raise Refused(f"{request.host}: {why}") from None
@@ -252,9 +252,9 @@ class Doubt:
         elif self._missing_s is None:
             self._missing_s = now_s
         if self._missing_s is not None and now_s - self._missing_s >= self._pace.missing_s:
-            raise OutcomeUnknown(f"its engine does not know it: {fault}")
+            raise OutcomeUnknown(f"the remote engine cannot find the job: {fault}")
         if now_s - self._since_s >= self._pace.silent_s:
-            raise OutcomeUnknown(f"its engine says nothing about it: {fault}")
+            raise OutcomeUnknown(f"no job status from the remote engine: {fault}")
 
 
 class RemoteJob:
@@ -347,8 +347,8 @@ class RemoteJob:
 
     def _outcome(self, job: Job) -> Outcome:
         succeeded = job.state == "succeeded"
-        by_us = " as it was told" if job.state == "stopped" and self._told is not None else ""
-        said = f"its engine says that it {_PAST[job.state]}{by_us}"
+        by_us = " on request" if job.state == "stopped" and self._told is not None else ""
+        said = f"the remote engine reports that the job {_PAST[job.state]}{by_us}"
         return Outcome(
             succeeded=succeeded,
             reason=None if succeeded else "timeout" if self._told == "timeout" else "remote",

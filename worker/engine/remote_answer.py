@@ -121,5 +121,5 @@ def job_of(answer: Answer) -> Job:
     try:
         job = _job.decode(answer.body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        raise NoAnswer(f"{answer}, which is no state of a job") from None
+        raise NoAnswer(f"{answer} (not a valid job status)") from None
     return Job(job.state, shown(job.message, answer.hidden))

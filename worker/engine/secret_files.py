@@ -34,7 +34,7 @@ class SecretFiles:
     def read(self, namespace: str, name: str) -> str:
         """Return a secret without its trailing newline. Raises Refused."""
         if _NAME.fullmatch(namespace) is None or _NAME.fullmatch(name) is None:
-            raise Refused("a secret's namespace and name are names, never a path")
+            raise Refused("invalid secret name: use a name, never a path")
         return read_secret(self._folder / namespace / name)
 
 
@@ -45,7 +45,9 @@ def read_secret(path: Path) -> str:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
             content = file.read(MAX_SECRET_BYTES + 1)
     except OSError as fault:
-        raise Refused(f"this worker cannot read the secret {path} ({fault.strerror}): put it there") from None
+        raise Refused(
+            f"cannot read the secret {path} ({fault.strerror}): create it, readable by the worker's user"
+        ) from None
     if mode & _OTHERS:
         raise Refused(f"the secret {path} is open to other users (mode {mode:04o}): run chmod 600 {path}")
     try:
@@ -53,5 +55,5 @@ def read_secret(path: Path) -> str:
     except UnicodeDecodeError:
         text = ""
     if not text or "\0" in text or len(content) > MAX_SECRET_BYTES:
-        raise Refused(f"the secret {path} is empty, no text, or longer than {MAX_SECRET_BYTES} bytes")
+        raise Refused(f"the secret {path} is empty, not UTF-8 text, or longer than {MAX_SECRET_BYTES} bytes")
     return text

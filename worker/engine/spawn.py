@@ -61,7 +61,7 @@ def spawn(job: Job, out: int, err: int, freed: Sequence[int]) -> int:
     except OSError as fault:
         raise NotStarted.because(fault, job.argv[0]) from fault
     except ValueError as fault:  # a NUL byte or "=" where the system allows none
-        raise NotStarted(f"its argv, environment or folder cannot be passed to the system: {fault}") from fault
+        raise NotStarted(f"invalid argv, environment or working directory: {fault}") from fault
     finally:
         os.fchdir(home)
         os.close(home)

@@ -64,7 +64,7 @@ class TaskEngine:
         assert isinstance(target, TaskTarget), "engines get targets of their kind"
         task = self._tasks.get(target.task)
         if task is None:
-            raise NotNow(f"this program has no task {target.task}")
+            raise NotNow(f"task {target.task} is not registered on this worker")
         try:
             arguments = task.arguments(target.args)
         except BadArguments as fault:
@@ -105,11 +105,11 @@ class TaskEngine:
     def prove(self, trace: Trace) -> Proof:
         """Report that the function died with its process. Work that it started elsewhere may continue."""
         if trace.execution_id is None:
-            return Proof("it was never called, since its receipt was not kept", alive=False, quiet=True)
+            return Proof("the task was never called: no receipt was stored", alive=False, quiet=True)
         process = trace.execution_id.removeprefix("process ")
         return Proof(
-            f"process {process} has ended, and the function with it; what that had begun elsewhere, in other processes"
-            " or over the network, may go on",
+            f"process {process} exited, which stopped the task; work that the task started in other processes"
+            " or over the network may still be running",
             alive=False,
         )
 

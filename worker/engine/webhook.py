@@ -59,7 +59,7 @@ class WebhookEngine:
 
     def prove(self, _trace: Trace) -> Proof:
         """Report that the request is no longer in flight, but may have been received."""
-        return Proof("whether the endpoint got it is not known", alive=False)
+        return Proof("the endpoint may or may not have received it", alive=False)
 
 
 class Delivery:
@@ -97,7 +97,7 @@ class Delivery:
     async def observe(self) -> Outcome:
         """Send the request once and return the outcome. Cancellation closes the connection."""
         if self._clock.mono_s() > self._void_from_s:
-            return refusal("it was stopped, or its permit had expired, before it was sent", self._clock.wall_ms())
+            return refusal("not sent: the attempt was stopped or its permit expired", self._clock.wall_ms())
         status: int | None = None
         try:
             async with (
@@ -109,9 +109,9 @@ class Delivery:
                 response.close()  # discard the rest of the body
         except TimeoutError:
             if self._is_stopped:
-                outcome = self._failed("no_answer", "it was stopped while the endpoint had not answered yet", status)
+                outcome = self._failed("no_answer", "stopped before the endpoint responded", status)
             else:
-                outcome = self._failed("timeout", f"no whole answer within {self._limit_s:g} s", status)
+                outcome = self._failed("timeout", f"no complete response within {self._limit_s:g} s", status)
         except (aiohttp.ClientError, OSError, ValueError) as fault:
             outcome = self._judged(fault, status)
         else:

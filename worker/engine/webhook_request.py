@@ -61,7 +61,7 @@ def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, place: str = 
     """
     target, endpoint = claim.target, claim.endpoint
     if not isinstance(target, WebhookTarget | RemoteTarget) or endpoint is None:
-        raise Refused(f"endpoint {getattr(target, 'endpoint', '')} is not there any more")
+        raise Refused(f"endpoint {getattr(target, 'endpoint', '')} no longer exists")
     namespace = claim.binding.namespace
     method = method_of(target) if isinstance(target, WebhookTarget) else "POST"
     try:
@@ -139,7 +139,7 @@ def _signing_key(text: str, name: str) -> bytes:
         key = b""
     if len(key) < _LEAST_KEY_BYTES:
         words = f"whsec_ and the base64 of at least {_LEAST_KEY_BYTES} random bytes"
-        raise Refused(f"the secret {name} cannot sign: write into its file {words}")
+        raise Refused(f"invalid signing secret {name}: expected {words}")
     return key
 
 

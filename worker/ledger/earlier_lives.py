@@ -10,11 +10,9 @@ from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import End, KeepReceipt, LedgerRow, Lose, RowState
 
-_RESTARTED: Final = "this machine was started again since, so nothing of it is alive, nor can begin"
-_EMPTIED: Final = (
-    "the cgroup that held all of that life of the worker is empty, so nothing of it is alive, nor can begin"
-)
-_CUT_OFF: Final = "a webhook ends with the worker that sends it, so nothing of it is on its way, nor can begin"
+_RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
+_EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
+_CUT_OFF: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
 
 _log = get_logger("worker.earlier_lives")
 
@@ -71,7 +69,7 @@ def news_of(
     if proof is not None:
         return Lose(f"{proof}; before that: {row.evidence}", quiet=True)
     if row.alive and searches and not (now := engine.prove(trace_of(row))).alive:
-        return Lose(f"what was alive has ended since; {now.words}")
+        return Lose(f"the surviving processes have exited; {now.words}")
     return None
 
 
@@ -89,16 +87,16 @@ def loss_of(row: LedgerRow, engine: Engine) -> Lose:
     """Return the command that marks a row lost, with its last phase and the host's current state as evidence."""
     if row.state is RowState.RESERVED:
         return Lose(
-            "reserved_only: this ledger never consumed its launch permission, so the worker never launched it;"
-            " the process that reserved it has ended"
+            "reserved_only: this ledger never consumed the permit, so the worker never launched the job;"
+            " the process that reserved it has exited"
         )
-    stop = "" if row.stop_noted_ms is None else "; a stop had been noted"
+    stop = "" if row.stop_noted_ms is None else "; a stop had been requested"
     host = engine.prove(trace_of(row))
     if row.receipt is None:
         perhaps = "" if host.quiet else ": it may or may not have been launched"
         came = f"consumed_without_receipt{perhaps}{stop}"
     else:
-        came = f"observer_lost: it was launched and the process that watched it has ended{stop}"
+        came = f"observer_lost: the job was launched, and the worker monitoring it exited{stop}"
     return Lose(f"{came}; {host.words}", host.alive, host.quiet)
 
 

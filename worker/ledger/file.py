@@ -99,9 +99,7 @@ def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: b
             opened = _prepare(db, locks, worker, randomness)
             _sync_folder(data_dir)
         except msgspec.ValidationError as fault:
-            raise Unfit(
-                f"{path} holds an attempt of a later version ({fault}): start the program that wrote it"
-            ) from fault
+            raise Unfit(f"{path} contains an attempt from a newer version ({fault}): run that version") from fault
         except (sqlite3.Error, UnicodeDecodeError, OSError, msgspec.MsgspecError) as fault:
             why = " ".join(str(fault).split())  # SQLite may quote a statement of several lines
             raise Unfit(f"{path} cannot be used as a ledger ({why}): {_advice(fault)}") from fault
@@ -127,10 +125,10 @@ def _advice(fault: Exception) -> str:
     """Return the fix for a ledger that cannot be opened. SQLite may report a full disk as a generic I/O error."""
     if isinstance(fault, sqlite3.OperationalError | OSError):
         return (
-            "make room if its disk is full, else see that this user may write there. Keep the folder: with another data_dir"
-            " all that this worker has under way becomes Unknown"
+            "check free disk space and write permissions. Keep the directory: with another data_dir,"
+            " this worker's unfinished jobs become Unknown"
         )
-    return "repair it or give another data_dir"
+    return "repair it or use another data_dir"
 
 
 def stored(run_id: str, attempt: int, row: LedgerRow) -> Stored:
@@ -148,9 +146,7 @@ def sound(found: Iterable[Stored]) -> list[LedgerRow]:
         if isinstance(body, str) and checksum in {None, _row_sum(*said)}:
             rows.append(_decoder.decode(body))
         else:
-            _log.error(
-                "a row has changed on this disk, so nothing is known of its attempt", run_id=said[0], attempt=said[1]
-            )
+            _log.error("ignored a corrupt ledger row; its attempt is unknown", run_id=said[0], attempt=said[1])
     return rows
 
 
@@ -212,14 +208,14 @@ def _inspect(path: Path, worker: str) -> None:
     with _read_only(path) as db:
         (version,) = db.execute("PRAGMA user_version").fetchone()
         if version > FORMAT:
-            raise Unfit(f"{path} has format {version} and this program knows {FORMAT}: use the newer program")
+            raise Unfit(f"{path} has format {version} but this version supports {FORMAT}: upgrade Fencepost")
         if version == 0:
             if db.execute("SELECT 1 FROM sqlite_schema").fetchone():
-                raise Unfit(f"{path} is not a ledger: give another data_dir")
+                raise Unfit(f"{path} is not a ledger: use another data_dir")
             return  # its creation was interrupted, and it is empty
         (owner,) = db.execute("SELECT value FROM ledger WHERE name = 'worker'").fetchone() or (None,)
         if owner is None:
-            raise Unfit(f"{path} has lost whose ledger it is: check the disk, and give another data_dir")
+            raise Unfit(f"{path} is corrupt (the worker name is missing): check the disk, and use another data_dir")
         if owner != worker:
             raise Unfit(f"{path} is the ledger of worker {owner!r}, not of {worker!r}: give each its own data_dir")
         kept = db.execute("SELECT value FROM ledger WHERE name = 'sum'").fetchone()
@@ -228,9 +224,7 @@ def _inspect(path: Path, worker: str) -> None:
         if damaged or (
             version == FORMAT and kept is not None and kept[0] != str(_sum_of(db.execute(_SEALED).fetchall()))
         ):
-            raise Unfit(
-                f"{path} has changed on this disk since it was written: check the disk, and give another data_dir"
-            )
+            raise Unfit(f"{path} is corrupt: check the disk, and use another data_dir")
 
 
 def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomness: Randomness) -> Opened:

@@ -8,8 +8,8 @@ import msgspec
 from fencepost.worker.protocol.targets import CommandTarget, Target
 
 NOT_ITS_OWN: Final = (
-    "its target does not fit the digest that its claim binds: bytes have changed since it was frozen, or this program is"
-    " too old to know all of it"
+    "the target does not match the digest in its claim: it is corrupt, or this worker is"
+    " too old to support all of its fields"
 )
 UNREADABLE: Final = CommandTarget(argv=("unreadable",))
 """The placeholder for a target that this release cannot decode. It fails the digest check, so it is never launched."""

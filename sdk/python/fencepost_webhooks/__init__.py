@@ -43,7 +43,7 @@ def verify(body: bytes, headers: Mapping[str, str], secrets: str | Sequence[str]
         key = found["webhook-id"]  # the only copy of the key that the signature covers
         if _KEY.fullmatch(key):
             return key
-    raise Refused("no secret of yours signed this request in the last 5 minutes")
+    raise Refused("invalid signature, or the request is more than 5 minutes old")
 
 
 def once(connection: Any, key: str) -> bool:
@@ -60,7 +60,7 @@ def once(connection: Any, key: str) -> bool:
         ValueError: the key is malformed.
     """
     if not _KEY.fullmatch(key):
-        raise ValueError("this is no idempotency key: give what `verify` returned")
+        raise ValueError("invalid idempotency key: pass the value that `verify` returned")
     if not _is_transaction(connection):
         raise NoTransaction("begin a transaction first, so that the key and your work are committed together")
     noted = connection.execute(f"INSERT INTO fencepost_seen (key) VALUES ('{key}') ON CONFLICT DO NOTHING")  # noqa: S608 -- validated as hex

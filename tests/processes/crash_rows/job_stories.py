@@ -11,7 +11,7 @@ def dies_before_submitting(hand: Hand) -> None:
     hand.halted()
     hand.kill()
     hand.start()
-    shown = hand.until(run_id, "Unknown", lambda run: "does not know it" in run["attempts"][0]["evidence"])
+    shown = hand.until(run_id, "Unknown", lambda run: "cannot find the job" in run["attempts"][0]["evidence"])
     assert [state for state, _ in attempts(shown)] == ["Unknown"], "and its retries are left"
     assert hand.effects() == []
 
@@ -44,10 +44,10 @@ def cancelled_while_its_engine_is_silent(hand: Hand) -> None:
     run_id = hand.running()
     hand.signal_engine(signal.SIGSTOP)
     shown = hand.until(run_id, "Unknown")
-    assert "says nothing about it" in shown["attempts"][0]["evidence"]
+    assert "no job status" in shown["attempts"][0]["evidence"]
     hand.cancel(run_id)
     assert hand.shown(run_id)["state"] == "Cancelling", "nobody knows that it has stopped"
     hand.signal_engine(signal.SIGCONT)
     shown = hand.until(run_id, "Cancelled")
-    assert "was stopped as it was told" in shown["attempts"][0]["evidence"]
+    assert "was stopped on request" in shown["attempts"][0]["evidence"]
     assert (hand.effects(), hand.ended_by_itself()) == ([1], False)

@@ -191,7 +191,7 @@ def hands_over_and_comes_back(hand: Hand) -> None:
     hand.let_go()
     shown = hand.until(run_id, "Succeeded")
     assert (attempts(shown), moves(shown, "lose")) == ([SUCCEEDED], 0)
-    assert "hand_over: its worker ended as planned" in shown["attempts"][0]["evidence"]
+    assert "hand_over: the worker shut down gracefully" in shown["attempts"][0]["evidence"]
     assert hand.effects() == [1]
 
 
@@ -206,7 +206,7 @@ def host_is_started_again(hand: Hand) -> None:
     hand.start("rebooted")
     shown = hand.until(run_id, "Quiesced")
     assert attempts(shown) == [("Quiesced", "proved_quiet")]
-    assert "this machine was started again" in shown["attempts"][0]["evidence"]
+    assert "the host has rebooted" in shown["attempts"][0]["evidence"]
     hand.let_go()
     assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "its schedule goes on"
     assert hand.effects() == [1, 1]
@@ -226,7 +226,7 @@ def all_of_a_service_is_killed(hand: Hand) -> None:
         hand.start("delegated", "--own-cgroup")
         shown = hand.until(run_id, "Quiesced")
         assert attempts(shown) == [("Quiesced", "proved_quiet")]
-        assert "of the worker is empty" in shown["attempts"][0]["evidence"]
+        assert "cgroup is empty" in shown["attempts"][0]["evidence"]
         hand.let_go()
         assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "its schedule goes on"
         assert hand.effects() == [1, 1]
@@ -235,7 +235,7 @@ def all_of_a_service_is_killed(hand: Hand) -> None:
 def keeper_is_killed(hand: Hand) -> None:
     run_id = hand.running()
     hand.kill_keeper(run_id)
-    left_unknown(hand, run_id, "kept its tree together", "was killed")
+    left_unknown(hand, run_id, "the supervisor", "died")
     assert (hand.effects(), hand.ended_by_itself()) == ([1], False)
 
 
@@ -244,7 +244,7 @@ def keeper_is_killed_with_its_worker(hand: Hand) -> None:
     hand.kill()
     hand.kill_keeper(run_id)
     hand.start()
-    left_unknown(hand, run_id, "kept its tree together", "was killed")
+    left_unknown(hand, run_id, "the supervisor", "died")
     assert (hand.effects(), hand.ended_by_itself()) == ([1], False)
 
 

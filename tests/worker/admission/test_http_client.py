@@ -167,7 +167,7 @@ async def cut(request: web.BaseRequest) -> web.StreamResponse:
         ),
         (answering(["not a problem"], 500), ReplyLost, "status 500"),
         (answering({"nonsense": 1}), ReplyLost, "cannot be read"),
-        (answering(Answers([])), ReplyLost, "0 answers came to 1 items"),
+        (answering(Answers([])), ReplyLost, "0 answers for 1 items"),
         (answering("nonsense", 421), ReplyLost, "cannot be read"),
     ],
 )

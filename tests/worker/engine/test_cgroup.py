@@ -99,5 +99,5 @@ def test_a_process_that_is_not_alone_in_its_cgroup_gets_none_of_its_own(unit: Pa
 def test_the_root_of_all_cgroups_is_nobodys_own() -> None:
     if Path("/proc/self/cgroup").read_text().splitlines()[-1] != "0::/":
         pytest.skip("this process is in another one")
-    with pytest.raises(OSError, match="no cgroup"):
+    with pytest.raises(OSError, match="not in a dedicated cgroup"):
         cgroup.enter_own()

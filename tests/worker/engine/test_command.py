@@ -106,7 +106,7 @@ async def test_a_command_runs_as_a_user_that_the_worker_allows_and_as_no_other(f
     ).succeeded
     home = pwd.getpwnam("nobody").pw_dir
     assert output(folder).read_text() == f"nobody\nnogroup\n{home} nobody\n"
-    with pytest.raises(Refused, match=r"may run as daemon here: `users`"):
+    with pytest.raises(Refused, match=r"user daemon is not allowed.*`users`"):
         await submit(one, "r2", "true", user="daemon")
     with pytest.raises(Refused, match="Permission denied"):
         await submit(one, "r3", "/root", user="nobody")
@@ -131,8 +131,8 @@ async def test_ended_by_a_signal(folder: Path) -> None:
         (("no-such-program-here",), {}, "No such file"),
         (("/etc/passwd",), {}, "Permission denied"),
         (("true",), {"cwd": "/no/such/folder"}, "/no/such/folder: No such file"),
-        (("echo", "a\0b"), {}, "cannot be passed"),
-        (("true",), {"env": {"A=B": "c"}}, "cannot be passed"),
+        (("echo", "a\0b"), {}, "invalid argv"),
+        (("true",), {"env": {"A=B": "c"}}, "invalid argv"),
         (("true", "x" * (4 << 20)), {}, "too long"),
     ],
 )
@@ -209,9 +209,9 @@ async def test_the_receipt_names_the_process_and_proves_its_end(folder: Path) ->
     )
     work.stop()
     await work.observe()
-    assert "no process of its tree" in engine(folder).prove(trace).words
+    assert "no process of the job" in engine(folder).prove(trace).words
     restarted = Trace(folder.name, 1, f"another-boot/{pid}/{started}")
-    assert "nothing of it is alive" in engine(folder).prove(restarted).words
+    assert "the job is not running" in engine(folder).prove(restarted).words
 
 
 def test_a_stranger_under_the_same_pid_is_not_signalled() -> None:
@@ -233,7 +233,7 @@ def test_a_stranger_under_the_same_pid_is_not_named_as_what_is_alive(folder: Pat
         traced = [Trace("r1", 1, f"{host.boot_id()}/{child.pid}/{found.started_ticks - by}") for by in (0, 1)]
         own, reused = (engine(folder).prove(trace).words for trace in traced)
         assert own == f"it was process {child.pid}; alive now: process(es) {child.pid}"
-        assert "no process of its tree" in reused
+        assert "no process of the job" in reused
     finally:
         child.kill()
         child.wait()
@@ -247,7 +247,7 @@ def test_what_is_known_by_the_number_of_its_session_alone_is_called_perhaps(fold
     left, started = map(int, said.split())
     try:
         told = engine(folder).prove(Trace("r1", 1, f"{host.boot_id()}/{shell.pid}/{started}"))
-        assert f"alive now: perhaps {left}, known by the number of a session" in told.words
+        assert f"alive now: possibly {left}, matched only by a session" in told.words
         assert told.alive, "nobody may take it for quiet"
     finally:
         os.kill(left, signal.SIGKILL)

@@ -82,7 +82,7 @@ async def test_c68_a_name_with_one_inside_address_among_public_ones_is_refused(
     async with receiver() as at, webhooks(tmp_path, open_to=()) as engine:
         outcome = await sent(engine, delivery(f"http://mixed.example:{at.port}/"))
     assert (outcome.reason, at.received, asked) == ("refused", [], ["mixed.example"])
-    assert "127.0.0.1 is no public address" in outcome.tail
+    assert "127.0.0.1 is blocked" in outcome.tail
     assert "networks" in outcome.tail
 
 

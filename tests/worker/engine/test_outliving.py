@@ -152,7 +152,7 @@ async def test_both_killed_leaves_no_outcome_and_nothing_that_can_be_found(folde
     await killed_worker(folder, "sleep 600 & sleep 600")
     (keeper,) = keepers(folder)
     host.send(keeper, signal.SIGKILL)
-    with pytest.raises(OutcomeUnknown, match=r"kept its tree together .* was killed"):
+    with pytest.raises(OutcomeUnknown, match=r"supervisor .* died"):
         await end_of(taken_up(folder))
     assert living(folder) == []
 
@@ -235,7 +235,7 @@ async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late
     await until_dead(found[0])
     assert not (folder / "started").exists()
     if worker == "lives":
-        with pytest.raises(SubmissionUnknown, match="was killed before it could tell"):
+        with pytest.raises(SubmissionUnknown, match="it may have run"):
             await asked
 
 
@@ -260,7 +260,7 @@ async def test_a_permission_that_is_void_by_now_begins_nothing(folder: Path) -> 
     """A worker that stood still after it had used its permission may ask for a start long after."""
     made = claim(("r1", 1), incarnation="i", ledger="l", target=CommandTarget(argv=("touch", str(folder / "started"))))
     void = LaunchCapability("r1", 1, 7, mint=MINT, void_from_s=time.clock_gettime(time.CLOCK_BOOTTIME) - 0.001)
-    with pytest.raises(NotNow, match="too late"):
+    with pytest.raises(NotNow, match="permit expired"):
         await engine(folder).submit(void, made)
     assert not (folder / "started").exists()
 

@@ -110,7 +110,7 @@ async def test_a_tree_that_lost_its_keeper_has_no_outcome(folder: Path) -> None:
     work = await start(folder, "sh", "-c", script, limits=SHORT)
     escaped = await pid_from(so_far)
     await asyncio.to_thread(go.write_text, "go\n")  # only now: a keeper that is killed before it told has no work
-    with pytest.raises(OutcomeUnknown, match=r"kept its tree together .* was killed"):
+    with pytest.raises(OutcomeUnknown, match=r"supervisor .* died"):
         await end_of(work)
     assert living(folder) == [], "what can be found was ended"
     assert is_alive(escaped), "what cannot be found is the reason"
@@ -130,7 +130,7 @@ async def test_what_sigkill_does_not_end_in_time_is_named(folder: Path, *, stopp
         work.stop()
     else:
         await asyncio.to_thread(go.write_text, "go\n")
-    with pytest.raises(OutcomeUnknown, match=rf"not ended by SIGKILL within 0 s: alive: .*\b{escaped.pid}\b") as told:
+    with pytest.raises(OutcomeUnknown, match=rf"0 s after SIGKILL; alive: .*\b{escaped.pid}\b") as told:
         await end_of(work)
     assert told.value.alive
 

@@ -89,7 +89,7 @@ async def test_once_the_engine_says_that_it_has_the_job_its_acceptance_is_known(
 
 async def test_what_is_not_found_after_a_lost_answer_is_unknown_and_never_not_launched(folder: Path) -> None:
     script = Script(POST=CUT, GET=UNHEARD_OF)
-    with pytest.raises(OutcomeUnknown, match="does not know it"):
+    with pytest.raises(OutcomeUnknown, match="cannot find the job"):
         await end_of(folder, script)
     assert script.asked["POST"] == 1
     assert script.asked["GET"] > 1, "it may still be on its way"
@@ -100,7 +100,7 @@ async def test_an_engine_that_is_not_found_for_a_moment_is_asked_on(folder: Path
         [UNHEARD_OF, BUSY, CUT, standing("half done"), standing("running"), standing("succeeded", "42 rows")]
     )
     outcome = await end_of(folder, Script(POST=accepted(), GET=lambda: next(answers)))
-    assert (outcome.succeeded, outcome.evidence) == (True, "its engine says that it succeeded: 42 rows")
+    assert (outcome.succeeded, outcome.evidence) == (True, "the remote engine reports that the job succeeded: 42 rows")
 
 
 @pytest.mark.parametrize(("status", "raised"), [(409, Refused), (404, Refused), (307, Refused), (429, NotNow)])
@@ -157,7 +157,7 @@ async def test_an_engine_that_is_silent_for_long_leaves_it_unknown_until_it_spea
         script.received = at.received
         made = job(at.url)
         work = await submitted(engine, made)
-        with pytest.raises(OutcomeUnknown, match="says nothing about it"):
+        with pytest.raises(OutcomeUnknown, match="no job status"):
             await work.observe()
         trace = Trace("r1", 1, "/jobs/1", "remote", claim=kept_of(made), consumed_ms=HostClock().wall_ms())
         assert engine.ended_since(trace) is None

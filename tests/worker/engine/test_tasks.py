@@ -209,17 +209,17 @@ async def test_a_call_that_does_not_fit_is_refused_and_one_of_another_program_is
             await submitted(made, kind="monthly")
     async with engine(tmp_path, work) as made:
         made._tasks = {}
-        with pytest.raises(NotNow, match="no task work"):
+        with pytest.raises(NotNow, match="task work is not registered"):
             await submitted(made, kind="daily")
 
 
 @pytest.mark.parametrize(
     ("receipt", "words", "quiet"),
     [
-        (None, "it was never called", True),
+        (None, "the task was never called", True),
         (
             Receipt("process 7", 1),
-            "process 7 has ended, and the function with it; what that had begun elsewhere",
+            "process 7 exited, which stopped the task; work that the task started",
             False,
         ),
     ],

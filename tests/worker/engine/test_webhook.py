@@ -105,13 +105,13 @@ async def hang_up(writer: asyncio.StreamWriter) -> None:
         (b"HTTP/1.1 500 Oops\r\nContent-Length: 4\r\n\r\nwhy?", "http", 500, "why?"),
         (b"HTTP/1.1 410 Gone\r\nContent-Length: 0\r\n\r\n", "http", 410, ""),
         (b"HTTP/1.1 304 Not Modified\r\n\r\n", "http", 304, ""),
-        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "no_answer", 200, "cut off"),
-        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nha", "no_answer", 200, "cut off"),
-        (b"HTTP/1.1 200 OK\r\nContent-Le", "no_answer", None, "without an answer"),
+        (b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf", "no_answer", 200, "truncated"),
+        (b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nha", "no_answer", 200, "truncated"),
+        (b"HTTP/1.1 200 OK\r\nContent-Le", "no_answer", None, "without a response"),
         (b"SSH-2.0-OpenSSH_9.9\r\n", "no_answer", None, "invalid HTTP"),
         (b"HTTP/1.1 200 OK\r\nX: " + b"x" * 100_000 + b"\r\n\r\n", "no_answer", None, "invalid HTTP"),
-        (hang_up, "no_answer", None, "without an answer"),
-        (reset, "no_answer", None, "without an answer"),
+        (hang_up, "no_answer", None, "without a response"),
+        (reset, "no_answer", None, "without a response"),
     ],
 )
 async def test_only_a_whole_2xx_is_success(

@@ -255,7 +255,7 @@ def test_a_newer_format_is_refused_unchanged(folder: Path) -> None:
         db.execute(f"PRAGMA user_version = {FORMAT + 1}")
     db.close()
     before = contents(folder / "w1")
-    with pytest.raises(Unfit, match="use the newer program"):
+    with pytest.raises(Unfit, match="upgrade Fencepost"):
         opened(folder / "w1")
     assert contents(folder / "w1") == before
 
@@ -275,7 +275,7 @@ def test_what_is_no_ledger_is_refused_unchanged(folder: Path, content: bytes) ->
         ("body = '{'", "cannot be used as a ledger"),
         (
             "body = json_set(body, '$.state', 'paused')",
-            "holds an attempt of a later version .*: start the program that wrote it",
+            "from a newer version .*: run that version",
         ),
     ],
 )
