@@ -51,7 +51,7 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
 from fencepost.runner.workers.target_support import TargetSupport
 from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
-from fencepost.worker.places import Kind
+from fencepost.worker.protocol.slots import Kind
 
 MAX_DRAINED: Final = 1_000
 MAX_OWN: Final = 500  # reserved for the owner's operations, so that callers cannot starve scheduling
