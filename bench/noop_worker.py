@@ -11,7 +11,7 @@ from unittest.mock import patch
 from fencepost.config import files
 from fencepost.process import worker_process
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import HostEngine, Proof, Trace
+from fencepost.worker.engine.base import HostEngine, Proof, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim
@@ -53,7 +53,7 @@ class NoEngine(HostEngine):
         capability.spend(claim.binding.run_id, claim.binding.attempt)
         return Nothing(claim.binding.run_id, self._clock)
 
-    def has_room(self) -> bool:
+    def has_disk_space(self) -> bool:
         """Say yes."""
         return True
 
@@ -67,10 +67,10 @@ class NoEngine(HostEngine):
     def forget(self, run_id: str, attempt: int) -> None:
         """Do nothing: nothing was kept."""
 
-    def reattach(self, trace: Trace) -> None:
+    def reattach(self, trace: WorkRef) -> None:
         """Take nothing up."""
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, trace: WorkRef) -> Proof:
         """Say what is certain."""
         return Proof(f"{trace.run_id}.{trace.attempt} was nothing", alive=False)
 

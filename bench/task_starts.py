@@ -11,7 +11,7 @@ from fencepost.process.system import SystemClock
 from fencepost.process.task_engines import task_engines
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine.base import Engine
-from fencepost.worker.engine.keeping import read
+from fencepost.worker.engine.keeper_pool import read_record
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.file import LOCK
@@ -57,6 +57,6 @@ async def _call(engine: Engine, task: str, run_id: str) -> None:
 
 def _cpu_s(folder: Path) -> float:
     """Return the CPU time of this process, its keepers and the processes they reaped (proc(5), fields 14 to 17)."""
-    keepers = [record.keeper[0] for path in (folder / "keepers").iterdir() if (record := read(path))]
+    keepers = [record.keeper[0] for path in (folder / "keepers").iterdir() if (record := read_record(path))]
     stats = [Path(f"/proc/{pid}/stat").read_bytes().rpartition(b")")[2].split() for pid in keepers]
     return time.process_time() + sum(int(ticks) for each in stats for ticks in each[11:15]) / os.sysconf("SC_CLK_TCK")

@@ -24,9 +24,9 @@ CREATE TABLE IF NOT EXISTS job (
 CREATE INDEX IF NOT EXISTS newest ON job (schedule, token);"""
 
 
-async def work(headers: Mapping[str, str], told: Any) -> str:
+async def work(headers: Mapping[str, str], body: Any) -> str:
     """Run a job and return its result message. A stop request cancels this coroutine."""
-    await asyncio.sleep(told.get("seconds", 1))
+    await asyncio.sleep(body.get("seconds", 1))
     return f"worked for {headers['X-Scheduled-For']}"
 
 
@@ -44,7 +44,7 @@ class Engine:
     async def submit(self, request: web.Request) -> web.Response:
         """Accept a job at most once. It is committed before it starts and before the response is sent."""
         try:
-            told = json.loads(await request.read())
+            body = json.loads(await request.read())
         except ValueError:
             raise web.HTTPBadRequest(text="invalid JSON body") from None
         headers = request.headers
@@ -57,11 +57,11 @@ class Engine:
                 raise web.HTTPConflict(text=f"stale fencing token {token}: the newest is {newest}")
             insert = "INSERT INTO job (submission, schedule, token) VALUES (?, ?, ?) RETURNING id"
             found = self.db.execute(insert, [submission, schedule, int(token)]).fetchone()
-            self.running[found[0]] = task = asyncio.create_task(work(headers, told))
-            task.add_done_callback(partial(self.ended, found[0]))
+            self.running[found[0]] = task = asyncio.create_task(work(headers, body))
+            task.add_done_callback(partial(self.store_result, found[0]))
         return web.Response(status=202, headers={"Location": f"/jobs/{found[0]}", "Retry-After": "1"})
 
-    def ended(self, job: int, task: asyncio.Task[str]) -> None:
+    def store_result(self, job: int, task: asyncio.Task[str]) -> None:
         """Store the result of a job that has fully stopped."""
         del self.running[job]
         if task.cancelled():
@@ -70,7 +70,7 @@ class Engine:
             end = ("succeeded", task.result()) if task.exception() is None else ("failed", repr(task.exception()))
         self.db.execute("UPDATE job SET state = ?, message = ? WHERE id = ?", [*end, job])
 
-    def found(self, request: web.Request) -> tuple[int, str, str]:
+    def find_job(self, request: web.Request) -> tuple[int, str, str]:
         """Look up a job by ID or submission key; return its ID, state and message."""
         column, value = "submission", request.query.get("submission")
         if value is None:
@@ -82,12 +82,12 @@ class Engine:
         return job
 
     async def status(self, request: web.Request) -> web.Response:
-        _, state, message = self.found(request)
+        _, state, message = self.find_job(request)
         return web.json_response({"state": state, "message": message}, headers={"Retry-After": "1"})
 
     async def stop(self, request: web.Request) -> web.Response:
         """Ask a job to stop. Only its status confirms that it has."""
-        job, _, _ = self.found(request)
+        job, _, _ = self.find_job(request)
         if job in self.running:
             self.running[job].cancel()
         return web.Response(status=202)

@@ -18,13 +18,13 @@ class LaunchCapability:
     reused, so one consumption leads to at most one submission.
 
     Attributes:
-        void_from_s: the latest time at which the work may start, on the worker's monotonic clock.
+        expires_at_s: the latest time at which the work may start, on the worker's monotonic clock.
     """
 
-    __slots__ = ("_attempt", "_run_id", "_spent", "_token", "void_from_s")
+    __slots__ = ("_attempt", "_run_id", "_spent", "_token", "expires_at_s")
 
     def __init__(
-        self, run_id: str, attempt: int, token: int, *, mint: object, void_from_s: float = float("inf")
+        self, run_id: str, attempt: int, token: int, *, mint: object, expires_at_s: float = float("inf")
     ) -> None:
         if mint is not MINT:
             raise CapabilityMisuse("only the ledger makes launch capabilities")
@@ -32,7 +32,7 @@ class LaunchCapability:
         self._attempt = attempt
         self._token = token
         self._spent = False
-        self.void_from_s = void_from_s
+        self.expires_at_s = expires_at_s
 
     def spend(self, run_id: str, attempt: int) -> int:
         """Spend the capability on this attempt and return the permit's fencing token.

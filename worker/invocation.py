@@ -10,23 +10,23 @@ from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine.base import (
     OUTLIVES_WORKER,
     Engine,
-    NotNow,
     Refused,
     SubmissionUnknown,
-    Trace,
+    TemporarilyRefused,
     Work,
-    kept_of,
+    WorkRef,
+    claim_to_store,
 )
 from fencepost.worker.engine.engines import ISOLATED_TASK, is_isolated
-from fencepost.worker.ledger.incarnation import Incarnation, draw_id
+from fencepost.worker.ledger.incarnation import Incarnation, random_id
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import Consume, Denied, End, Fence, KeepReceipt, Lose, NoteStop, Reserve
-from fencepost.worker.observation import end_of
+from fencepost.worker.observation import await_result
 from fencepost.worker.outcome import refusal
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Answer, Claim, PermitRequest, kind_of
-from fencepost.worker.protocol.frozen_target import NOT_ITS_OWN, target_digest
+from fencepost.worker.protocol.frozen_target import DIGEST_MISMATCH, target_digest
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.invocation")
@@ -42,7 +42,7 @@ class InvocationContext:
         isolated_tasks: the names of the tasks that run in their own process.
     """
 
-    life: Incarnation
+    incarnation: Incarnation
     ledger: Ledger
     engine: Engine
     permits: PermitRequests
@@ -67,7 +67,7 @@ class Invocation:
         self.kind, self.pool = kind_of(claim.target), claim.binding.authority
         self._is_isolated = is_isolated(claim, context.isolated_tasks)
         self._context = context
-        self._reservation = draw_id(context.randomness)
+        self._reservation = random_id(context.randomness)
         self._lock = asyncio.Lock()
         self._work: Work | None = None
         self._stopping = False
@@ -77,7 +77,7 @@ class Invocation:
         """The ledger command that reserves the attempt. It must be durable before `run` is called."""
         claim = self._claim
         kind, host = "command" if self._is_isolated else self.kind, self._context.host
-        return self.key, Reserve(claim.binding, self._reservation, kind, host, kept_of(claim), self._is_isolated)
+        return self.key, Reserve(claim.binding, self._reservation, kind, host, claim_to_store(claim), self._is_isolated)
 
     @property
     def outlives_worker(self) -> bool:
@@ -91,15 +91,15 @@ class Invocation:
         or reports `cannot_tell`.
         """
         asked_mono_s = self._context.clock.mono_s()
-        work = await self._launch(await self._permit(), asked_mono_s)
+        work = await self._launch(await self._request_permit(), asked_mono_s)
         if work is None:
             return
-        await self._record(await end_of(work, self.key, self._record))
+        await self._store_and_report(await await_result(work, self.key, self._store_and_report))
         work.release()
 
-    async def _record(self, seen: KeepReceipt | End | Lose) -> None:
+    async def _store_and_report(self, command: KeepReceipt | End | Lose) -> None:
         async with self._lock:
-            await self._context.ledger.step(*self.key, seen)
+            await self._context.ledger.step(*self.key, command)
             self._context.changed()
 
     def interrupt(self) -> None:
@@ -122,13 +122,13 @@ class Invocation:
             if self._work is not None:
                 self._work.stop()
 
-    async def give_up(self, why: str) -> None:
+    async def fence_if_unlaunched(self, why: str) -> None:
         """Fence the attempt unless its permit was consumed. Running work is unaffected."""
         async with self._lock:
             await self._fence(why)
             self._context.permits.withdraw(self.key)
 
-    async def _permit(self) -> Answer | None:
+    async def _request_permit(self) -> Answer | None:
         """Request the permit; return None if the request is withdrawn or the grant period expires."""
         request = PermitRequest(binding=self._claim.binding, reservation=self._reservation)
         try:
@@ -148,21 +148,23 @@ class Invocation:
                 return None
             if self._context.clock.mono_s() - asked_mono_s > self._context.timing.grant_expiry_s:
                 # The process stalled after consuming. An attestation may already rely on the permit having expired.
-                await self._refused("its permit expired before the work could start", by_work=False)
+                await self._record_refusal("its permit expired before the work could start", job_at_fault=False)
                 return None
             if target_digest(self._claim.target) != self._claim.binding.digest:
-                _log.error("not launched", run_id=self.key[0], attempt=self.key[1], why=NOT_ITS_OWN)
-                await self._refused(NOT_ITS_OWN, by_work=False)
+                _log.error("not launched", run_id=self.key[0], attempt=self.key[1], why=DIGEST_MISMATCH)
+                await self._record_refusal(DIGEST_MISMATCH, job_at_fault=False)
                 return None
             try:
                 work = await self._context.engine.submit(capability, self._claim)
             except Refused as refusal:
-                await self._refused(
-                    str(refusal), by_work=not isinstance(refusal, NotNow), retry_after_ms=refusal.retry_after_ms
+                await self._record_refusal(
+                    str(refusal),
+                    job_at_fault=not isinstance(refusal, TemporarilyRefused),
+                    retry_after_ms=refusal.retry_after_ms,
                 )
                 return None
             except (SubmissionUnknown, OSError) as fault:  # a host error affects only this attempt
-                await self._lost(str(fault))
+                await self._record_unknown_submission(str(fault))
                 return None
             if work.receipt is not None:
                 await self._context.ledger.step(*self.key, KeepReceipt(work.receipt))
@@ -179,7 +181,7 @@ class Invocation:
             await self._fence(f"its permit was refused: {answer.reason or answer.kind}")
             return None
         waited_s = self._context.clock.mono_s() - asked_mono_s
-        command = Consume(self._context.life.id, answer.token, waited_s, self._context.timing.grant_expiry_s)
+        command = Consume(self._context.incarnation.id, answer.token, waited_s, self._context.timing.grant_expiry_s)
         capability = await self._context.ledger.consume(*self.key, command)
         if isinstance(capability, Denied):
             await self._fence(f"its grant was dropped: {capability.reason.value}", permit_known=True)
@@ -193,13 +195,13 @@ class Invocation:
             _log.info("fenced", run_id=self.key[0], attempt=self.key[1], why=why)
             self._context.changed()
 
-    async def _refused(self, why: str, *, by_work: bool, retry_after_ms: int | None = None) -> None:
-        outcome = refusal(why, self._context.clock.wall_ms(), by_work=by_work, retry_after_ms=retry_after_ms)
+    async def _record_refusal(self, why: str, *, job_at_fault: bool, retry_after_ms: int | None = None) -> None:
+        outcome = refusal(why, self._context.clock.wall_ms(), job_at_fault=job_at_fault, retry_after_ms=retry_after_ms)
         await self._context.ledger.step(*self.key, End(outcome))
         self._context.changed()
 
-    async def _lost(self, why: str) -> None:
+    async def _record_unknown_submission(self, why: str) -> None:
         kind = ISOLATED_TASK if self._is_isolated else self.kind
-        host = self._context.engine.prove(Trace(*self.key, execution_id=None, kind=kind))
-        await self._context.ledger.step(*self.key, Lose(f"submission_unknown: {why}; {host.words}", host.alive))
+        host = self._context.engine.prove(WorkRef(*self.key, execution_id=None, kind=kind))
+        await self._context.ledger.step(*self.key, Lose(f"submission_unknown: {why}; {host.description}", host.alive))
         self._context.changed()

@@ -13,7 +13,7 @@ from fencepost.worker.outcome import Receipt
 _log = get_logger("worker.observation")
 
 
-class Watched(Protocol):
+class ActiveAttempt(Protocol):
     """An attempt that this incarnation is handling."""
 
     @property
@@ -44,28 +44,28 @@ class Watched(Protocol):
         """Record a committed cancellation and stop the work, if launched. Idempotent."""
         ...
 
-    async def give_up(self, why: str) -> None:
+    async def fence_if_unlaunched(self, why: str) -> None:
         """Fence the attempt if it was never launched. Running work is unaffected."""
         ...
 
 
-async def end_of(work: Work, key: Key, keep: Callable[[KeepReceipt], Awaitable[None]]) -> End | Lose:
+async def await_result(work: Work, key: Key, store_receipt: Callable[[KeepReceipt], Awaitable[None]]) -> End | Lose:
     """Wait for work to finish or be lost, and return the ledger command that records it.
 
     Cancellation leaves the work running.
 
     Args:
-        keep: stores a receipt that arrives late because the response to the submission was lost.
+        store_receipt: stores a receipt that arrives late because the response to the submission was lost.
     """
-    while isinstance(seen := await _seen(work, key), Receipt):
-        await keep(KeepReceipt(seen))
-    return seen
+    while isinstance(result := await _observe_once(work, key), Receipt):
+        await store_receipt(KeepReceipt(result))
+    return result
 
 
-async def _seen(work: Work, key: Key) -> End | Lose | Receipt:
+async def _observe_once(work: Work, key: Key) -> End | Lose | Receipt:
     try:
-        seen = await work.observe()
-        return seen if isinstance(seen, Receipt) else End(seen)
+        result = await work.observe()
+        return result if isinstance(result, Receipt) else End(result)
     except OutcomeUnknown as fault:
         _log.error("outcome_unknown", run_id=key[0], attempt=key[1], why=str(fault))
         return Lose(f"outcome_unknown: {fault}", fault.alive)
@@ -74,8 +74,8 @@ async def _seen(work: Work, key: Key) -> End | Lose | Receipt:
         return Lose(f"outcome_unknown: a host error prevented monitoring the job: {fault}")
 
 
-class Resumed:
-    """An attempt launched earlier, to which the engine has reattached. Implements `Watched`."""
+class ResumedAttempt:
+    """An attempt launched earlier, to which the engine has reattached. Implements `ActiveAttempt`."""
 
     def __init__(self, row: LedgerRow, work: Work, ledger: Ledger, changed: Callable[[], None]) -> None:
         """`changed` is called when a new report may be due."""
@@ -92,12 +92,12 @@ class Resumed:
 
     async def run(self) -> None:
         """Wait for the work and store its result."""
-        await self._record(await end_of(self._work, self.key, self._record))
+        await self._store_and_report(await await_result(self._work, self.key, self._store_and_report))
         self._work.release()
 
-    async def _record(self, seen: KeepReceipt | End | Lose) -> None:
+    async def _store_and_report(self, result: KeepReceipt | End | Lose) -> None:
         async with self._lock:
-            await self._ledger.step(*self.key, seen)
+            await self._ledger.step(*self.key, result)
             self._changed()
 
     def interrupt(self) -> None:
@@ -113,6 +113,6 @@ class Resumed:
             self._changed()
             self._work.stop()
 
-    async def give_up(self, why: str) -> None:
+    async def fence_if_unlaunched(self, why: str) -> None:
         """Only log: the work is already launched, and a later incarnation can reattach to it."""
         _log.info("left_running", run_id=self.key[0], attempt=self.key[1], why=why)

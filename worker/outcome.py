@@ -39,11 +39,11 @@ class Outcome(Struct, frozen=True):
     retry_after_ms: int | None = None
 
 
-def refusal(why: str, now_ms: int, *, by_work: bool = True, retry_after_ms: int | None = None) -> Outcome:
+def refusal(why: str, now_ms: int, *, job_at_fault: bool = True, retry_after_ms: int | None = None) -> Outcome:
     """Return the outcome of work that definitely did not start: `refused` if the job is at fault, else `not_started`."""
     return Outcome(
         succeeded=False,
-        reason="refused" if by_work else "not_started",
+        reason="refused" if job_at_fault else "not_started",
         exit_code=None,
         ended_ms=now_ms,
         tail=why.encode(errors="replace")[:MAX_TAIL_BYTES].decode(errors="ignore"),

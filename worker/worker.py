@@ -9,21 +9,21 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission
-from fencepost.worker.admission.forgetting import Forgetter
-from fencepost.worker.admission.output_teller import OutputTeller
+from fencepost.worker.admission.output_sender import OutputSender
 from fencepost.worker.admission.permit_requests import PermitRequests
 from fencepost.worker.admission.poller import Poller
+from fencepost.worker.admission.pruning import LedgerPruner
 from fencepost.worker.admission.reporter import Reporter
 from fencepost.worker.engine.base import HostEngine
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.invocation import Invocation, InvocationContext
-from fencepost.worker.ledger import earlier_lives
+from fencepost.worker.ledger import recovery
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, Lineage
 from fencepost.worker.ledger.row import Denied, LedgerRow, NoteStop, RowState
-from fencepost.worker.lookout import Lookout
-from fencepost.worker.observation import Resumed, Watched
+from fencepost.worker.lost_work import LostWorkMonitor
+from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.protocol.slots import MAX_PLACES, Kind, Occupancy, Places
@@ -32,8 +32,8 @@ from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.service")
 _STOPPING: Final = "the worker is stopping"
-_MOST_NAMED: Final = 20
-_FAREWELL_S: Final = 1.0  # a lost shutdown notification only delays an attempt by one claim deadline
+_MAX_LISTED: Final = 20
+_CLOSE_TIMEOUT_S: Final = 1.0  # a lost shutdown notification only delays an attempt by one claim deadline
 
 
 class Worker:
@@ -64,25 +64,22 @@ class Worker:
 
         It fills the slots in `places` with work from `pools` of the kinds in `serves` (None: all). At shutdown it waits
         for running work, or with `hands_over` leaves work that can outlive it to the next incarnation.
-
-        Raises:
-            ValueError: the slot count is not between 1 and `MAX_PLACES`.
+        Raises ValueError unless the slot count is between 1 and `MAX_PLACES`.
         """
-        if not 1 <= places.in_all <= MAX_PLACES:
-            raise ValueError(f"invalid slot count {places.in_all}: use a number between 1 and {MAX_PLACES}")
-        life = _life_of(ledger, randomness)
-        self.incarnation = life.id
+        _check_slot_count(places.in_all)
+        me = _new_incarnation(ledger, randomness)
+        self.incarnation = me.id
         self._ledger, self._engine, self._timing = ledger, engine, timing
-        self._live, self._occupied = dict[Key, Watched](), Occupancy(places)
+        self._live, self._occupied = dict[Key, ActiveAttempt](), Occupancy(places)
         self._ended, self._drain_asked = asyncio.Event(), asyncio.Event()
         self._drain_s: float | None = timing.drain_s
         self._hands_over, self._host = hands_over, host
         self._group: asyncio.TaskGroup | None = None
         self._tasks: set[asyncio.Task[object]] = set()
-        backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, most_s=timing.backoff_most_s)
-        self._permits = PermitRequests(admission, life, backoff())
-        self._forgetter = Forgetter(ledger, admission, life, clock=clock, timing=timing, forget=engine.forget)
-        self._outputs = OutputTeller(ledger, engine, admission, life)
+        backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
+        self._permits = PermitRequests(admission, me, backoff())
+        self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, forget=engine.forget)
+        self._outputs = OutputSender(ledger, engine, admission, me)
         self._poller = Poller(
             occupied=self._occupied,
             pools=pools,
@@ -90,18 +87,19 @@ class Worker:
             tasks=tasks,
             ledger=ledger,
             admission=admission,
-            life=life,
+            incarnation=me,
             backoff=backoff(),
             clock=clock,
             timing=timing,
             handler=self,
         )
+        on_answered = self._poller.on_slot_freed
         self._reporter = Reporter(
-            ledger, admission, life, backoff=backoff(), clock=clock, timing=timing, answered=self._poller.room_made
+            ledger, admission, me, backoff=backoff(), clock=clock, timing=timing, answered=on_answered
         )
-        self._lookout = Lookout(ledger, engine, host, changed=self._reporter.wake)
+        self._lost_work = LostWorkMonitor(ledger, engine, host, changed=self._reporter.wake)
         self._context = InvocationContext(
-            life, ledger, engine, self._permits, clock, randomness, timing, self._reporter.wake, host, isolated_tasks
+            me, ledger, engine, self._permits, clock, randomness, timing, self._reporter.wake, host, isolated_tasks
         )
 
     @property
@@ -115,25 +113,27 @@ class Worker:
         Raises:
             LedgerBroken: a ledger write failed, and the process must exit.
         """
-        observed, noted = earlier_lives.judge(self._ledger.unanswered(), self._engine, self.incarnation, self._host)
-        await self._ledger.steps(noted)
+        observed, commands = recovery.recover_rows(
+            self._ledger.unanswered(), self._engine, self.incarnation, self._host
+        )
+        await self._ledger.steps(commands)
         for row, work in observed:
-            resumed = Resumed(row, work, self._ledger, self._reporter.wake)
-            self._begin(resumed)  # before the first poll, which lists it as observable
+            resumed = ResumedAttempt(row, work, self._ledger, self._reporter.wake)
+            self._occupy_slot(resumed)  # before the first poll, which lists it as observable
         try:
             async with asyncio.TaskGroup() as group:
                 self._group = group
                 for watched in list(self._live.values()):
-                    self._own(group.create_task(self._follow(watched)))
-                parts = (self._poller, self._permits, self._reporter, self._forgetter, self._lookout)
+                    self._track_task(group.create_task(self._run_and_free_slot(watched)))
+                parts = (self._poller, self._permits, self._reporter, self._pruner, self._lost_work)
                 for part in parts:
-                    self._own(group.create_task(part.run()))
+                    self._track_task(group.create_task(part.run()))
                 await self._drain_asked.wait()
-                await self._wind_down(group)
+                await self._shut_down(group)
                 for task in self._tasks:
                     task.cancel()
         except BaseExceptionGroup as faults:
-            broken = _broken(faults)
+            broken = _find_ledger_failure(faults)
             if broken is None:
                 raise
             raise broken from None
@@ -155,11 +155,11 @@ class Worker:
             each for each, decision in zip(invocations, decisions, strict=True) if not isinstance(decision, Denied)
         ]
         if self._drain_asked.is_set():
-            await asyncio.gather(*(each.give_up(_STOPPING) for each in fresh))
+            await asyncio.gather(*(each.fence_if_unlaunched(_STOPPING) for each in fresh))
             return False
         for each in fresh:
-            self._begin(each)
-            self._own(self._group.create_task(self._follow(each)))
+            self._occupy_slot(each)
+            self._track_task(self._group.create_task(self._run_and_free_slot(each)))
         return bool(fresh)
 
     def stop(self, stop: Stop) -> None:
@@ -168,33 +168,33 @@ class Worker:
         key = (stop.run_id, stop.attempt)
         watched, row = self._live.get(key), self._ledger.row(*key)
         if watched is not None:
-            self._own(self._group.create_task(watched.stop()))
+            self._track_task(self._group.create_task(watched.stop()))
         elif row is None:
-            self._reporter.no_row(key)
+            self._reporter.report_missing_row(key)
         elif row.claim is not None and row.state is RowState.LOST and row.answer is not None:
-            self._stop_elsewhere(row)
+            self._stop_lost_remote_job(row)
         elif row.quiet:  # the proof predates the cancellation; repeating it confirms the stop
-            self._own(self._group.create_task(self._lookout.say_again(row)))
+            self._track_task(self._group.create_task(self._lost_work.repeat_stop_proof(row)))
         else:  # affects only a fenced row; finished and lost rows are reported unchanged
-            self._own(self._group.create_task(self._ledger.step(*key, NoteStop())))
+            self._track_task(self._group.create_task(self._ledger.step(*key, NoteStop())))
 
-    def _stop_elsewhere(self, row: LedgerRow) -> None:
+    def _stop_lost_remote_job(self, row: LedgerRow) -> None:
         """Resume polling a lost remote job, in order to stop it once its engine responds."""
         assert self._group is not None, "stop requests arrive only while the worker runs"
-        work = self._engine.reattach(earlier_lives.trace_of(row))
+        work = self._engine.reattach(recovery.work_ref(row))
         if work is not None:
-            resumed = Resumed(row, work, self._ledger, self._reporter.wake)
-            self._begin(resumed)
-            self._own(self._group.create_task(self._follow(resumed)))
-            self._own(self._group.create_task(resumed.stop()))
+            resumed = ResumedAttempt(row, work, self._ledger, self._reporter.wake)
+            self._occupy_slot(resumed)
+            self._track_task(self._group.create_task(self._run_and_free_slot(resumed)))
+            self._track_task(self._group.create_task(resumed.stop()))
 
-    def has_room(self) -> bool:
-        return self._engine.has_room()
+    def has_disk_space(self) -> bool:
+        return self._engine.has_disk_space()
 
-    def tell(self, wanted: Sequence[OutputWanted]) -> None:
+    def send_output(self, wanted: Sequence[OutputWanted]) -> None:
         """Send the requested job output in the background."""
         assert self._group is not None, "output requests arrive only while the worker runs"
-        self._own(self._group.create_task(self._outputs.tell(wanted, self.live)))
+        self._track_task(self._group.create_task(self._outputs.send(wanted, self.live)))
 
     def adopt(self, lineage: Lineage) -> None:
         """Store a new lineage, fence earlier generations' reservations, and withdraw their permit requests."""
@@ -202,8 +202,8 @@ class Worker:
         fenced = self._ledger.adopt(lineage, why)
         for key in fenced:
             self._permits.withdraw(key)
-        say = _log.info if fenced else _log.debug  # routine unless an attempt was fenced
-        say("lineage", cluster_id=lineage.cluster_id, generation=lineage.generation, fenced=len(fenced))
+        log = _log.info if fenced else _log.debug  # routine unless an attempt was fenced
+        log("lineage", cluster_id=lineage.cluster_id, generation=lineage.generation, fenced=len(fenced))
         self._reporter.wake()
 
     def retire(self) -> None:
@@ -213,11 +213,11 @@ class Worker:
             self._drain_s, self._hands_over = None, False
             self.drain()
 
-    def _begin(self, watched: Watched) -> None:
+    def _occupy_slot(self, watched: ActiveAttempt) -> None:
         self._live[watched.key] = watched
         self._occupied.add(watched.kind, watched.pool)
 
-    async def _follow(self, watched: Watched) -> None:
+    async def _run_and_free_slot(self, watched: ActiveAttempt) -> None:
         try:
             await watched.run()
         finally:
@@ -225,67 +225,72 @@ class Worker:
             self._occupied.add(watched.kind, watched.pool, -1)
             row = self._ledger.row(*watched.key)
             if row is not None and row.state is RowState.LOST:
-                self._poller.lost_sight()
+                self._poller.on_attempt_lost()
             self._ended.set()
-            self._poller.room_made()
+            self._poller.on_slot_freed()
 
-    async def _work_ended(self) -> None:
+    async def _drain_work(self) -> None:
         """Wait up to the drain timeout for work that is not handed over, then stop work that would die with us."""
-        if awaited := self._awaited():
+        if awaited := self._attempts_to_await():
             names = [f"{run_id}.{attempt}" for run_id, attempt in awaited]
-            _log.info("waiting_for_work", within_s=self._drain_s, running=len(names), attempts=names[:_MOST_NAMED])
-        await self._none_left(self._awaited, self._drain_s)
+            _log.info("waiting_for_work", within_s=self._drain_s, running=len(names), attempts=names[:_MAX_LISTED])
+        await self._wait_until_empty(self._attempts_to_await, self._drain_s)
         for watched in list(self._live.values()):
             watched.interrupt()
-        await self._none_left(self._cut_off, self._timing.flush_s)
+        await self._wait_until_empty(self._in_process_attempts, self._timing.flush_s)
 
-    def _awaited(self) -> list[Key]:
+    def _attempts_to_await(self) -> list[Key]:
         return [key for key, watched in self._live.items() if not (self._hands_over and watched.outlives_worker)]
 
-    def _cut_off(self) -> list[Key]:
+    def _in_process_attempts(self) -> list[Key]:
         return [key for key, watched in self._live.items() if not watched.outlives_worker]
 
-    async def _none_left(self, left: Callable[[], Collection[Key]], within_s: float | None) -> None:
+    async def _wait_until_empty(self, left: Callable[[], Collection[Key]], within_s: float | None) -> None:
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 while left():
                     self._ended.clear()
                     await self._ended.wait()
 
-    async def _wind_down(self, group: asyncio.TaskGroup) -> None:
+    async def _shut_down(self, group: asyncio.TaskGroup) -> None:
         """Fence unlaunched attempts, drain or hand over running work, and flush reports, each with a timeout."""
-        given_up = [group.create_task(watched.give_up(_STOPPING)) for watched in list(self._live.values())]
+        given_up = [group.create_task(watched.fence_if_unlaunched(_STOPPING)) for watched in list(self._live.values())]
         for task in given_up:
-            self._own(task)
+            self._track_task(task)
         if self._hands_over and given_up:
             await asyncio.wait(given_up, timeout=self._timing.flush_s)
-        await self._work_ended()
+        await self._drain_work()
         if self._hands_over:
             self._reporter.hand_over(key for key, watched in self._live.items() if watched.outlives_worker)
         with suppress(TimeoutError):
-            async with asyncio.timeout(_FAREWELL_S):
-                await self._poller.taken_leave()
+            async with asyncio.timeout(_CLOSE_TIMEOUT_S):
+                await self._poller.wait_close_acknowledged()
         self._reporter.wake()
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timing.flush_s):
-                await self._reporter.quiet()
+                await self._reporter.wait_flushed()
         _log.info("drained", left_running=len(self._live))
 
-    def _own(self, task: asyncio.Task[object]) -> None:
+    def _track_task(self, task: asyncio.Task[object]) -> None:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
 
-def _life_of(ledger: Ledger, randomness: Randomness) -> Incarnation:
+def _check_slot_count(count: int) -> None:
+    if not 1 <= count <= MAX_PLACES:
+        raise ValueError(f"invalid slot count {count}: use a number between 1 and {MAX_PLACES}")
+
+
+def _new_incarnation(ledger: Ledger, randomness: Randomness) -> Incarnation:
     return Incarnation(
         worker=ledger.worker, ledger=ledger.id, life=ledger.life, lineage=ledger.lineage, randomness=randomness
     )
 
 
-def _broken(faults: BaseExceptionGroup[BaseException]) -> BaseException | None:
+def _find_ledger_failure(faults: BaseExceptionGroup[BaseException]) -> BaseException | None:
     """Return the first LedgerBroken in a nested exception group, if any."""
     for fault in faults.exceptions:
-        found = _broken(fault) if isinstance(fault, BaseExceptionGroup) else fault
+        found = _find_ledger_failure(fault) if isinstance(fault, BaseExceptionGroup) else fault
         if isinstance(found, LedgerBroken):
             return found
     return None

@@ -24,7 +24,7 @@ TOO_SLOW_S: Final = 0.2
 """Voters elect another leader when one is silent for 0.3 s."""
 SCARCE_BYTES: Final = 1 << 30
 WORKER_LOW_BYTES: Final = 80 << 20
-"""A worker takes nothing new with less, as `worker/engine/disk_room.py` has it."""
+"""A worker takes nothing new with less, as `worker/engine/disk_space.py` has it."""
 CLOCK_TOLERANCE_S: Final = 2.0
 FEW_CONNECTIONS: Final = 300
 

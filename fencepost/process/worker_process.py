@@ -21,7 +21,7 @@ from fencepost.worker.engine import cgroup, forks, host
 from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable
-from fencepost.worker.engine.remote import Pace, RemoteEngine
+from fencepost.worker.engine.remote import PollSettings, RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import Signature
 from fencepost.worker.engine.tasks import TaskEngine
@@ -108,7 +108,7 @@ async def _work(
     hands_over: bool,
 ) -> None:
     secrets = SecretFiles(config.secrets)
-    pace = Pace(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
+    pace = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     calls = TaskEngine(tasks, clock, folder)
     with CommandEngine(folder, host_env=os.environ, clock=clock, secrets=secrets, users=config.users) as commands:
         async with (

@@ -4,7 +4,7 @@ import sys
 from typing import Any, Final, get_args, get_type_hints
 
 from fencepost.worker.engine.remote import FENCING_TOKEN, SUBMISSION_KEY
-from fencepost.worker.engine.remote_answer import Job
+from fencepost.worker.engine.remote_response import Job
 from tests.contracts import scheduler_document
 from tests.contracts.openapi_parts import yaml_text
 

@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.remote import Pace
+from fencepost.worker.engine.remote import PollSettings
 from tests.contracts.engine_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import faults, resolved
 from tests.rigs.receiver import receiver
@@ -25,7 +25,7 @@ def test_the_page_is_the_document() -> None:
 
 
 async def test_a_worker_submits_with_what_is_documented_and_no_other_header(tmp_path: Path) -> None:
-    async with receiver(ACCEPTED) as at, remote(tmp_path, Pace()) as engine:
+    async with receiver(ACCEPTED) as at, remote(tmp_path, PollSettings()) as engine:
         await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), job(at.url))
     (request,) = at.received
     assert request["Authorization"] == f"Bearer {TOKEN}"

@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.cli.commands import parser
 from fencepost.runner.checkpoint.records import AttemptState, RunState
-from fencepost.worker.engine.command import PASSED_ON
+from fencepost.worker.engine.command import INHERITED_VARIABLES
 from tests.rigs.one_machine import dev
 from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, wait_for
 
@@ -43,7 +43,7 @@ def test_every_environment_variable_is_documented():
     )
     django_settings = {"FENCEPOST_TASK_MODULES"}
     assert set(re.findall(r"`(FENCEPOST_\w+)`", page)) == set(re.findall(r"FENCEPOST_\w+", source)) - django_settings
-    assert f"only `{'`, `'.join(PASSED_ON[:-1])}` and `{PASSED_ON[-1]}`" in page
+    assert f"only `{'`, `'.join(INHERITED_VARIABLES[:-1])}` and `{INHERITED_VARIABLES[-1]}`" in page
 
 
 @pytest.mark.parametrize(("heading", "states"), [("a run", RunState), ("an attempt", AttemptState)])

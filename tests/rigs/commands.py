@@ -12,7 +12,7 @@ from pathlib import Path
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine import host
 from fencepost.worker.engine.command import CommandEngine, CommandWork
-from fencepost.worker.engine.keeping import read
+from fencepost.worker.engine.keeper_pool import read_record
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -110,14 +110,14 @@ def handles(pid: int | str = "self") -> int:
 
 def keepers(folder: Path) -> list[host.Key]:
     """Return the keepers that an engine had forked for a folder, by their records."""
-    return [record.keeper for path in sorted((folder / "keepers").glob("*")) if (record := read(path))]
+    return [record.keeper for path in sorted((folder / "keepers").glob("*")) if (record := read_record(path))]
 
 
 def living(folder: Path) -> list[host.Process]:
     """Return what is alive of a test's command, whose run id is the name of its folder, by its variables or its keeper."""
-    kept = [record for path in (folder / "keepers").glob("*") if (record := read(path))]
+    kept = [record for path in (folder / "keepers").glob("*") if (record := read_record(path))]
     keeper = next((record.keeper for record in kept if record.run_id == folder.name and not record.is_final), None)
-    return host.traces(folder.name, 1, keeper=keeper, leader=None)
+    return host.find_related(folder.name, 1, keeper=keeper, leader=None)
 
 
 def end_all(folder: Path) -> None:
@@ -129,4 +129,4 @@ def end_all(folder: Path) -> None:
 
 
 def output(folder: Path, kind: str = "out") -> Path:
-    return OutputFolder(folder / "output").place(folder.name, 1) / kind
+    return OutputFolder(folder / "output").directory(folder.name, 1) / kind

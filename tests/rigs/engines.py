@@ -99,7 +99,7 @@ class Commands:
         await _until(self.begun)
 
     async def is_alive(self) -> bool:
-        return bool(host.marked(self.run_id, 1))
+        return bool(host.find_by_environment(self.run_id, 1))
 
     def end(self) -> None:
         (self.folder / "end").touch()

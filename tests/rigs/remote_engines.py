@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from fencepost.worker.engine.remote import Pace, RemoteEngine
+from fencepost.worker.engine.remote import PollSettings, RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.protocol import Claim, Endpoint, RemoteTarget, SecretName
 from tests.rigs import commands
@@ -19,7 +19,7 @@ from tests.rigs.worker import claim
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 TOKEN = "a-token-for-tests"
-QUICK = Pace(first_s=0.01, most_s=0.05, missing_s=0.2, silent_s=0.4, again_s=0.0)
+QUICK = PollSettings(first_s=0.01, max_s=0.05, missing_s=0.2, silent_s=0.4, again_s=0.0)
 SERVICE = """
 import asyncio, sys
 from pathlib import Path
@@ -108,7 +108,7 @@ def job(url: str, body: str = "{}", *, attempt: int = 1, timeout_ms: int | None 
 
 
 @asynccontextmanager
-async def remote(folder: Path, pace: Pace = QUICK) -> AsyncIterator[RemoteEngine]:
+async def remote(folder: Path, pace: PollSettings = QUICK) -> AsyncIterator[RemoteEngine]:
     """The engine of one life of a worker."""
     keep_secret(folder, "engine", f"Bearer {TOKEN}")
     secrets = SecretFiles(folder / "secrets")

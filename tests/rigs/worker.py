@@ -13,7 +13,7 @@ from random import Random
 
 from fencepost.worker.admission.client import ReplyLost, Unreachable
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, Trace
+from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, WorkRef
 from fencepost.worker.engine.engines import Engines
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host, Lineage
@@ -326,13 +326,13 @@ class Sending:
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
         return await self.world.submit(capability, claim)
 
-    def reattach(self, trace: Trace) -> None:
+    def reattach(self, trace: WorkRef) -> None:
         pass
 
-    def ended_since(self, trace: Trace) -> None:
+    def late_outcome(self, trace: WorkRef) -> None:
         pass
 
-    def prove(self, _: Trace) -> Proof:
+    def prove(self, _: WorkRef) -> Proof:
         return Proof("whether the endpoint got it is not known", alive=False)
 
 
@@ -386,7 +386,7 @@ class World:
         self.fuse.pass_by("after submit")
         return Work(self, key, Receipt(execution_id=f"x/{key[0]}", started_ms=started_ms))
 
-    def has_room(self) -> bool:
+    def has_disk_space(self) -> bool:
         return self.room
 
     def read_output(
@@ -399,7 +399,7 @@ class World:
     def forget(self, run_id: str, attempt: int) -> None:
         pass
 
-    def reattach(self, trace: Trace) -> Work | None:
+    def reattach(self, trace: WorkRef) -> Work | None:
         if not self.addressable or trace.execution_id is None:
             return None
         key = (trace.run_id, trace.attempt)
@@ -407,13 +407,13 @@ class World:
         self.fuse.pass_by("reattach")
         return Work(self, key, Receipt(execution_id=trace.execution_id, started_ms=1))
 
-    def ended_since(self, trace: Trace) -> Outcome | None:
+    def late_outcome(self, trace: WorkRef) -> Outcome | None:
         return self.ended_late.get((trace.run_id, trace.attempt))
 
     def is_empty(self, cgroup: str) -> bool:
         return cgroup in self.emptied
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, trace: WorkRef) -> Proof:
         alive = (trace.run_id, trace.attempt) in self.alive
         return Proof("alive" if alive else "nothing alive", alive)
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.worker.engine.base import Trace
+from fencepost.worker.engine.base import WorkRef
 from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.ledger.ledger import Key
@@ -308,4 +308,4 @@ def test_a_command_is_not_addressable(folder: Path) -> None:
             return 0
 
     engine = CommandEngine(folder, host_env={}, clock=NoClock(), secrets=SecretFiles(folder))
-    assert engine.reattach(Trace("r1", 1, "boot/1/2")) is None
+    assert engine.reattach(WorkRef("r1", 1, "boot/1/2")) is None

@@ -10,7 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import NotNow, SubmissionUnknown
+from fencepost.worker.engine.base import SubmissionUnknown, TemporarilyRefused
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Consume
@@ -223,7 +223,7 @@ def test_a_host_without_room_is_no_fault_of_the_work(loop: VirtualLoop, world: W
 
     async def submit(capability: LaunchCapability, _: Claim) -> Work:
         capability.spend(*RUN)
-        raise NotNow("Resource temporarily unavailable")
+        raise TemporarilyRefused("Resource temporarily unavailable")
 
     world.submit = submit  # type: ignore[method-assign]
     world.owner.ready = [RUN]

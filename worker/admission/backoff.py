@@ -6,16 +6,16 @@ from fencepost.worker.ports import Randomness
 class Backoff:
     """Exponential backoff. Jitter picks each delay between 50% and 100% of its nominal value."""
 
-    def __init__(self, randomness: Randomness, *, first_s: float, most_s: float) -> None:
+    def __init__(self, randomness: Randomness, *, first_s: float, max_s: float) -> None:
         self._randomness = randomness
         self._first_s = first_s
-        self._most_s = most_s
+        self._max_s = max_s
         self._next_s = first_s
 
     def pause_s(self) -> float:
         """Return the next delay and double the one after it, up to the maximum."""
         pause_s = self._next_s * (0.5 + self._randomness.random() / 2)
-        self._next_s = min(self._next_s * 2, self._most_s)
+        self._next_s = min(self._next_s * 2, self._max_s)
         return pause_s
 
     def reset(self) -> None:

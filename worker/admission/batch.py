@@ -4,10 +4,10 @@ from typing import Final
 
 from fencepost.worker.protocol import MAX_ITEMS
 
-LEAST: Final = 16
+MIN_ITEMS: Final = 16
 
 
-class Batch:
+class BatchSize:
     """Shrinks batches after failures: an overloaded owner wastes its effort on a large batch that then times out.
 
     Attributes:
@@ -15,12 +15,12 @@ class Batch:
     """
 
     def __init__(self) -> None:
-        self.most = MAX_ITEMS
+        self.limit = MAX_ITEMS
 
-    def answered(self) -> None:
+    def grow(self) -> None:
         """Double the limit after a successful request."""
-        self.most = min(2 * self.most, MAX_ITEMS)
+        self.limit = min(2 * self.limit, MAX_ITEMS)
 
-    def lost(self) -> None:
+    def shrink(self) -> None:
         """Halve the limit after a failed request."""
-        self.most = max(self.most // 2, LEAST)
+        self.limit = max(self.limit // 2, MIN_ITEMS)

@@ -16,12 +16,12 @@ class HeldListing:
         since: the number of the last acknowledged poll; 0 if the next poll starts a full list.
     """
 
-    def __init__(self, ledger: Ledger, said_of: Callable[[LedgerRow], Held]) -> None:
+    def __init__(self, ledger: Ledger, to_entry: Callable[[LedgerRow], Held]) -> None:
         self._ledger = ledger
-        self._said_of = said_of
+        self._to_entry = to_entry
         self._changed = ledger.changes()
         self._due: dict[Key, None] = {}
-        self._told: list[Key] = []  # in the last poll
+        self._sent: list[Key] = []  # in the last poll
         self._listed: set[Key] = set()  # rows that the owner may believe are held
         self.since = 0
         self.restart()
@@ -30,7 +30,7 @@ class HeldListing:
         """Start a full list, because the owner or its successor may have missed earlier polls."""
         self.since = 0
         self._changed.clear()
-        self._told.clear()
+        self._sent.clear()
         self._listed.clear()
         self._due = dict.fromkeys((row.binding.run_id, row.binding.attempt) for row in self._ledger.unanswered())
 
@@ -38,19 +38,19 @@ class HeldListing:
         """Return the entries for the next poll. If there are `MAX_ITEMS`, more may remain."""
         self._due.update(dict.fromkeys(sorted(self._changed)))
         self._changed.clear()
-        self._told.clear()
+        self._sent.clear()
         found: list[Held] = []
         for key in tuple(self._due):
             row = self._ledger.open_row(key)
             if row is not None:
-                found.append(self._said_of(row))
+                found.append(self._to_entry(row))
                 self._listed.add(key)
             elif key in self._listed:
                 found.append(Held(*key, phase="gone", observable=False))
             else:
                 del self._due[key]
                 continue
-            self._told.append(key)
+            self._sent.append(key)
             if len(found) == MAX_ITEMS:
                 break
         return found
@@ -58,9 +58,9 @@ class HeldListing:
     def answered(self, number: int) -> None:
         """Mark the last poll as acknowledged by an owner that also has the earlier entries."""
         self.since = number
-        for key in self._told:
+        for key in self._sent:
             if key not in self._changed:
                 del self._due[key]
                 if self._ledger.open_row(key) is None:
                     self._listed.discard(key)
-        self._told.clear()
+        self._sent.clear()

@@ -34,7 +34,7 @@ _UNAUTHORIZED: Final = 401
 _MISDIRECTED: Final = 421
 _OK: Final = 200
 _SERVER_FAULT: Final = 500
-_MAX_WORDS: Final = 400
+_MAX_DETAIL_CHARS: Final = 400
 
 _read_answers: Final = msgspec.json.Decoder(Answers).decode
 
@@ -92,16 +92,16 @@ class HttpAdmission:
         return await self._send("/v1/poll", msgspec.json.encode(message), read_poll_reply, message.wait_s + _REPLY_S)
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
-        return await self._exchange("/v1/permits", message)
+        return await self._send_batch("/v1/permits", message)
 
     async def fences(self, message: Fences) -> Sequence[Answer]:
-        return await self._exchange("/v1/fences", message)
+        return await self._send_batch("/v1/fences", message)
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
-        return await self._exchange("/v1/reports", message)
+        return await self._send_batch("/v1/reports", message)
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
-        return await self._exchange("/v1/outputs", message)
+        return await self._send_batch("/v1/outputs", message)
 
     async def certificate(self, request: bytes) -> bytes:
         """Have any voter sign a PEM certificate request, and return the PEM certificate.
@@ -114,25 +114,25 @@ class HttpAdmission:
                 status, headers, raw = await self._post(url, "/v1/certificate", request, _REPLY_S)
                 if status == _OK:
                     return raw
-                raise _refusal(url, status, headers, raw)
+                raise _error_for_response(url, status, headers, raw)
             except NotAnswered as fault:
                 refused = fault
         assert refused is not None, "a route has a URL"
         raise refused
 
-    async def _exchange(self, path: str, message: Permits | Fences | Reports | Outputs) -> Sequence[Answer]:
+    async def _send_batch(self, path: str, message: Permits | Fences | Reports | Outputs) -> Sequence[Answer]:
         """Send a batch, splitting it in half while it exceeds the body limit. A single item always fits."""
         body, count = msgspec.json.encode(message), len(message.items)
         if len(body) > MAX_BODY_BYTES:
             first, second = message.items[: count // 2], message.items[count // 2 :]
-            answered = await self._exchange(path, replace(message, items=first))
-            return [*answered, *await self._exchange(path, replace(message, items=second))]
+            answered = await self._send_batch(path, replace(message, items=first))
+            return [*answered, *await self._send_batch(path, replace(message, items=second))]
         answers = await self._send(path, body, _read_answers, _REPLY_S)
         if len(answers.items) != count:
             raise ReplyLost(f"{path}: received {len(answers.items)} answers for {count} items")
         return answers.items
 
-    async def _send(self, path: str, body: bytes, read: Callable[[bytes], T], within_s: float) -> T:
+    async def _send(self, path: str, body: bytes, read: Callable[[bytes], T], timeout_s: float) -> T:
         """Try each URL until one is the owner. Stop at a rejection or a lost reply."""
         tried: dict[str, str] = {}
         for _ in self._route.order():
@@ -140,7 +140,7 @@ class HttpAdmission:
             if url is None:
                 break
             try:
-                return await self._send_to(url, path, body, read, within_s)
+                return await self._send_to(url, path, body, read, timeout_s)
             except Unreachable as fault:
                 tried[url] = str(fault)
             except NotAnswered:
@@ -148,20 +148,20 @@ class HttpAdmission:
                 raise
         raise Unreachable(f"no owner found; {'; '.join(tried.values())}")
 
-    async def _send_to(self, url: str, path: str, body: bytes, read: Callable[[bytes], T], within_s: float) -> T:
-        return self._understand(url, *await self._post(url, path, body, within_s), read)
+    async def _send_to(self, url: str, path: str, body: bytes, read: Callable[[bytes], T], timeout_s: float) -> T:
+        return self._decode_response(url, *await self._post(url, path, body, timeout_s), read)
 
-    async def _post(self, url: str, path: str, body: bytes, within_s: float) -> tuple[int, Mapping[str, str], bytes]:
+    async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
         """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated."""
         assert self._session is not None, "entered as a context manager"
-        limits = aiohttp.ClientTimeout(total=within_s, sock_connect=_CONNECT_S)
+        limits = aiohttp.ClientTimeout(total=timeout_s, sock_connect=_CONNECT_S)
         token = self._token
         bearer = {"Authorization": f"Bearer {token.decode('ascii')}"}
         try:
             async with self._session.post(
                 url + path, data=body, headers=bearer, timeout=limits, allow_redirects=False
             ) as reply:
-                status, headers, raw = reply.status, reply.headers, await _read(reply)
+                status, headers, raw = reply.status, reply.headers, await _read_body(reply)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as fault:
             self._route.failed(url)
             raise Unreachable(f"{url}: {words_for(fault) or f'no connection ({type(fault).__name__})'}") from fault
@@ -169,10 +169,10 @@ class HttpAdmission:
             raise ReplyLost(f"{url}{path}: the reply was lost ({words_for(fault) or type(fault).__name__})") from fault
         if status == _UNAUTHORIZED and (present := self._present_token()) != token:
             self._token = present
-            return await self._post(url, path, body, within_s)
+            return await self._post(url, path, body, timeout_s)
         return status, headers, raw
 
-    def _understand(
+    def _decode_response(
         self, url: str, status: int, headers: Mapping[str, str], raw: bytes, read: Callable[[bytes], T]
     ) -> T:
         try:
@@ -183,7 +183,7 @@ class HttpAdmission:
                 raise Unreachable(f"{url}: not the owner")
         except msgspec.MsgspecError as fault:
             raise ReplyLost(f"{url}: the reply cannot be read: {fault}") from fault
-        raise _refusal(url, status, headers, raw)
+        raise _error_for_response(url, status, headers, raw)
 
 
 class _Problem(msgspec.Struct):
@@ -196,20 +196,20 @@ class _Problem(msgspec.Struct):
     @property
     def shown_detail(self) -> str:
         """The detail for this worker's log: one printable line of bounded length."""
-        return "".join(letter if letter.isprintable() else " " for letter in self.detail[:_MAX_WORDS])
+        return "".join(letter if letter.isprintable() else " " for letter in self.detail[:_MAX_DETAIL_CHARS])
 
 
-def _refusal(url: str, status: int, headers: Mapping[str, str], raw: bytes) -> NotAnswered:
+def _error_for_response(url: str, status: int, headers: Mapping[str, str], raw: bytes) -> NotAnswered:
     """Return the exception for an error response: ReplyLost if the request may have had an effect, else Rejected."""
-    problem = _problem(raw)
-    said = ": ".join(part for part in (f"{url}: status {status}", problem.title, problem.shown_detail) if part)
+    problem = _parse_problem(raw)
+    text = ": ".join(part for part in (f"{url}: status {status}", problem.title, problem.shown_detail) if part)
     pause_s = _retry_after_s(headers)
     if status >= _SERVER_FAULT and problem.certainty != "not_done":
-        return ReplyLost(said, retry_after_s=pause_s)
-    return Rejected(said, retry_after_s=pause_s, status=status)
+        return ReplyLost(text, retry_after_s=pause_s)
+    return Rejected(text, retry_after_s=pause_s, status=status)
 
 
-def _problem(raw: bytes) -> _Problem:
+def _parse_problem(raw: bytes) -> _Problem:
     try:
         return msgspec.json.decode(raw, type=_Problem)
     except msgspec.MsgspecError:
@@ -217,11 +217,11 @@ def _problem(raw: bytes) -> _Problem:
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float | None:
-    said = headers.get("Retry-After", "")
-    return min(float(said), _MAX_RETRY_AFTER_S) if said.isascii() and said.isdigit() else None
+    text = headers.get("Retry-After", "")
+    return min(float(text), _MAX_RETRY_AFTER_S) if text.isascii() and text.isdigit() else None
 
 
-async def _read(reply: aiohttp.ClientResponse) -> bytes:
+async def _read_body(reply: aiohttp.ClientResponse) -> bytes:
     """Read the response body; raise ClientPayloadError if it exceeds `MAX_REPLY_BYTES`."""
     raw = bytearray()
     async for chunk in reply.content.iter_any():

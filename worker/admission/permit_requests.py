@@ -3,7 +3,7 @@
 import asyncio
 
 from fencepost.worker.admission.backoff import Backoff
-from fencepost.worker.admission.batch import Batch
+from fencepost.worker.admission.batch import BatchSize
 from fencepost.worker.admission.client import Admission, NotAnswered
 from fencepost.worker.admission.reports import NOT_YET
 from fencepost.worker.ledger.incarnation import Incarnation
@@ -14,13 +14,13 @@ from fencepost.worker.protocol import VERSION, Answer, PermitRequest, Permits
 class PermitRequests:
     """The pending permit requests. Retrying is safe: the same reservation always gets the same permit."""
 
-    def __init__(self, admission: Admission, life: Incarnation, backoff: Backoff) -> None:
+    def __init__(self, admission: Admission, incarnation: Incarnation, backoff: Backoff) -> None:
         self._admission = admission
-        self._life = life
+        self._incarnation = incarnation
         self._backoff = backoff
-        self._batch = Batch()
+        self._batch = BatchSize()
         self._open: dict[Key, tuple[PermitRequest, asyncio.Future[Answer | None]]] = {}
-        self._wanted = asyncio.Event()
+        self._wakeup = asyncio.Event()
 
     async def request(self, request: PermitRequest) -> Answer | None:
         """Request the permit for a durable reservation and wait for the answer; return None if it is withdrawn.
@@ -30,7 +30,7 @@ class PermitRequests:
         key = (request.binding.run_id, request.binding.attempt)
         answer: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
         self._open[key] = (request, answer)
-        self._wanted.set()
+        self._wakeup.set()
         try:
             return await answer
         finally:
@@ -39,44 +39,44 @@ class PermitRequests:
     def withdraw(self, key: Key) -> None:
         """Abandon an attempt's pending request, if it has one."""
         if key in self._open:
-            self._settle(key, None)
+            self._resolve_request(key, None)
 
     async def run(self) -> None:
         """Send pending requests until cancelled."""
         while True:
-            await self._wanted.wait()
-            self._wanted.clear()
+            await self._wakeup.wait()
+            self._wakeup.clear()
             try:
                 answered, retry_after_s = await self._send(), 0.0
             except NotAnswered as fault:
                 answered, retry_after_s = False, fault.retry_after_s or 0.0
-                self._batch.lost()
+                self._batch.shrink()
             if answered:
                 self._backoff.reset()
             else:
                 await asyncio.sleep(max(self._backoff.pause_s(), retry_after_s))
-                self._wanted.set()
+                self._wakeup.set()
 
     async def _send(self) -> bool:
         """Send one batch of the oldest requests; return whether all got final answers. Raises NotAnswered."""
-        requests = [request for request, answer in self._open.values() if not answer.done()][: self._batch.most]
+        requests = [request for request, answer in self._open.values() if not answer.done()][: self._batch.limit]
         if not requests:
             return True
         if len(self._open) > len(requests):
-            self._wanted.set()
-        lineage = self._life.lineage
-        message = Permits(VERSION, self._life.next_number(), requests, lineage.cluster_id, lineage.generation)
+            self._wakeup.set()
+        lineage = self._incarnation.lineage
+        message = Permits(VERSION, self._incarnation.next_number(), requests, lineage.cluster_id, lineage.generation)
         answers = await self._admission.permits(message)
-        self._batch.answered()
+        self._batch.grow()
         waiting = False
         for request, answer in zip(requests, answers, strict=True):
             if answer.kind == "denied" and answer.reason in NOT_YET:
                 waiting = True
             else:
-                self._settle((request.binding.run_id, request.binding.attempt), answer)
+                self._resolve_request((request.binding.run_id, request.binding.attempt), answer)
         return not waiting
 
-    def _settle(self, key: Key, answer: Answer | None) -> None:
+    def _resolve_request(self, key: Key, answer: Answer | None) -> None:
         _, waiting = self._open.get(key, (None, None))
         if waiting is not None and not waiting.done():
             waiting.set_result(answer)

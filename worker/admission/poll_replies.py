@@ -26,30 +26,30 @@ def read_poll_reply(raw: bytes) -> PollReply:
     try:
         return _reply.decode(raw)
     except msgspec.ValidationError:
-        said = msgspec.json.decode(raw, type=dict[str, Any])
-        items = {name: list(_readable(said.get(name), form)) for name, form in _ITEMS.items()}
-        return msgspec.convert({**said, **items}, PollReply)
+        fields = msgspec.json.decode(raw, type=dict[str, Any])
+        items = {name: list(_readable_items(fields.get(name), form)) for name, form in _ITEMS.items()}
+        return msgspec.convert({**fields, **items}, PollReply)
 
 
-def _readable(items: object, form: type) -> Iterator[object]:
+def _readable_items(items: object, form: type) -> Iterator[object]:
     for item in items if isinstance(items, list) else ():
         try:
             msgspec.convert(item, form)
             yield item
         except msgspec.ValidationError as fault:
-            if form is Claim and (given_back := _without_target(item)) is not None:
-                yield given_back
+            if form is Claim and (placeholder := _with_placeholder_target(item)) is not None:
+                yield placeholder
             else:
                 _log.warning("ignored an unreadable item in a poll reply", what=form.__name__, why=str(fault))
 
 
-def _without_target(claim: object) -> object | None:
+def _with_placeholder_target(claim: object) -> object | None:
     """Replace a claim's target with the `UNREADABLE` placeholder; return None if the claim is still invalid."""
     if not isinstance(claim, dict):
         return None
-    given_back = {**claim, "target": msgspec.to_builtins(UNREADABLE), "endpoint": None}
+    placeholder = {**claim, "target": msgspec.to_builtins(UNREADABLE), "endpoint": None}
     try:
-        msgspec.convert(given_back, Claim)
+        msgspec.convert(placeholder, Claim)
     except msgspec.ValidationError:
         return None
-    return given_back
+    return placeholder

@@ -31,7 +31,7 @@ from fencepost.worker.protocol.task_form import TaskForm
 from fencepost.worker.timing import Timing
 
 _log = get_logger("worker.polling")
-_IN_VAIN: Final = 3  # more consecutive immediate replies without new work indicate a busy loop
+_MAX_EMPTY_REPLIES: Final = 3  # more consecutive immediate replies without new work indicate a busy loop
 
 
 class ClaimHandler(Protocol):
@@ -50,11 +50,11 @@ class ClaimHandler(Protocol):
         """Stop an attempt. Idempotent."""
         ...
 
-    def tell(self, wanted: Sequence[OutputWanted]) -> None:
+    def send_output(self, wanted: Sequence[OutputWanted]) -> None:
         """Send the requested job output in the background."""
         ...
 
-    def has_room(self) -> bool:
+    def has_disk_space(self) -> bool:
         """Return whether the host has enough disk space for more work."""
         ...
 
@@ -79,7 +79,7 @@ class Poller:
         tasks: Collection[TaskForm],
         ledger: Ledger,
         admission: Admission,
-        life: Incarnation,
+        incarnation: Incarnation,
         backoff: Backoff,
         clock: Clock,
         timing: Timing,
@@ -91,9 +91,9 @@ class Poller:
         self._serves: list[str] = sorted(KINDS if serves is None else serves)
         self._tasks = list(tasks)
         self._ledger = ledger
-        self._listing = HeldListing(ledger, self._held)
+        self._listing = HeldListing(ledger, self._poll_entry)
         self._admission = admission
-        self._life = life
+        self._incarnation = incarnation
         self._backoff = backoff
         self._clock = clock
         self._timing = timing
@@ -103,85 +103,85 @@ class Poller:
         self._waiting: asyncio.Timeout | None = None
         self._offers = 0
         self._full: frozenset[Group] = frozenset()
-        self._farewell = asyncio.Event()
+        self._close_acknowledged = asyncio.Event()
 
-    async def taken_leave(self) -> None:
+    async def wait_close_acknowledged(self) -> None:
         """Wait until the owner has acknowledged the shutdown, and so assigns no more work here."""
-        await self._farewell.wait()
+        await self._close_acknowledged.wait()
 
     def close(self) -> None:
         """Stop accepting claims and notify the owner immediately. Polling continues."""
         self._closed = True
-        self._cut_short()
+        self._interrupt_poll()
 
-    def room_made(self) -> None:
+    def on_slot_freed(self) -> None:
         """Restart the current poll if a slot has become free in a kind or pool that it reported as full.
 
         During shutdown, always restart it: this is the last chance to update the list of held attempts.
         """
-        if self._closed or (self._room() > 0 and (self._offers == 0 or not self._full <= self._occupied.full)):
-            self._cut_short()
+        if self._closed or (self._free_slots() > 0 and (self._offers == 0 or not self._full <= self._occupied.full)):
+            self._interrupt_poll()
 
-    def lost_sight(self) -> None:
+    def on_attempt_lost(self) -> None:
         """Restart the current poll, which lists a lost attempt as observable and so blocks its attestation."""
-        self._cut_short()
+        self._interrupt_poll()
 
-    def _cut_short(self) -> None:
+    def _interrupt_poll(self) -> None:
         if self._waiting is not None:
             self._waiting.reschedule(asyncio.get_running_loop().time())
             self._waiting = None
 
     async def run(self) -> None:
         """Poll, until cancelled."""
-        in_vain = 0  # consecutive immediate replies without new work
+        empty_replies = 0  # consecutive immediate replies without new work
         while True:
-            message = self._message()
+            message = self._build_poll()
             sent_mono_s = self._clock.mono_s()
             try:
                 reply = await self._send(message)
             except NotAnswered as fault:
                 self._listing.restart()
-                self._note(answered=False, why=str(fault))
+                self._log_contact(answered=False, why=str(fault))
                 await asyncio.sleep(max(self._backoff.pause_s(), fault.retry_after_s or 0.0))
                 continue
             if reply is None:
                 continue  # interrupted
-            relation = self._life.judge(reply)
+            relation = self._incarnation.classify_reply(reply)
             if relation is LineageRelation.FOREIGN or reply.relist:
                 self._listing.restart()
             else:
                 self._listing.answered(message.number)
             if relation is LineageRelation.FOREIGN:
-                self._note(answered=False, why=f"an owner of another cluster answered: {reply.cluster_id}")
+                self._log_contact(answered=False, why=f"an owner of another cluster answered: {reply.cluster_id}")
                 await asyncio.sleep(self._backoff.pause_s())
                 continue
-            self._note(answered=True, why="")
+            self._log_contact(answered=True, why="")
             self._backoff.reset()
             at_once = self._clock.mono_s() - sent_mono_s < self._timing.poll_pause_s
-            in_vain = 0 if await self._act(reply, relation) or not at_once else in_vain + 1
+            empty_replies = 0 if await self._handle_reply(reply, relation) or not at_once else empty_replies + 1
             if self._closed and message.slots == 0:
-                self._farewell.set()
-            if in_vain > _IN_VAIN:
+                self._close_acknowledged.set()
+            if empty_replies > _MAX_EMPTY_REPLIES:
                 await asyncio.sleep(self._timing.poll_pause_s)
 
-    def _message(self) -> Poll:
+    def _build_poll(self) -> Poll:
         """Build the next poll. Its sequence number and held list are taken atomically."""
         listed, since = self._listing.next(), self._listing.since
-        tells_all = len(listed) < MAX_ITEMS
-        leaves = self._closed and not self._farewell.is_set()
+        is_complete = len(listed) < MAX_ITEMS
+        leaves = self._closed and not self._close_acknowledged.is_set()
         self._full = self._occupied.full
         return Poll(
             version=VERSION,
-            incarnation=self._life.id,
-            ledger=self._life.ledger,
-            life=self._life.life,
-            number=self._life.next_number(),
-            epoch=self._life.epoch,
-            slots=self._room(),
+            incarnation=self._incarnation.id,
+            ledger=self._incarnation.ledger,
+            life=self._incarnation.life,
+            number=self._incarnation.next_number(),
+            epoch=self._incarnation.epoch,
+            slots=self._free_slots(),
             held=listed,
-            wait_s=self._timing.poll_wait_s if tells_all and not leaves else 0.0,
-            cluster_id=self._life.lineage.cluster_id,
-            generation=self._life.lineage.generation,
+            wait_s=self._timing.poll_wait_s if is_complete and not leaves else 0.0,
+            cluster_id=self._incarnation.lineage.cluster_id,
+            generation=self._incarnation.lineage.generation,
             pools=self._pools,
             serves=self._serves,
             tasks=self._tasks,
@@ -192,14 +192,14 @@ class Poller:
             extensions=sorted(supported_extensions()),
         )
 
-    def _room(self) -> int:
+    def _free_slots(self) -> int:
         """Return the number of slots to offer, limited by unacknowledged rows; 0 during shutdown or on a full disk."""
-        room = min(self._occupied.free_in_all, MAX_PLACES - self._ledger.open_rows)
-        return 0 if self._closed or not self._handler.has_room() else max(0, room)
+        free = min(self._occupied.free_in_all, MAX_PLACES - self._ledger.open_rows)
+        return 0 if self._closed or not self._handler.has_disk_space() else max(0, free)
 
-    def _held(self, row: LedgerRow) -> Held:
+    def _poll_entry(self, row: LedgerRow) -> Held:
         live = (row.binding.run_id, row.binding.attempt) in self._handler.live
-        return held(row, self._life.id, resumed=live)
+        return held(row, self._incarnation.id, resumed=live)
 
     async def _send(self, message: Poll) -> PollReply | None:
         """Send one poll; return None if it was interrupted because its content became outdated."""
@@ -212,25 +212,25 @@ class Poller:
         finally:
             self._waiting = None
 
-    async def _act(self, reply: PollReply, relation: LineageRelation) -> bool:
+    async def _handle_reply(self, reply: PollReply, relation: LineageRelation) -> bool:
         """Pass a reply to the handler unless its owner is stale; return whether new work was started."""
         if relation is LineageRelation.EARLIER:
             return False
         if relation is LineageRelation.LATER:
             self._handler.adopt(lineage_of(reply))
-        self._life.note_reply(reply)
+        self._incarnation.note_reply(reply)
         if reply.retired:
             self._handler.retire()
         for stop in reply.stops:
             self._handler.stop(stop)
         if reply.wanted:
-            self._handler.tell(reply.wanted)
+            self._handler.send_output(reply.wanted)
         mine = [claim for claim in reply.claims if self._is_mine(claim)]
         if not self._closed:  # during shutdown, all claims are taken in order to fence them
-            mine = self._fitting(mine)
+            mine = self._claims_that_fit(mine)
         return bool(mine) and await self._handler.take(mine)
 
-    def _fitting(self, claims: Sequence[Claim]) -> list[Claim]:
+    def _claims_that_fit(self, claims: Sequence[Claim]) -> list[Claim]:
         """Return the claims that fit into the free slots. The owner resends the others."""
         left, found = self._occupied.copy(), list[Claim]()
         for claim in claims:
@@ -246,7 +246,7 @@ class Poller:
         key = (binding.run_id, binding.attempt)
         if key in self._handler.live:
             return False
-        ours = (self._life.worker, self._life.id, self._life.ledger, self._life.lineage)
+        ours = (self._incarnation.worker, self._incarnation.id, self._incarnation.ledger, self._incarnation.lineage)
         bound = Lineage(binding.cluster_id, binding.generation)
         if (binding.worker, binding.incarnation, binding.ledger, bound) != ours:
             _log.warning("claim_for_another_worker", run_id=key[0], attempt=key[1], worker=binding.worker)
@@ -256,7 +256,7 @@ class Poller:
             return False
         return True
 
-    def _note(self, *, answered: bool, why: str) -> None:
+    def _log_contact(self, *, answered: bool, why: str) -> None:
         """Log loss and recovery of contact once each, at the same level so that a log filter shows both."""
         if answered != self._answered:
             self._answered = answered

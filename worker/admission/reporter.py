@@ -6,9 +6,16 @@ from contextlib import suppress
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.backoff import Backoff
-from fencepost.worker.admission.batch import Batch
+from fencepost.worker.admission.batch import BatchSize
 from fencepost.worker.admission.client import Admission, NotAnswered
-from fencepost.worker.admission.reports import FINAL, OpenReport, effect_of, held_back_s, key_of, open_reports
+from fencepost.worker.admission.reports import (
+    FINAL,
+    OpenReport,
+    command_for_answer,
+    key_of,
+    open_reports,
+    report_delay_s,
+)
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import Command
@@ -35,7 +42,7 @@ class Reporter:
         self,
         ledger: Ledger,
         admission: Admission,
-        life: Incarnation,
+        incarnation: Incarnation,
         *,
         backoff: Backoff,
         clock: Clock,
@@ -45,36 +52,40 @@ class Reporter:
         """`answered` is called after answers have been stored."""
         self._ledger = ledger
         self._admission = admission
-        self._life = life
+        self._incarnation = incarnation
         self._backoff = backoff
         self._clock = clock
         self._timing = timing
         self._on_answered = answered
-        self._batch = Batch()
+        self._batch = BatchSize()
         self._wakened = asyncio.Event()
-        self._quiet = asyncio.Event()
+        self._flushed = asyncio.Event()
         self._changed = ledger.changes()
-        self._owed = {
+        self._pending = {
             key_of(reports[0]): (row, reports) for row in ledger.unanswered() if (reports := open_reports(row))
         }
         self._not_before_mono_s: dict[Key, float] = {}
-        self._beside: dict[
+        self._extra_reports: dict[
             Key, CannotTell | HandOver | None
         ] = {}  # reports not derived from a row; None once acknowledged
 
     def wake(self) -> None:
         """Trigger a check for new reports."""
-        self._quiet.clear()
+        self._flushed.clear()
         self._wakened.set()
 
-    def no_row(self, key: Key) -> None:
+    def report_missing_row(self, key: Key) -> None:
         """Report that this ledger has no row for an attempt, which proves nothing. Idempotent."""
-        if key in self._beside:
+        if key in self._extra_reports:
             return
         run_id, attempt = key
         evidence = "the ledger has no row for this attempt: it may or may not have been launched"
-        self._beside[key] = CannotTell(
-            run_id=run_id, attempt=attempt, incarnation=self._life.id, ledger=self._life.ledger, evidence=evidence
+        self._extra_reports[key] = CannotTell(
+            run_id=run_id,
+            attempt=attempt,
+            incarnation=self._incarnation.id,
+            ledger=self._incarnation.ledger,
+            evidence=evidence,
         )
         self.wake()
 
@@ -83,19 +94,19 @@ class Reporter:
         for key in keys:
             row = self._ledger.row(*key)
             if row is not None and row.consumed_ms is not None:
-                self._beside[key] = HandOver(
+                self._extra_reports[key] = HandOver(
                     run_id=key[0],
                     attempt=key[1],
                     incarnation=row.binding.incarnation,
-                    ledger=self._life.ledger,
-                    by=self._life.id,
+                    ledger=self._incarnation.ledger,
+                    by=self._incarnation.id,
                     evidence="the worker shut down gracefully and left the job running; it reattaches on restart",
                 )
         self.wake()
 
-    async def quiet(self) -> None:
+    async def wait_flushed(self) -> None:
         """Wait until there is nothing left to report."""
-        await self._quiet.wait()
+        await self._flushed.wait()
 
     async def run(self) -> None:
         """Report, until cancelled."""
@@ -106,7 +117,7 @@ class Reporter:
             if due:
                 pause_s = await self._send(due)
             elif pause_s is None:
-                self._quiet.set()
+                self._flushed.set()
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
                     await self._wakened.wait()
@@ -117,12 +128,14 @@ class Reporter:
         self._not_before_mono_s = {key: at_s for key, at_s in self._not_before_mono_s.items() if at_s > mono_s}
         for key in sorted(self._changed):  # only changed rows: most have no new report for hours
             row = self._ledger.open_row(key)
-            self._owed.pop(key, None)
+            self._pending.pop(key, None)
             if row is not None and (reports := open_reports(row)):
-                self._owed[key] = row, reports
+                self._pending[key] = row, reports
         self._changed.clear()
-        open_ones = [(report, held_back_s(row, now_ms)) for row, reports in self._owed.values() for report in reports]
-        open_ones += [(report, 0.0) for report in self._beside.values() if report is not None]
+        open_ones = [
+            (report, report_delay_s(row, now_ms)) for row, reports in self._pending.values() for report in reports
+        ]
+        open_ones += [(report, 0.0) for report in self._extra_reports.values() if report is not None]
         due: list[OpenReport] = []
         waits_s: list[float] = []
         for report, held_s in open_ones:
@@ -131,39 +144,39 @@ class Reporter:
                 waits_s.append(wait_s)
             else:
                 due.append(report)
-        return due[: self._batch.most], None if due else min(waits_s, default=None)
+        return due[: self._batch.limit], None if due else min(waits_s, default=None)
 
     async def _send(self, due: Sequence[OpenReport]) -> float:
         """Send reports and store the answers; return the delay before the next batch, in seconds."""
         fences = [report for report in due if isinstance(report, FenceRequest)]
         reports = [report for report in due if not isinstance(report, FenceRequest)]
-        lineage = (self._life.lineage.cluster_id, self._life.lineage.generation)
+        lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)
         try:
             if fences:
-                message = Fences(VERSION, self._life.next_number(), fences, *lineage)
-                await self._settle(fences, await self._admission.fences(message))
+                message = Fences(VERSION, self._incarnation.next_number(), fences, *lineage)
+                await self._store_answers(fences, await self._admission.fences(message))
             if reports:
-                rest = Reports(VERSION, self._life.next_number(), reports, *lineage)
-                await self._settle(reports, await self._admission.reports(rest))
+                rest = Reports(VERSION, self._incarnation.next_number(), reports, *lineage)
+                await self._store_answers(reports, await self._admission.reports(rest))
         except NotAnswered as fault:
             _log.debug("request_failed", why=str(fault), items=len(due))
-            self._batch.lost()
+            self._batch.shrink()
             await asyncio.sleep(fault.retry_after_s or 0.0)  # `wake` must not shorten Retry-After
             return self._backoff.pause_s()
-        self._batch.answered()
+        self._batch.grow()
         self._backoff.reset()
         return 0.0
 
-    async def _settle(self, due: Sequence[OpenReport], answers: Sequence[Answer]) -> None:
+    async def _store_answers(self, due: Sequence[OpenReport], answers: Sequence[Answer]) -> None:
         changes: list[tuple[Key, Command]] = []
         for report, answer in zip(due, answers, strict=True):
             key = key_of(report)
             if answer.kind == "denied" and not isinstance(report, Accept):
                 _log.warning("denied", run_id=key[0], attempt=key[1], report=type(report).__name__, why=answer.reason)
                 self._not_before_mono_s[key] = self._clock.mono_s() + self._timing.denied_repeat_s
-            if report is self._beside.get(key):
-                self._beside[key] = None if answer.kind in FINAL else self._beside[key]
-            elif (change := effect_of(report, answer)) is not None:
+            if report is self._extra_reports.get(key):
+                self._extra_reports[key] = None if answer.kind in FINAL else self._extra_reports[key]
+            elif (change := command_for_answer(report, answer)) is not None:
                 changes.append((key, change))
         await self._ledger.steps(changes)
         self._on_answered()

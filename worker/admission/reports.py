@@ -49,21 +49,21 @@ def open_reports(row: LedgerRow) -> tuple[OpenReport, ...]:
         case RowState.RESERVED | RowState.CONSUMED:
             return ()
         case RowState.ACCEPTED:
-            return _accept(row)
+            return _accept_reports(row)
         case RowState.ENDED:
             won = row.stop_noted_ms is None or (row.outcome is not None and row.outcome.before_stop)
-            return (_finish(row) if won else _stopped(row, consumed=True),)
+            return (_finish_report(row) if won else _stop_report(row, consumed=True),)
         case RowState.FENCED:
-            return (_fenced(row),)
+            return (_fenced_report(row),)
         case RowState.LOST:
             if row.quiet:
                 lost: AnyReport = Quiet(**_subject(row), evidence=row.evidence)
             else:
                 lost = CannotTell(**_subject(row), evidence=row.evidence, alive=row.alive)
-            return (*_accept(row), lost)
+            return (*_accept_reports(row), lost)
 
 
-def held_back_s(row: LedgerRow, now_ms: int) -> float:
+def report_delay_s(row: LedgerRow, now_ms: int) -> float:
     """Return how long to delay an `Accept`, so that a short run can include it in its final report."""
     if row.state is not RowState.ACCEPTED or row.receipt is None:
         return 0.0
@@ -77,7 +77,7 @@ def last_report(row: LedgerRow) -> OpenReport:
     return open_reports(replace(row, answer=None))[-1]
 
 
-def effect_of(report: OpenReport, answer: Answer) -> Command | None:
+def command_for_answer(report: OpenReport, answer: Answer) -> Command | None:
     """Return the ledger command that records an answer, or None if the report must be repeated."""
     if isinstance(report, Accept):
         return SettleAccept()  # not retried even if denied: the final report supersedes it
@@ -122,20 +122,20 @@ def _phase(row: LedgerRow) -> Phase:
     return "consumed" if row.consumed_ms is not None else "reserved"
 
 
-def _acceptance(row: LedgerRow) -> Acceptance | None:
+def _pending_acceptance(row: LedgerRow) -> Acceptance | None:
     if row.receipt is None or row.accept_answered:
         return None
     return Acceptance(row.receipt.execution_id, row.receipt.started_ms)
 
 
-def _accept(row: LedgerRow) -> tuple[Accept, ...]:
-    accepted = _acceptance(row)
+def _accept_reports(row: LedgerRow) -> tuple[Accept, ...]:
+    accepted = _pending_acceptance(row)
     if accepted is None:
         return ()
     return (Accept(**_subject(row), execution_id=accepted.execution_id, started_ms=accepted.started_ms),)
 
 
-def _finish(row: LedgerRow) -> Finish:
+def _finish_report(row: LedgerRow) -> Finish:
     outcome = row.outcome
     assert outcome is not None, "an ended row has an outcome"
     return Finish(
@@ -146,13 +146,13 @@ def _finish(row: LedgerRow) -> Finish:
         exit_code=outcome.exit_code,
         ended_ms=outcome.ended_ms,
         tail=outcome.tail,
-        accepted=_acceptance(row),
+        accepted=_pending_acceptance(row),
         http_status=outcome.http_status,
         retry_after_ms=outcome.retry_after_ms,
     )
 
 
-def _stopped(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
+def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
     outcome, noted_ms = row.outcome, row.stop_noted_ms
     assert noted_ms is not None, "a stop was noted"
     if outcome is None:
@@ -166,13 +166,13 @@ def _stopped(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
         consumed=consumed,
         exit_code=outcome.exit_code if outcome is not None else None,
         ended_ms=outcome.ended_ms if outcome is not None else noted_ms,
-        accepted=_acceptance(row),
+        accepted=_pending_acceptance(row),
     )
 
 
-def _fenced(row: LedgerRow) -> OpenReport:
+def _fenced_report(row: LedgerRow) -> OpenReport:
     if row.stop_noted_ms is not None:
-        return _stopped(row, consumed=False)
+        return _stop_report(row, consumed=False)
     if not row.permit_known:
         return FenceRequest(row.binding)
     return Forfeit(**_subject(row), evidence=row.evidence)

@@ -19,7 +19,7 @@ LIVES_ON_HOST: Final = frozenset[Kind]({"command", "task"})
 """Kinds of work that run on the worker's host, and so cannot survive a reboot."""
 
 
-def kept_of(claim: Claim) -> Claim | None:
+def claim_to_store(claim: Claim) -> Claim | None:
     """Return a remote job's claim without its body, for later incarnations to poll with; None for other kinds."""
     target = claim.target
     return replace(claim, target=replace(target, body="")) if isinstance(target, RemoteTarget) else None
@@ -33,7 +33,7 @@ class Refused(Exception):
         self.retry_after_ms = retry_after_ms
 
 
-class NotNow(Refused):
+class TemporarilyRefused(Refused):
     """A refusal that is not the job's fault, such as a resource shortage or an expired permit."""
 
 
@@ -44,7 +44,7 @@ class SubmissionUnknown(Exception):
 class OutcomeUnknown(Exception):
     """The engine cannot prove that accepted work has stopped. The message describes what it observed.
 
-    `Engine.ended_since` may return the outcome later.
+    `Engine.late_outcome` may return the outcome later.
 
     Attributes:
         alive: part of the work is definitely still running.
@@ -56,13 +56,13 @@ class OutcomeUnknown(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Trace:
+class WorkRef:
     """The ledger data by which an engine finds work that was, or may have been, submitted earlier.
 
     Attributes:
         execution_id: the engine's ID for the work; None if no receipt was stored.
         kind: selects the engine.
-        claim: for a remote job, the result of `kept_of`.
+        claim: for a remote job, the result of `claim_to_store`.
         consumed_ms: when the permit was consumed, UTC.
     """
 
@@ -111,7 +111,7 @@ class Proof(Struct, frozen=True):
         quiet: the work is definitely not running and cannot start.
     """
 
-    words: str
+    description: str
     alive: bool
     quiet: bool = False
 
@@ -122,7 +122,7 @@ class Engine(Protocol):
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
         """Spend the capability, then start the work or prepare it to start in `observe`.
 
-        The work never starts after the capability's `void_from_s`.
+        The work never starts after the capability's `expires_at_s`.
 
         Raises:
             Refused: the work did not start.
@@ -131,7 +131,7 @@ class Engine(Protocol):
         """
         ...
 
-    def reattach(self, trace: Trace) -> Work | None:
+    def reattach(self, ref: WorkRef) -> Work | None:
         """Return a handle to an earlier incarnation's work, or None if the engine cannot locate it.
 
         Never blocks or starts work; if the work turns out to be missing, `observe` raises OutcomeUnknown. Called at
@@ -140,11 +140,11 @@ class Engine(Protocol):
         """
         ...
 
-    def ended_since(self, trace: Trace) -> Outcome | None:
+    def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome, if it has become known since `observe` raised OutcomeUnknown."""
         ...
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, ref: WorkRef) -> Proof:
         """Report whether lost work is still running, without side effects."""
         ...
 
@@ -152,12 +152,12 @@ class Engine(Protocol):
 class HostEngine(Engine, Protocol):
     """An engine that also manages the host's disk space, stored output and cgroups."""
 
-    def has_room(self) -> bool:
+    def has_disk_space(self) -> bool:
         """Return whether the host has enough disk space for more work. Running work is unaffected."""
         ...
 
     def read_output(
-        self, run_id: str, attempt: int, stream: StreamName, offset: int, most: int, *, back: bool = False
+        self, run_id: str, attempt: int, stream: StreamName, offset: int, max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
         """Read stored output from `offset`; return the actual start offset and the data.
 

@@ -9,8 +9,8 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
-_OURS: Final = "fencepost-"
-_FIRST_NAMESPACE: Final = "cgroup:[4026531835]"  # the kernel's fixed ID for the host's namespace
+_PREFIX: Final = "fencepost-"
+_HOST_NAMESPACE: Final = "cgroup:[4026531835]"  # the kernel's fixed ID for the host's namespace
 
 
 def enter_own() -> str:
@@ -19,11 +19,11 @@ def enter_own() -> str:
     Raises:
         OSError: the current cgroup is not delegated, or contains other processes.
     """
-    unit = _present()
-    for left in unit.glob(f"{_OURS}*"):
+    unit = _current_cgroup()
+    for left in unit.glob(f"{_PREFIX}*"):
         with suppress(OSError):  # it still has processes
             left.rmdir()
-    own = tempfile.mkdtemp(prefix=_OURS, dir=unit)
+    own = tempfile.mkdtemp(prefix=_PREFIX, dir=unit)
     Path(own, "cgroup.procs").write_text("0")
     others = Path(unit, "cgroup.procs").read_text().split()
     if others:
@@ -37,27 +37,27 @@ def is_empty(earlier: str) -> bool:
     It must be a sibling of this process's cgroup. A missing cgroup was empty, because the kernel removes no others. Any
     process in the parent or in an unrelated sibling may have escaped from it, and voids the proof.
     """
-    place = Path(earlier)
+    cgroup = Path(earlier)
     try:
-        unit = _present().parent
-        if place.parent != unit or Path(unit, "cgroup.procs").read_text():
+        unit = _current_cgroup().parent
+        if cgroup.parent != unit or Path(unit, "cgroup.procs").read_text():
             return False
-        strangers = [each for each in unit.iterdir() if each.is_dir() and not each.name.startswith(_OURS)]
-        return not any(map(_lives, (place, *strangers)))
+        unrelated = [each for each in unit.iterdir() if each.is_dir() and not each.name.startswith(_PREFIX)]
+        return not any(map(_is_populated, (cgroup, *unrelated)))
     except OSError:
         return False
 
 
-def _lives(place: Path) -> bool:
+def _is_populated(cgroup: Path) -> bool:
     try:
-        return "populated 0" not in Path(place, "cgroup.events").read_text()
+        return "populated 0" not in Path(cgroup, "cgroup.events").read_text()
     except FileNotFoundError:
         return False
 
 
-def _present() -> Path:
+def _current_cgroup() -> Path:
     """Return the directory of this process's cgroup. Raises OSError."""
-    if os.readlink("/proc/self/ns/cgroup") != _FIRST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
+    if os.readlink("/proc/self/ns/cgroup") != _HOST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
         raise OSError("cgroups cannot be identified reliably inside a container")
     mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines() if " - cgroup2 " in line]
     roots = [fields[4] for fields in mounts if fields[3] == "/"]

@@ -13,11 +13,11 @@ from typing import Final, Self
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import host
-from fencepost.worker.engine.base import NotNow, OutcomeUnknown, Proof, Refused, SubmissionUnknown, Trace
+from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, SubmissionUnknown, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.cgroup import is_empty
 from fencepost.worker.engine.command_tree import leftover_warning
-from fencepost.worker.engine.disk_room import DiskRoom
-from fencepost.worker.engine.keeping import Keeper, Keepers
+from fencepost.worker.engine.disk_space import DiskSpace
+from fencepost.worker.engine.keeper_pool import Keeper, KeeperPool
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -25,12 +25,12 @@ from fencepost.worker.outcome import Outcome, Receipt, refusal
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, CommandTarget, StreamName
 
-PASSED_ON: Final = ("PATH", "HOME", "LANG", "TZ")
+INHERITED_VARIABLES: Final = ("PATH", "HOME", "LANG", "TZ")
 _CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
 _IDENTITY: Final = ("HOME", "USER", "LOGNAME")
-_LOOK_S: Final = 0.25
-_ROOM_S: Final = 10.0  # how long to retry a start while the host is out of resources
-_AGAIN_S: Final = 0.25
+_SCAN_INTERVAL_S: Final = 0.25
+_START_TIMEOUT_S: Final = 10.0  # how long to retry a start while the host is out of resources
+_RETRY_S: Final = 0.25
 
 _log = get_logger("worker.engine")
 
@@ -55,18 +55,18 @@ class CommandEngine:
         """Store output and keeper records under `data_dir`.
 
         Args:
-            host_env: the worker's environment; commands inherit only `PASSED_ON` and the locale.
+            host_env: the worker's environment; commands inherit only `INHERITED_VARIABLES` and the locale.
             users: the other users that a command may run as.
         """
         self._users = frozenset(users)
         self._secrets = secrets
         self._output = OutputFolder(data_dir / "output")
-        self._room = DiskRoom(data_dir)
+        self._disk = DiskSpace(data_dir)
         self._host_env = MappingProxyType(_default_environment(host_env))
         self._clock = clock
         self._limits = limits if limits is not None else Limits()
         self._boot = host.boot_id()
-        self._keepers = Keepers(data_dir / "keepers", self._limits)
+        self._keepers = KeeperPool(data_dir / "keepers", self._limits)
 
     def __enter__(self) -> Self:
         if not host.has_pidfd():
@@ -81,23 +81,23 @@ class CommandEngine:
         """Start a claim's command, retrying briefly if the host is out of resources (see `base.Engine`)."""
         key = (claim.binding.run_id, claim.binding.attempt)
         token = capability.spend(*key)
-        until_s = min(capability.void_from_s, self._clock.mono_s() + _ROOM_S)
-        job = self._job(claim, token, void_from_s=capability.void_from_s)
+        until_s = min(capability.expires_at_s, self._clock.mono_s() + _START_TIMEOUT_S)
+        job = self._encode_job(claim, token, expires_at_s=capability.expires_at_s)
         while True:
             try:
                 return await self._start(key, job)
-            except NotNow:
-                if self._clock.mono_s() + _AGAIN_S >= until_s:
+            except TemporarilyRefused:
+                if self._clock.mono_s() + _RETRY_S >= until_s:
                     raise
-            await asyncio.sleep(_AGAIN_S)
+            await asyncio.sleep(_RETRY_S)
 
-    def _job(self, claim: Claim, token: int, *, void_from_s: float) -> bytes:
+    def _encode_job(self, claim: Claim, token: int, *, expires_at_s: float) -> bytes:
         """Resolve a claim's environment and secrets and encode the `Job` for a keeper. Raises Refused."""
         binding, target = claim.binding, claim.target
         assert isinstance(target, CommandTarget), "engines get targets of their kind"
         if target.user is not None and target.user not in self._users:
             raise Refused(f"user {target.user} is not allowed on this worker; add it to `users` in worker.toml")
-        own = {name: self._secrets.text_of(binding.namespace, value) for name, value in target.env.items()}
+        own = {name: self._secrets.resolve(binding.namespace, value) for name, value in target.env.items()}
         job = Job(
             run_id=binding.run_id,
             attempt=binding.attempt,
@@ -105,9 +105,9 @@ class CommandEngine:
             env={**_merge_environment(self._host_env, own, target.user), **environment(claim, token)},
             cwd=target.cwd,
             timeout_s=target.timeout_ms / 1000 if target.timeout_ms is not None else None,
-            output=str(self._output.place(binding.run_id, binding.attempt)),
+            output=str(self._output.directory(binding.run_id, binding.attempt)),
             started_ms=self._clock.wall_ms(),
-            begin_by_s=void_from_s,
+            begin_by_s=expires_at_s,
             user=target.user,
             umask=None if target.umask is None else int(target.umask, 8),
             nofile=target.nofile,
@@ -121,66 +121,66 @@ class CommandEngine:
     async def _start(self, key: tuple[str, int], job: bytes) -> "CommandWork":
         """Make one try to start the job under a keeper. Raises the same exceptions as `submit`."""
         try:
-            keeper = await self._keepers.hand(job)
+            keeper = await self._keepers.assign(job)
         except OSError as fault:
-            raise NotNow(f"cannot create a supervisor process: {fault.strerror}") from fault
+            raise TemporarilyRefused(f"cannot create a supervisor process: {fault.strerror}") from fault
         record = await keeper.next()
         if record is not None and record.state == "running":
             return CommandWork(keeper, record, self._limits)
         has_begun = record is None and keeper.has_begun(*key)
         keeper.release()
         if has_begun:
-            await _end_remains(*key, self._limits)
+            await _kill_orphans(*key, self._limits)
             raise SubmissionUnknown("the supervisor died while starting the command: it may have run")
         if record is None:
-            raise NotNow("the supervisor died before starting the command")
-        raise (NotNow if record.not_now else Refused)(record.why)
+            raise TemporarilyRefused("the supervisor died before starting the command")
+        raise (TemporarilyRefused if record.not_now else Refused)(record.why)
 
-    def has_room(self) -> bool:
-        return self._room.is_there()
+    def has_disk_space(self) -> bool:
+        return self._disk.is_sufficient()
 
     def read_output(
-        self, run_id: str, attempt: int, stream: StreamName, offset: int, most: int, *, back: bool = False
+        self, run_id: str, attempt: int, stream: StreamName, offset: int, max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
         read = self._output.read_back if back else self._output.read
-        return read(run_id, attempt, stream, offset, most)
+        return read(run_id, attempt, stream, offset, max_bytes)
 
     def forget(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's output and keeper record."""
         self._output.forget(run_id, attempt)
         self._keepers.forget(run_id, attempt)
 
-    def reattach(self, trace: Trace) -> "CommandWork | None":
+    def reattach(self, ref: WorkRef) -> "CommandWork | None":
         """Reattach to an earlier incarnation's command through its keeper record (see `base.Engine`)."""
-        record = self._keepers.earlier(trace.run_id, trace.attempt)
+        record = self._keepers.earlier(ref.run_id, ref.attempt)
         if record is None or (record.boot != self._boot and not record.is_final):
             return None
-        return CommandWork(self._keepers.take_up(record), record, self._limits)
+        return CommandWork(self._keepers.adopt(record), record, self._limits)
 
-    def ended_since(self, trace: Trace) -> Outcome | None:
+    def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return the outcome if the keeper has recorded one since it reported a problem."""
-        record = self._keepers.earlier(trace.run_id, trace.attempt)
-        return _outcome(record) if record is not None and record.is_final else None
+        record = self._keepers.earlier(ref.run_id, ref.attempt)
+        return _outcome_from_record(record) if record is not None and record.is_final else None
 
     def is_empty(self, cgroup: str) -> bool:
         return is_empty(cgroup)
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, ref: WorkRef) -> Proof:
         """Scan /proc for an attempt's surviving processes and describe them."""
-        record = self._keepers.earlier(trace.run_id, trace.attempt)
+        record = self._keepers.earlier(ref.run_id, ref.attempt)
         kept = record.keeper if record is not None and record.boot == self._boot else None
-        if trace.execution_id is None:
-            return _proof(host.traces(trace.run_id, trace.attempt, keeper=kept, leader=None))
-        boot, pid, started = trace.execution_id.split("/")
+        if ref.execution_id is None:
+            return _describe_survivors(host.find_related(ref.run_id, ref.attempt, keeper=kept, leader=None))
+        boot, pid, started = ref.execution_id.split("/")
         if boot != self._boot:
             return Proof("the host was restarted (its boot ID changed), so the job is not running", alive=False)
-        alive = host.traces(trace.run_id, trace.attempt, keeper=kept, leader=(int(pid), int(started)))
-        was = f"it was process {pid}; "
+        alive = host.find_related(ref.run_id, ref.attempt, keeper=kept, leader=(int(pid), int(started)))
+        prefix = f"it was process {pid}; "
         if host.process(int(pid)) is not None:
-            return _proof(alive, was=was)
-        sure = host.traces(trace.run_id, trace.attempt, keeper=kept, leader=None)
+            return _describe_survivors(alive, prefix=prefix)
+        sure = host.find_related(ref.run_id, ref.attempt, keeper=kept, leader=None)
         known = {each.key for each in sure}
-        return _proof(sure, [each for each in alive if each.key not in known], was)
+        return _describe_survivors(sure, [each for each in alive if each.key not in known], prefix)
 
 
 class CommandWork:
@@ -203,20 +203,20 @@ class CommandWork:
     def stop(self) -> None:
         """Ask the keeper to terminate the process tree. Ignored after `release`, when it may run another command."""
         if not self._is_released and not self._keeper.stop():
-            asyncio.get_running_loop().call_later(_AGAIN_S, self.stop)
+            asyncio.get_running_loop().call_later(_RETRY_S, self.stop)
 
     async def observe(self) -> Outcome:
         """Wait for the keeper's final record. If the keeper dies, kill the orphans and raise OutcomeUnknown."""
         record = await self._keeper.next()
         if record is None:
-            await _end_remains(self._record.run_id, self._record.attempt, self._limits)
+            await _kill_orphans(self._record.run_id, self._record.attempt, self._limits)
             raise OutcomeUnknown(
                 f"the supervisor (pid {self._record.keeper[0]}) died. The worker terminated the job processes it found;"
                 " any that cleared their environment may still be running"
             )
         if record.trouble:
             raise OutcomeUnknown(record.trouble, alive=record.alive)
-        return _outcome(record)
+        return _outcome_from_record(record)
 
     def release(self) -> None:
         """Free the keeper for another command."""
@@ -224,23 +224,23 @@ class CommandWork:
         self._keeper.release()
 
 
-async def _end_remains(run_id: str, attempt: int, limits: Limits) -> None:
+async def _kill_orphans(run_id: str, attempt: int, limits: Limits) -> None:
     """Terminate the known processes of an attempt whose keeper died; they have no timeout or output reader left."""
     loop = asyncio.get_running_loop()
     late_s = loop.time() + limits.stop_grace_s
-    alive = host.marked(run_id, attempt)
+    alive = host.find_by_environment(run_id, attempt)
     for each in alive:
         host.send(each.key, SIGTERM)
     while alive and loop.time() < late_s + limits.kill_s:
-        await asyncio.sleep(_LOOK_S)
-        alive = host.marked(run_id, attempt)
+        await asyncio.sleep(_SCAN_INTERVAL_S)
+        alive = host.find_by_environment(run_id, attempt)
         for each in alive if loop.time() >= late_s else ():
             host.send(each.key, SIGKILL)
 
 
-def _outcome(record: Record) -> Outcome:
+def _outcome_from_record(record: Record) -> Outcome:
     if record.state == "refused":
-        return refusal(record.why, record.started_ms, by_work=not record.not_now)
+        return refusal(record.why, record.started_ms, job_at_fault=not record.not_now)
     succeeded = (record.cause, record.exit_code) == ("exited", 0)
     return Outcome(
         succeeded=succeeded,
@@ -259,7 +259,9 @@ def _default_environment(host_env: Mapping[str, str]) -> dict[str, str]:
     with suppress(KeyError):  # a container may run under a UID that has no passwd entry
         account = pwd.getpwuid(os.geteuid())
         defaults |= {"HOME": account.pw_dir, "USER": account.pw_name, "LOGNAME": account.pw_name}
-    inherited = {name: value for name, value in host_env.items() if name in PASSED_ON or _overrides_lang(name)}
+    inherited = {
+        name: value for name, value in host_env.items() if name in INHERITED_VARIABLES or _overrides_lang(name)
+    }
     if inherited.get("LC_CTYPE") == "C.UTF-8" and b"LC_CTYPE=C.UTF-8" not in host.initial_environment(os.getpid()):
         del inherited["LC_CTYPE"]  # set by Python (PEP 538), not by the operator
     return defaults | inherited
@@ -294,13 +296,13 @@ def environment(claim: Claim, token: int) -> dict[str, str]:
     }
 
 
-def _proof(alive: Sequence[host.Process], perhaps: Sequence[host.Process] = (), was: str = "") -> Proof:
+def _describe_survivors(alive: Sequence[host.Process], perhaps: Sequence[host.Process] = (), prefix: str = "") -> Proof:
     """Describe the surviving processes. Those in `perhaps` may be unrelated, but count as alive."""
     if not alive and not perhaps:
         gone = "no process of the job was found by parent, session, group or environment; its result is unknown"
-        return Proof(was + gone, alive=False)
-    told = [f"process(es) {host.names(alive)}"] if alive else []
+        return Proof(prefix + gone, alive=False)
+    parts = [f"process(es) {host.format_pids(alive)}"] if alive else []
     if perhaps:
-        who = host.names(perhaps)
-        told.append(f"possibly {who}, matched only by a session or group ID that may have been reused")
-    return Proof(f"{was}alive now: {'; '.join(told)}", alive=True)
+        who = host.format_pids(perhaps)
+        parts.append(f"possibly {who}, matched only by a session or group ID that may have been reused")
+    return Proof(f"{prefix}alive now: {'; '.join(parts)}", alive=True)

@@ -8,13 +8,13 @@ from typing import Final
 
 from fencepost.worker.engine import host
 from fencepost.worker.engine.output import Stream, tail_text
-from fencepost.worker.engine.record import MAX_WORDS, Job, Limits, Record
+from fencepost.worker.engine.record import MAX_MESSAGE_CHARS, Job, Limits, Record
 from fencepost.worker.engine.script_hints import script_hint
 
-_LOOK_FIRST_S: Final = 0.01
-_LOOK_MOST_S: Final = 0.25
-_LOOK_IN_VAIN_S: Final = 5.0  # scan interval for processes that survived SIGKILL
-_FOR_EVER: Final = float("inf")
+_MIN_SCAN_S: Final = 0.01
+_MAX_SCAN_S: Final = 0.25
+_STUCK_SCAN_S: Final = 5.0  # scan interval for processes that survived SIGKILL
+_NEVER: Final = float("inf")
 
 
 def leftover_warning(count: int) -> str:
@@ -35,7 +35,7 @@ class CommandTree:
         *,
         limits: Limits,
         job: Job,
-        tell: Callable[[], None],
+        publish: Callable[[], None],
     ) -> None:
         """Supervise a command that has just started.
 
@@ -48,12 +48,12 @@ class CommandTree:
         self._open = {stream.source: stream for stream in streams}
         self._limits = limits
         self._job = job
-        self._timeout_mono_s = _FOR_EVER if job.timeout_s is None else time.monotonic() + job.timeout_s
-        self._tell = tell
-        self._called_mono_s = self._called_ticks = _FOR_EVER  # when termination began
-        self._emptied_mono_s = _FOR_EVER
-        self._look_mono_s = 0.0
-        self._pause_s = _LOOK_FIRST_S
+        self._timeout_mono_s = _NEVER if job.timeout_s is None else time.monotonic() + job.timeout_s
+        self._publish = publish
+        self._stop_mono_s = self._stop_ticks = _NEVER  # when termination began
+        self._emptied_mono_s = _NEVER
+        self._next_scan_mono_s = 0.0
+        self._pause_s = _MIN_SCAN_S
         self._signalled: set[host.Key] = set()
 
     def drain(self, source: int) -> bool:
@@ -63,14 +63,14 @@ class CommandTree:
         del self._open[source]
         return False
 
-    def turn(self, *, stop_asked: bool) -> float | None:
+    def supervise(self, *, stop_asked: bool) -> float | None:
         """Reap and signal processes; return the seconds until the next call, or None once the record is final."""
         empty = self._reap()  # first, so that an exit takes precedence over a later stop
         now_s = time.monotonic()
         if self._record.cause is None:
-            self._judge(now_s, stop_asked=stop_asked)
+            self._record_cause(now_s, stop_asked=stop_asked)
         if not empty:
-            return self._end(now_s) if self._record.cause is not None else self._timeout_mono_s - now_s
+            return self._terminate(now_s) if self._record.cause is not None else self._timeout_mono_s - now_s
         self._emptied_mono_s = min(self._emptied_mono_s, now_s)
         if self._open:
             return self._wait_for_output(now_s)
@@ -104,7 +104,7 @@ class CommandTree:
                 self._record.exit_code = os.waitstatus_to_exitcode(status)
                 self._record.ended_ms = time.time_ns() // 1_000_000
 
-    def _judge(self, now_s: float, *, stop_asked: bool) -> None:
+    def _record_cause(self, now_s: float, *, stop_asked: bool) -> None:
         """Record why the tree must terminate, if it must: exit, stop request or timeout, in that order."""
         if self._record.exit_code is not None:
             self._record.cause = "exited"
@@ -114,45 +114,46 @@ class CommandTree:
             self._record.cause = "timed_out"
         else:
             return
-        self._called_mono_s, self._called_ticks = now_s, host.now_ticks()
+        self._stop_mono_s, self._stop_ticks = now_s, host.now_ticks()
 
-    def _end(self, now_s: float) -> float:
+    def _terminate(self, now_s: float) -> float:
         """Send SIGTERM, or SIGKILL after the grace period; return the seconds until the next scan.
 
         Processes started by cleanup handlers get no SIGTERM, and may use the rest of the grace period.
         """
-        if now_s < self._look_mono_s:
-            return self._look_mono_s - now_s
+        if now_s < self._next_scan_mono_s:
+            return self._next_scan_mono_s - now_s
         by_itself, limits = self._record.cause == "exited", self._limits
-        late_s = now_s - self._called_mono_s - (limits.leftover_grace_s if by_itself else limits.stop_grace_s)
-        alive = host.below(self._record.keeper)
+        late_s = now_s - self._stop_mono_s - (limits.leftover_grace_s if by_itself else limits.stop_grace_s)
+        alive = host.descendants(self._record.keeper)
         fresh = [each for each in alive if each.key not in self._signalled]
         if late_s >= 0:
             for each in alive:
-                host.end_with_group(
+                host.kill_with_group(
                     each.key
                 )  # the tree has its own sessions, so its groups contain no unrelated process
         else:
             if self._signalled:  # the first scan precedes any cleanup; later ones signal only what it missed
-                fresh = [each for each in fresh if each.started_ticks < self._called_ticks]
+                fresh = [each for each in fresh if each.started_ticks < self._stop_ticks]
             fresh = [each for each in fresh if host.send(each.key, signal.SIGTERM)]
         self._signalled.update(each.key for each in fresh)
         if by_itself:
             self._record.ended = len(self._signalled)
         if late_s >= limits.kill_s and not self._record.trouble:
-            self._give_up(
-                f"still running {limits.kill_s:.0f} s after SIGKILL; alive: process(es) {host.names(alive)}", alive=True
+            self._report_unconfirmed(
+                f"still running {limits.kill_s:.0f} s after SIGKILL; alive: process(es) {host.format_pids(alive)}",
+                alive=True,
             )
-        self._pause_s = self._next_pause_s(late_s, grows=bool(fresh))
-        self._look_mono_s = now_s + self._pause_s
+        self._pause_s = self._next_scan_delay_s(late_s, grows=bool(fresh))
+        self._next_scan_mono_s = now_s + self._pause_s
         return self._pause_s
 
-    def _next_pause_s(self, late_s: float, *, grows: bool) -> float:
+    def _next_scan_delay_s(self, late_s: float, *, grows: bool) -> float:
         if self._record.trouble:
-            return _LOOK_IN_VAIN_S
+            return _STUCK_SCAN_S
         if late_s >= 0:  # rescan quickly, before new processes can fork again
-            return _LOOK_FIRST_S if grows else min(max(2 * self._pause_s, _LOOK_FIRST_S), _LOOK_MOST_S)
-        return min(2 * self._pause_s, _LOOK_MOST_S, -late_s)
+            return _MIN_SCAN_S if grows else min(max(2 * self._pause_s, _MIN_SCAN_S), _MAX_SCAN_S)
+        return min(2 * self._pause_s, _MAX_SCAN_S, -late_s)
 
     def _wait_for_output(self, now_s: float) -> float:
         """Return how long to wait for EOF; report a problem if a process outside the tree keeps the pipes open."""
@@ -160,12 +161,14 @@ class CommandTree:
         if left_s > 0:
             return left_s
         if not self._record.trouble:
-            pids = host.holders(os.fstat(source).st_ino for source in self._open)
-            who = f"process(es) {host.names(pids)}" if pids else "not visible to the worker's user"
-            self._give_up(f"the job's processes exited, but another process still holds its output open: {who}")
-        return _FOR_EVER
+            pids = host.pipe_holders(os.fstat(source).st_ino for source in self._open)
+            who = f"process(es) {host.format_pids(pids)}" if pids else "not visible to the worker's user"
+            self._report_unconfirmed(
+                f"the job's processes exited, but another process still holds its output open: {who}"
+            )
+        return _NEVER
 
-    def _give_up(self, why: str, *, alive: bool = False) -> None:
+    def _report_unconfirmed(self, why: str, *, alive: bool = False) -> None:
         """Report that termination cannot be confirmed. Supervision continues and may confirm it later."""
-        self._record.trouble, self._record.alive = why[:MAX_WORDS], alive
-        self._tell()
+        self._record.trouble, self._record.alive = why[:MAX_MESSAGE_CHARS], alive
+        self._publish()

@@ -7,8 +7,8 @@ import time
 from typing import Final
 
 _FAR_S: Final = 1e9
-_BY_SIGNAL: Final = 0
-_AT_AN_INSTANT: Final = 1
+_SIGEV_SIGNAL: Final = 0
+_TIMER_ABSTIME: Final = 1
 
 
 class _Event(ctypes.Structure):
@@ -41,7 +41,7 @@ class Deadline:
         if not hasattr(self._libc, "timer_create"):  # in librt before glibc 2.34
             self._libc = ctypes.CDLL("librt.so.1", use_errno=True)
         self._timer = ctypes.c_void_p()
-        event = _Event(signal=signal.SIGKILL, notify=_BY_SIGNAL)
+        event = _Event(signal=signal.SIGKILL, notify=_SIGEV_SIGNAL)
         made = self._libc.timer_create(time.CLOCK_BOOTTIME, ctypes.byref(event), ctypes.byref(self._timer))
         if made != 0:
             raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
@@ -56,4 +56,4 @@ class Deadline:
         self._arm(_Times())
 
     def _arm(self, times: _Times) -> None:
-        self._libc.timer_settime(self._timer, _AT_AN_INSTANT, ctypes.byref(times), None)
+        self._libc.timer_settime(self._timer, _TIMER_ABSTIME, ctypes.byref(times), None)

@@ -4,13 +4,13 @@ from collections.abc import Collection, Mapping
 from typing import Final
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import Engine, HostEngine, Proof, Trace, Work
+from fencepost.worker.engine.base import Engine, HostEngine, Proof, Work, WorkRef
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 
 ISOLATED_TASK: Final = "isolated_task"
 """The engine name for tasks with `isolation="process"`. To the owner, and for slots, their kind is `task`."""
-_STRANGE: Final = "unsupported kind of job: start the newer worker version that launched it"
+_UNSUPPORTED_KIND: Final = "unsupported kind of job: start the newer worker version that launched it"
 
 
 def is_isolated(claim: Claim, isolated_tasks: Collection[str]) -> bool:
@@ -36,26 +36,26 @@ class Engines:
         kind = ISOLATED_TASK if is_isolated(claim, self._isolated_tasks) else kind_of(claim.target)
         return await self._engines[kind].submit(capability, claim)
 
-    def reattach(self, trace: Trace) -> Work | None:
-        engine = self._engines.get(trace.kind)
-        return None if engine is None else engine.reattach(trace)
+    def reattach(self, ref: WorkRef) -> Work | None:
+        engine = self._engines.get(ref.kind)
+        return None if engine is None else engine.reattach(ref)
 
-    def ended_since(self, trace: Trace) -> Outcome | None:
-        engine = self._engines.get(trace.kind)
-        return None if engine is None else engine.ended_since(trace)
+    def late_outcome(self, ref: WorkRef) -> Outcome | None:
+        engine = self._engines.get(ref.kind)
+        return None if engine is None else engine.late_outcome(ref)
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, ref: WorkRef) -> Proof:
         """Ask the work's engine whether it is still running. A kind from a newer release yields no proof."""
-        engine = self._engines.get(trace.kind)
-        return Proof(_STRANGE, alive=False) if engine is None else engine.prove(trace)
+        engine = self._engines.get(ref.kind)
+        return Proof(_UNSUPPORTED_KIND, alive=False) if engine is None else engine.prove(ref)
 
-    def has_room(self) -> bool:
-        return self._host.has_room()
+    def has_disk_space(self) -> bool:
+        return self._host.has_disk_space()
 
     def read_output(
-        self, run_id: str, attempt: int, stream: StreamName, offset: int, most: int, *, back: bool = False
+        self, run_id: str, attempt: int, stream: StreamName, offset: int, max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
-        return self._host.read_output(run_id, attempt, stream, offset, most, back=back)
+        return self._host.read_output(run_id, attempt, stream, offset, max_bytes, back=back)
 
     def forget(self, run_id: str, attempt: int) -> None:
         self._host.forget(run_id, attempt)

@@ -21,8 +21,8 @@ _DEAD: Final = frozenset("ZXx")
 _EXHAUSTED: Final = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 _STOPPED: Final = "T"
 _TICKS_PER_S: Final = os.sysconf("SC_CLK_TCK")
-_MOST_NAMED: Final = 20
-_FIRST_NAMESPACE: Final = "pid:[4026531836]"  # the kernel's fixed ID for the host's namespace
+_MAX_LISTED: Final = 20
+_HOST_NAMESPACE: Final = "pid:[4026531836]"  # the kernel's fixed ID for the host's namespace
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,7 +60,7 @@ def machine() -> str | None:
     Return None if either is missing, or in a container, which could look identical on another machine.
     """
     try:
-        if os.readlink("/proc/self/ns/pid") != _FIRST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
+        if os.readlink("/proc/self/ns/pid") != _HOST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
             return None
         cards = sorted(card for card in Path("/sys/class/net").iterdir() if (card / "device").exists())
         addresses = [(card / "address").read_text().strip() for card in cards]
@@ -108,47 +108,51 @@ def now_ticks() -> int:
     return int(time.clock_gettime(time.CLOCK_BOOTTIME) * _TICKS_PER_S)
 
 
-def below(root: Key) -> list[Process]:
+def descendants(root: Key) -> list[Process]:
     """Return the running descendants of a process. A scan may miss one that is forked or orphaned meanwhile."""
-    table = _table()
+    table = _process_table()
     found = table.get(root[0])
-    return _below(table, root[0]) if found is not None and found.key == root else []
+    return _descendants_in(table, root[0]) if found is not None and found.key == root else []
 
 
-def marked(run_id: str, attempt: int) -> list[Process]:
+def find_by_environment(run_id: str, attempt: int) -> list[Process]:
     """Return the running processes whose initial environment has this run ID and attempt number."""
-    return [found for found in _table().values() if found.alive and _named(found.pid, run_id, attempt)]
+    return [
+        found
+        for found in _process_table().values()
+        if found.alive and _has_attempt_variables(found.pid, run_id, attempt)
+    ]
 
 
-def traces(run_id: str, attempt: int, *, keeper: Key | None, leader: Key | None) -> list[Process]:
+def find_related(run_id: str, attempt: int, *, keeper: Key | None, leader: Key | None) -> list[Process]:
     """Return the running processes that may belong to an attempt, by PID. Use as evidence only, not to signal them.
 
     They are the keeper's descendants, and processes with the attempt's environment, session or group. The kernel does
     not reuse a PID while a session or group has that ID, so if the leader's PID belongs to another process, both are
     gone. If the PID is unused, an unrelated session may have taken the ID in the meantime.
     """
-    table = _table()
+    table = _process_table()
     if leader is not None and leader[0] in table and table[leader[0]].key != leader:
         leader = None
     kept = keeper is not None and keeper[0] in table and table[keeper[0]].key == keeper
-    found = {each.pid: each for each in (_below(table, keeper[0]) if kept and keeper is not None else ())}
+    found = {each.pid: each for each in (_descendants_in(table, keeper[0]) if kept and keeper is not None else ())}
     for each in table.values():
         linked = leader is not None and leader[0] in {each.session, each.group} and each.started_ticks >= leader[1]
-        if each.alive and (linked or _named(each.pid, run_id, attempt)):
+        if each.alive and (linked or _has_attempt_variables(each.pid, run_id, attempt)):
             found[each.pid] = each
     return [found[pid] for pid in sorted(found)]
 
 
-def names(found: Sequence[Process | int]) -> str:
+def format_pids(found: Sequence[Process | int]) -> str:
     """Format PIDs as a comma-separated list, truncated if long."""
-    more = f" and {len(found) - _MOST_NAMED} more" if len(found) > _MOST_NAMED else ""
-    return ", ".join(str(each if isinstance(each, int) else each.pid) for each in found[:_MOST_NAMED]) + more
+    more = f" and {len(found) - _MAX_LISTED} more" if len(found) > _MAX_LISTED else ""
+    return ", ".join(str(each if isinstance(each, int) else each.pid) for each in found[:_MAX_LISTED]) + more
 
 
-def holders(inodes: Iterable[int]) -> list[int]:
+def pipe_holders(inodes: Iterable[int]) -> list[int]:
     """Return the PIDs of other processes, visible to this user, that have one of these pipes open."""
     wanted = {f"pipe:[{inode}]" for inode in inodes}
-    return [pid for pid in _pids() if pid != os.getpid() and not wanted.isdisjoint(_open(pid))]
+    return [pid for pid in _pids() if pid != os.getpid() and not wanted.isdisjoint(_open_files(pid))]
 
 
 def has_pidfd() -> bool:
@@ -191,7 +195,7 @@ def _send_by_pidfd(target: Key, number: int) -> None:
         os.close(handle)
 
 
-def end_with_group(target: Key) -> None:
+def kill_with_group(target: Key) -> None:
     """SIGKILL a process together with its process group, so that a concurrent fork cannot escape.
 
     The group is signalled only while the process is confirmed stopped, which guarantees that the group ID is not
@@ -205,7 +209,7 @@ def end_with_group(target: Key) -> None:
     send(target, signal.SIGKILL)
 
 
-def _below(table: Mapping[int, Process], root: int) -> list[Process]:
+def _descendants_in(table: Mapping[int, Process], root: int) -> list[Process]:
     children = defaultdict[int, list[Process]](list)
     for each in table.values():
         children[each.parent].append(each)
@@ -226,7 +230,7 @@ def _pids() -> list[int]:
         return []
 
 
-def _table() -> dict[int, Process]:
+def _process_table() -> dict[int, Process]:
     """Return all processes by PID, including zombies, which still link to their descendants."""
     return {pid: found for pid in _pids() if (found := process(pid)) is not None}
 
@@ -239,12 +243,12 @@ def initial_environment(pid: int) -> list[bytes]:
         return []
 
 
-def _named(pid: int, run_id: str, attempt: int) -> bool:
+def _has_attempt_variables(pid: int, run_id: str, attempt: int) -> bool:
     variables = initial_environment(pid)
     return f"FENCEPOST_RUN_ID={run_id}".encode() in variables and f"FENCEPOST_ATTEMPT={attempt}".encode() in variables
 
 
-def _open(pid: int) -> set[str]:
+def _open_files(pid: int) -> set[str]:
     found = set[str]()
     folder = f"/proc/{pid}/fd"
     try:

@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import NotNow, Proof, Refused, Trace
+from fencepost.worker.engine.base import Proof, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.command import CommandEngine, CommandWork
 from fencepost.worker.engine.output_folder import OutputFolder
 from fencepost.worker.engine.signature import BadArguments, Signature
@@ -76,7 +76,7 @@ class IsolatedTaskEngine:
         """Start the task's process with the worker's interpreter, import path and environment (see `base.Engine`)."""
         target, key = claim.target, (claim.binding.run_id, claim.binding.attempt)
         assert isinstance(target, TaskTarget), "engines get targets of their kind"
-        folder = self._output.place(*key)
+        folder = self._output.directory(*key)
         try:
             self._write_request(target, folder)
         except Refused:
@@ -86,19 +86,19 @@ class IsolatedTaskEngine:
         command = CommandTarget(argv, env={**os.environ}, timeout_ms=target.timeout_ms)
         return IsolatedWork(await self._commands.submit(capability, replace(claim, target=command)), folder)
 
-    def reattach(self, trace: Trace) -> "IsolatedWork | None":
+    def reattach(self, ref: WorkRef) -> "IsolatedWork | None":
         """Resume observing a process that an earlier incarnation started (see `base.Engine`)."""
-        work = self._commands.reattach(trace)
-        return None if work is None else IsolatedWork(work, self._output.place(trace.run_id, trace.attempt))
+        work = self._commands.reattach(ref)
+        return None if work is None else IsolatedWork(work, self._output.directory(ref.run_id, ref.attempt))
 
-    def ended_since(self, trace: Trace) -> Outcome | None:
+    def late_outcome(self, ref: WorkRef) -> Outcome | None:
         """Return an outcome that the keeper recorded late (see `base.Engine`)."""
-        outcome = self._commands.ended_since(trace)
-        return None if outcome is None else task_outcome(outcome, self._output.place(trace.run_id, trace.attempt))
+        outcome = self._commands.late_outcome(ref)
+        return None if outcome is None else task_outcome(outcome, self._output.directory(ref.run_id, ref.attempt))
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, ref: WorkRef) -> Proof:
         """Report which processes of the attempt are alive (see `base.Engine`)."""
-        return self._commands.prove(trace)
+        return self._commands.prove(ref)
 
     def _write_request(self, target: TaskTarget, folder: Path) -> None:
         try:
@@ -122,7 +122,7 @@ class IsolatedTaskEngine:
             with suppress(FileExistsError), (folder / REQUEST).open("x", encoding="ascii") as file:
                 json.dump(request, file)
         except OSError as fault:
-            raise NotNow(f"cannot write to {folder}: {fault.strerror}") from fault
+            raise TemporarilyRefused(f"cannot write to {folder}: {fault.strerror}") from fault
 
 
 @dataclass(frozen=True, slots=True)

@@ -27,7 +27,7 @@ from fencepost.worker.engine import host
 from fencepost.worker.engine.command_tree import CommandTree
 from fencepost.worker.engine.deadline import Deadline
 from fencepost.worker.engine.output import Stream
-from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_WORDS, STOP, Job, Limits, Record
+from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, STOP, Job, Limits, Record
 from fencepost.worker.engine.script_hints import script_hint
 from fencepost.worker.engine.spawn import NotStarted, spawn
 
@@ -38,46 +38,46 @@ _SHIELDED: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM
 
 def main() -> None:
     """Fork keepers until the worker is gone."""
-    asked = socket.socket(fileno=int(sys.argv[1]))
-    asked.set_inheritable(False)
+    requests = socket.socket(fileno=int(sys.argv[1]))
+    requests.set_inheritable(False)
     limits = Limits(*json.loads(sys.argv[2]))
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[3]), most))
-    freed = [number for number in _SHIELDED if signal.getsignal(number) is not signal.SIG_IGN]
-    for number in freed:
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (int(sys.argv[3]), hard_limit))
+    reset_signals = [number for number in _SHIELDED if signal.getsignal(number) is not signal.SIG_IGN]
+    for number in reset_signals:
         signal.signal(number, signal.SIG_IGN)  # a command that signals its parent must not kill the keeper
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps keepers
     gc.freeze()  # keeps imported objects in pages shared by all keepers
     while True:
-        _, handles, _, _ = socket.recv_fds(asked, 1, 2)
+        _, handles, _, _ = socket.recv_fds(requests, 1, 2)
         if not handles:
             return
         for handle in handles:
             os.set_inheritable(handle, False)  # noqa: FBT003 - positional-only
-        way, file = socket.socket(fileno=handles[0]), handles[1]
+        sock, file = socket.socket(fileno=handles[0]), handles[1]
         try:
             child = os.fork()
         except OSError as fault:
             why = f"cannot create a supervisor process: {fault.strerror}"
-            way.send(Record("", 0, "", (0, 0), 0, state="refused", why=why, not_now=True).encoded())
+            sock.send(Record("", 0, "", (0, 0), 0, state="refused", why=why, not_now=True).encoded())
             child = -1
         if child == 0:
-            asked.close()
-            Keeper(way, file, limits, [*freed, signal.SIGPIPE, signal.SIGXFSZ]).serve()
+            requests.close()
+            Keeper(sock, file, limits, [*reset_signals, signal.SIGPIPE, signal.SIGXFSZ]).serve()
             os._exit(0)  # interpreter shutdown takes longer than a short command
-        way.close()
+        sock.close()
         os.close(file)
 
 
 class Keeper:
     """The main loop of one keeper process."""
 
-    def __init__(self, way: socket.socket, file: int, limits: Limits, freed: list[int]) -> None:
-        """Become a subreaper. The keeper ignores the signals in `freed`; commands get their default handling."""
+    def __init__(self, sock: socket.socket, file: int, limits: Limits, reset_signals: list[int]) -> None:
+        """Become a subreaper. The keeper ignores the signals in `reset_signals`; commands get their default handling."""
         libc = ctypes.CDLL(None)
         libc.prctl(_PR_SET_NAME, b"fencepost-keep", 0, 0, 0)
         self._subreaper = libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
-        self._way, self._file, self._limits, self._freed = way, file, limits, freed
+        self._socket, self._file, self._limits, self._reset_signals = sock, file, limits, reset_signals
         self._boot, self._key = host.boot_id(), host.key_of(os.getpid())
         self._begin_by = Deadline()
         self._stop_asked = False
@@ -91,43 +91,43 @@ class Keeper:
     def serve(self) -> None:
         """Run jobs one at a time until the worker closes the socket."""
         with suppress(ConnectionResetError):
-            while raw := self._way.recv(MAX_JOB_BYTES):
-                self._keep(Job(**json.loads(raw)))
+            while raw := self._socket.recv(MAX_JOB_BYTES):
+                self._run_job(Job(**json.loads(raw)))
 
-    def _keep(self, job: Job) -> None:
+    def _run_job(self, job: Job) -> None:
         """Start a job and supervise it to completion, publishing each change of state."""
         record = Record(job.run_id, job.attempt, self._boot, self._key, job.started_ms)
         streams: list[Stream] = []
         try:
             os.pwrite(self._file, record.encoded(), 0)
-            self._must_be_wanted(job)
+            self._check_may_start(job)
             self._begin_by.set(job.begin_by_s)  # a keeper that stalls here must not start the job late
             streams += [Stream(f"{job.output}/out"), Stream(f"{job.output}/err")]
-            pid = spawn(job, streams[0].theirs, streams[1].theirs, self._freed)
+            pid = spawn(job, streams[0].write_end, streams[1].write_end, self._reset_signals)
             self._begin_by.clear()
         except (NotStarted, OSError) as fault:
             self._begin_by.clear()
-            refusal = NotStarted.because(fault) if isinstance(fault, OSError) else fault
+            refusal = NotStarted.from_os_error(fault) if isinstance(fault, OSError) else fault
             hint = "" if refusal.not_now else script_hint(job)
             why = f"{refusal}; {hint}" if hint else str(refusal)
-            record.state, record.why, record.not_now = "refused", why[:MAX_WORDS], refusal.not_now
+            record.state, record.why, record.not_now = "refused", why[:MAX_MESSAGE_CHARS], refusal.not_now
             for stream in streams:
-                stream.let_go()
+                stream.close_write_end()
                 stream.close()
-            self._note(record)
+            self._publish(record)
             return
         record.state, record.command = "running", host.key_of(pid)
-        self._note(record)
+        self._publish(record)
         for stream in streams:
-            stream.let_go()
+            stream.close_write_end()
             self._events.register(stream.source, select.POLLIN)
-        tell = partial(self._note, record)
-        tree = CommandTree(record, streams, limits=self._limits, job=job, tell=tell)
-        while (pause_s := tree.turn(stop_asked=self._stop_asked)) is not None:
+        publish = partial(self._publish, record)
+        tree = CommandTree(record, streams, limits=self._limits, job=job, publish=publish)
+        while (pause_s := tree.supervise(stop_asked=self._stop_asked)) is not None:
             self._wait(tree, pause_s)
-        self._note(record)
+        self._publish(record)
 
-    def _must_be_wanted(self, job: Job) -> None:
+    def _check_may_start(self, job: Job) -> None:
         """Raise NotStarted if the permit has expired, the worker has died, or this process is not a subreaper.
 
         A later incarnation that finds no record assumes that the command cannot start. It looks only after this
@@ -139,16 +139,16 @@ class Keeper:
         if time.clock_gettime(time.CLOCK_BOOTTIME) > job.begin_by_s:
             raise NotStarted("the permit expired before the command could start", not_now=True)
         with suppress(BlockingIOError):  # no EOF, so the worker is alive
-            if not self._way.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
+            if not self._socket.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT):
                 raise NotStarted("the worker exited before the command could start", not_now=True)
 
-    def _note(self, record: Record) -> None:
+    def _publish(self, record: Record) -> None:
         """Write the record to its file, then send it to the worker. Supervision continues if either fails."""
         line = record.encoded()
         with suppress(OSError):
             os.pwrite(self._file, line, 0)
         with suppress(OSError):
-            self._way.send(line, socket.MSG_NOSIGNAL)
+            self._socket.send(line, socket.MSG_NOSIGNAL)
 
     def _wait(self, tree: CommandTree, pause_s: float) -> None:
         """Wait for output, a signal or the timeout, and store any output."""

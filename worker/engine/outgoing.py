@@ -12,11 +12,11 @@ from typing import Final
 import aiohttp
 from yarl import URL
 
-from fencepost.worker.engine.dialling import Forbidden, Network, connector, proxy_connector, resolve_allowed
+from fencepost.worker.engine.address_filter import Forbidden, Network, connector, proxy_connector, resolve_allowed
 from fencepost.worker.engine.proxy import Proxy, matches
 from fencepost.worker.engine.webhook_request import Request
 
-MOST_READ_BYTES: Final = 16 * 1024
+MAX_READ_BYTES: Final = 16 * 1024
 MAX_HEADER_BYTES: Final = 64 * 1024
 
 
@@ -82,7 +82,7 @@ def _session(connections: aiohttp.TCPConnector, proxy: URL | None = None) -> aio
         proxy=proxy,
         cookie_jar=aiohttp.DummyCookieJar(),
         auto_decompress=False,
-        read_bufsize=MOST_READ_BYTES,
+        read_bufsize=MAX_READ_BYTES,
         max_line_size=MAX_HEADER_BYTES,
         max_field_size=MAX_HEADER_BYTES,
         middlewares=(_send_once,),
@@ -99,7 +99,7 @@ async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandler
         raise aiohttp.ClientConnectionError from fault
 
 
-async def start_of(content: aiohttp.StreamReader, max_bytes: int = MOST_READ_BYTES) -> bytes:
+async def read_limited(content: aiohttp.StreamReader, max_bytes: int = MAX_READ_BYTES) -> bytes:
     """Return a response body, truncated to `max_bytes`."""
     read = bytearray()
     while piece := await content.read(max_bytes - len(read)):  # reading 0 bytes returns nothing
@@ -107,7 +107,7 @@ async def start_of(content: aiohttp.StreamReader, max_bytes: int = MOST_READ_BYT
     return bytes(read)
 
 
-def forbidden(fault: BaseException) -> str | None:
+def blocked_reason(fault: BaseException) -> str | None:
     """Return why the destination is not allowed; None for any other error."""
     refused = next((each for each in _causes(fault) if isinstance(each, Forbidden)), None)
     if refused is not None:
@@ -120,28 +120,28 @@ def is_unsent(fault: Exception) -> bool:
     return isinstance(fault, aiohttp.ClientConnectorError | aiohttp.ClientHttpProxyError | _LookupFailed)
 
 
-def words_for(fault: Exception) -> str:
+def describe_error(fault: Exception) -> str:
     """Describe a connection error without quoting the request, which may contain secrets."""
     match fault:
         case aiohttp.ClientConnectorCertificateError(certificate_error=ssl.SSLCertVerificationError() as refused):
-            words = f"TLS certificate verification failed ({refused.verify_message})"
+            message = f"TLS certificate verification failed ({refused.verify_message})"
         case aiohttp.ClientProxyConnectionError():
-            words = f"cannot connect to the proxy ({fault.os_error.strerror or 'no reason given'})"
+            message = f"cannot connect to the proxy ({fault.os_error.strerror or 'no reason given'})"
         case aiohttp.ClientHttpProxyError():
-            words = f"the proxy rejected CONNECT with HTTP {fault.status}; check `proxy.credential` and `proxy.hosts`"
+            message = f"the proxy rejected CONNECT with HTTP {fault.status}; check `proxy.credential` and `proxy.hosts`"
         case _LookupFailed():
-            words = "DNS lookup failed; if only the proxy can resolve this name, add it to `proxy.hosts`"
+            message = "DNS lookup failed; if only the proxy can resolve this name, add it to `proxy.hosts`"
         case aiohttp.ClientConnectorError():
             is_dns = isinstance(fault, aiohttp.ClientConnectorDNSError)
             what = f"DNS lookup of {fault.host} failed" if is_dns else "no connection"
-            words = f"{what} ({fault.os_error.strerror or 'no reason given'})"
+            message = f"{what} ({fault.os_error.strerror or 'no reason given'})"
         case aiohttp.ClientPayloadError():
-            words = "the response was truncated"
+            message = "the response was truncated"
         case aiohttp.ClientResponseError():
-            words = "invalid HTTP response, or response headers too large"
+            message = "invalid HTTP response, or response headers too large"
         case _:
-            words = "connection closed without a response"
-    return words
+            message = "connection closed without a response"
+    return message
 
 
 def _causes(fault: BaseException | None) -> Iterator[BaseException]:

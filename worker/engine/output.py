@@ -27,8 +27,8 @@ class BoundedOutput:
         self._path = path
         self._part_bytes = part_bytes
         self._handle = -1
-        self._room = 0
-        self._taken = 0
+        self._part_free = 0
+        self._written = 0
         self._parts = deque[str]()
         self._failed = False
         self._last = b""
@@ -44,11 +44,11 @@ class BoundedOutput:
         rest = memoryview(chunk)
         try:
             while rest and not self._failed:
-                if not self._room:
-                    self._begin_part()
-                written = os.write(self._handle, rest[: self._room])
-                self._room -= written
-                self._taken += written
+                if not self._part_free:
+                    self._rotate()
+                written = os.write(self._handle, rest[: self._part_free])
+                self._part_free -= written
+                self._written += written
                 rest = rest[written:]
         except OSError:
             self._failed = True
@@ -59,16 +59,16 @@ class BoundedOutput:
             os.close(self._handle)
         self._handle, self._failed = -1, True
 
-    def _begin_part(self) -> None:
+    def _rotate(self) -> None:
         if self._handle >= 0:
             os.close(self._handle)
             self._handle = -1
-            self._parts.append(f"{self._path}.{self._taken}")
+            self._parts.append(f"{self._path}.{self._written}")
         else:
             os.makedirs(os.path.dirname(self._path), mode=0o700, exist_ok=True)  # noqa: PTH103, PTH120 - preserves the path as given
         name = self._parts[-1] if self._parts else self._path
         self._handle = os.open(name, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600)
-        self._room = self._part_bytes
+        self._part_free = self._part_bytes
         if len(self._parts) > KEPT_PARTS:
             with suppress(FileNotFoundError):
                 os.unlink(self._parts.popleft())  # noqa: PTH108 - the same
@@ -79,38 +79,38 @@ class Stream:
 
     Attributes:
         source: the read end.
-        theirs: the command's end.
+        write_end: the command's end.
     """
 
     def __init__(self, path: str) -> None:
         """Create the pipe. Raises OSError."""
-        self.source, self.theirs = os.pipe2(os.O_CLOEXEC)
-        self._kept = BoundedOutput(path)
+        self.source, self.write_end = os.pipe2(os.O_CLOEXEC)
+        self._files = BoundedOutput(path)
 
-    def let_go(self) -> None:
+    def close_write_end(self) -> None:
         """Close the keeper's copy of the write end, so that the command's exit causes EOF. Call once."""
-        os.close(self.theirs)
+        os.close(self.write_end)
 
     @property
     def last(self) -> bytes:
         """The last bytes of the stream so far, at most 1 KiB."""
-        return self._kept.last
+        return self._files.last
 
     def drain(self) -> bool:
         """Read and store one chunk; return False at EOF. Blocks if the pipe is empty."""
         chunk = os.read(self.source, _CHUNK_BYTES)
-        self._kept.take(chunk)
+        self._files.take(chunk)
         return bool(chunk)
 
     def annotate(self, message: str) -> None:
         """Append a line from Fencepost to the command's output."""
         separator = "" if self.last[-1:] in {b"", b"\n"} else "\n"
-        self._kept.take(f"{separator}fencepost: {message}\n".encode(errors="replace"))
+        self._files.take(f"{separator}fencepost: {message}\n".encode(errors="replace"))
 
     def close(self) -> None:
         """Stop reading. Called once."""
         os.close(self.source)
-        self._kept.close()
+        self._files.close()
 
 
 def tail_text(*streams: bytes) -> str:

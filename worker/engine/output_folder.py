@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
 
-_INSTANT_DIGITS: Final = 12  # a run ID starts with its scheduled time in milliseconds, as hex
+_TIMESTAMP_DIGITS: Final = 12  # a run ID starts with its scheduled time in milliseconds, as hex
 
 
 class OutputFolder:
@@ -16,63 +16,70 @@ class OutputFolder:
     def __init__(self, root: Path) -> None:
         self._root = root
 
-    def place(self, run_id: str, attempt: int) -> Path:
+    def directory(self, run_id: str, attempt: int) -> Path:
         """Return an attempt's output directory, which may not exist yet."""
         try:
-            instant_ms = int(run_id.replace("-", "")[:_INSTANT_DIGITS], 16)
-            day = datetime.fromtimestamp(instant_ms / 1000, UTC).strftime("%Y-%m-%d")
+            scheduled_ms = int(run_id.replace("-", "")[:_TIMESTAMP_DIGITS], 16)
+            day = datetime.fromtimestamp(scheduled_ms / 1000, UTC).strftime("%Y-%m-%d")
         except (ValueError, OverflowError):
             day = "undated"
         return self._root / day / f"{run_id}.{attempt}"
 
-    def read(self, run_id: str, attempt: int, stream: str, offset: int, most: int) -> tuple[int, bytes]:
+    def read(self, run_id: str, attempt: int, stream: str, offset: int, max_bytes: int) -> tuple[int, bytes]:
         """Read from `offset`, skipping discarded bytes; return the actual start offset and the data.
 
         At the end of the output, the data is empty and the offset unchanged.
         """
-        place = self.place(run_id, attempt)
-        parts = self._parts(place, stream)
+        directory = self.directory(run_id, attempt)
+        parts = self._parts(directory, stream)
         within = max((begin for begin in parts if begin <= offset), default=None)
         for begin in sorted(begin for begin in parts if begin == within or begin > offset):
-            with suppress(FileNotFoundError), (place / parts[begin]).open("rb") as file:  # may have been rotated away
+            with (
+                suppress(FileNotFoundError),
+                (directory / parts[begin]).open("rb") as file,
+            ):  # may have been rotated away
                 file.seek(max(0, offset - begin))
-                found = file.read(most)
+                found = file.read(max_bytes)
                 if found:
                     return max(begin, offset), found
         return offset, b""
 
-    def read_back(self, run_id: str, attempt: int, stream: str, end: int, most: int) -> tuple[int, bytes]:
+    def read_back(self, run_id: str, attempt: int, stream: str, end: int, max_bytes: int) -> tuple[int, bytes]:
         """Read the chunk that ends at `end`, or at the end of the output; return its start offset and the data.
 
         The chunk never spans discarded bytes.
         """
-        place = self.place(run_id, attempt)
+        directory = self.directory(run_id, attempt)
         begins, found = end, b""
-        for begin, name in sorted(self._parts(place, stream).items(), reverse=True):
-            if begin >= begins or len(found) == most:
+        for begin, name in sorted(self._parts(directory, stream).items(), reverse=True):
+            if begin >= begins or len(found) == max_bytes:
                 continue
-            with suppress(FileNotFoundError), (place / name).open("rb") as file:
+            with suppress(FileNotFoundError), (directory / name).open("rb") as file:
                 kept_to = begin + file.seek(0, os.SEEK_END)
                 if found and kept_to < begins:
                     break
                 until = min(begins, kept_to)
-                begins = max(begin, until - most + len(found))
+                begins = max(begin, until - max_bytes + len(found))
                 file.seek(begins - begin)
                 found = file.read(until - begins) + found
         return begins if found else 0, found
 
     def forget(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's output, and the day's directory if it becomes empty."""
-        place = self.place(run_id, attempt)
-        shutil.rmtree(place, ignore_errors=True)
+        directory = self.directory(run_id, attempt)
+        shutil.rmtree(directory, ignore_errors=True)
         with suppress(OSError):
-            place.parent.rmdir()
+            directory.parent.rmdir()
 
-    def _parts(self, place: Path, stream: str) -> dict[int, str]:
+    def _parts(self, directory: Path, stream: str) -> dict[int, str]:
         """Return a stream's file names by start offset."""
-        names = os.listdir(place) if place.exists() else []  # noqa: PTH208 - only names are needed
-        return {0 if name == stream else int(name.rpartition(".")[2]): name for name in names if _is_of(name, stream)}
+        names = os.listdir(directory) if directory.exists() else []  # noqa: PTH208 - only names are needed
+        return {
+            0 if name == stream else int(name.rpartition(".")[2]): name
+            for name in names
+            if _belongs_to_stream(name, stream)
+        }
 
 
-def _is_of(name: str, stream: str) -> bool:
+def _belongs_to_stream(name: str, stream: str) -> bool:
     return name.partition(".")[0] == stream

@@ -12,7 +12,7 @@ from zlib import crc32
 
 MAX_JOB_BYTES: Final = 160 * 1024  # one message of a local socket; a claim's target has at most 64 KiB
 RECORD_BYTES: Final = 8192  # fits a fully escaped 1 KiB tail and the other fields
-MAX_WORDS: Final = 500
+MAX_MESSAGE_CHARS: Final = 500
 STOP: Final = signal.SIGRTMIN + 7
 """Asks a keeper to terminate its command. It is a signal because later incarnations have no socket to the keeper.
 
@@ -117,8 +117,8 @@ class Record:
         return b"%08x %s\n" % (crc32(text), text)
 
 
-def whole(raw: bytes) -> bytes | None:
+def verified_json(raw: bytes) -> bytes | None:
     """Return the JSON of an encoded record, or None if its checksum does not match."""
     line, _, _ = raw.partition(b"\n")
-    total, _, text = line.partition(b" ")
-    return text if total == b"%08x" % crc32(text) else None
+    checksum, _, text = line.partition(b" ")
+    return text if checksum == b"%08x" % crc32(text) else None

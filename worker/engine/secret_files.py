@@ -23,7 +23,7 @@ class SecretFiles:
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
-    def text_of(self, namespace: str, value: Value) -> str:
+    def resolve(self, namespace: str, value: Value) -> str:
         """Return a literal value unchanged, or the secret that a reference names.
 
         Raises:

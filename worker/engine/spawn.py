@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import Final, Self
 
 from fencepost.worker.engine.deadline import Deadline
-from fencepost.worker.engine.record import MAX_WORDS, Job
+from fencepost.worker.engine.record import MAX_MESSAGE_CHARS, Job
 
-_NO_ROOM: Final = frozenset({errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE})
+_OUT_OF_RESOURCES: Final = frozenset({errno.EAGAIN, errno.ENOMEM, errno.EMFILE, errno.ENFILE})
 
 
 class NotStarted(Exception):
@@ -27,18 +27,18 @@ class NotStarted(Exception):
         self.not_now = not_now
 
     @classmethod
-    def because(cls, fault: OSError, what: str = "") -> Self:
+    def from_os_error(cls, fault: OSError, what: str = "") -> Self:
         """Convert an OSError, naming `what` if the error has no file name."""
         named = fault.filename or what
         why = fault.strerror or str(fault)
-        return cls(f"{named}: {why}" if named else why, not_now=fault.errno in _NO_ROOM)
+        return cls(f"{named}: {why}" if named else why, not_now=fault.errno in _OUT_OF_RESOURCES)
 
 
-def spawn(job: Job, out: int, err: int, freed: Sequence[int]) -> int:
+def spawn(job: Job, out: int, err: int, reset_signals: Sequence[int]) -> int:
     """Start a job's command with `out` and `err` as its output descriptors; return its PID.
 
     Args:
-        freed: the signals to reset to their default handling.
+        reset_signals: the signals to reset to their default handling.
 
     Raises:
         NotStarted: the command did not start.
@@ -46,20 +46,22 @@ def spawn(job: Job, out: int, err: int, freed: Sequence[int]) -> int:
     try:
         home = os.open(".", os.O_PATH | os.O_CLOEXEC)
     except OSError as fault:
-        raise NotStarted.because(fault) from fault
+        raise NotStarted.from_os_error(fault) from fault
     is_plain = (job.user, job.umask, job.nofile, job.memory_bytes, job.cpu_s) == (None,) * 5
     try:
         if job.cwd is not None:
             os.chdir(job.cwd)
-        path = _program(job.argv[0], job.env)
+        path = _find_program(job.argv[0], job.env)
         if is_plain:
             actions = [(os.POSIX_SPAWN_DUP2, out, 1), (os.POSIX_SPAWN_DUP2, err, 2)]
             # A Python built for older systems lacks `setsid` here, and raises before starting the process.
             with suppress(RuntimeError):
-                return os.posix_spawn(path, job.argv, job.env, file_actions=actions, setsid=True, setsigdef=freed)
-        return _forked(job, path, (out, err), freed)
+                return os.posix_spawn(
+                    path, job.argv, job.env, file_actions=actions, setsid=True, setsigdef=reset_signals
+                )
+        return _fork_and_exec(job, path, (out, err), reset_signals)
     except OSError as fault:
-        raise NotStarted.because(fault, job.argv[0]) from fault
+        raise NotStarted.from_os_error(fault, job.argv[0]) from fault
     except ValueError as fault:  # a NUL byte or "=" where the system allows none
         raise NotStarted(f"invalid argv, environment or working directory: {fault}") from fault
     finally:
@@ -67,45 +69,45 @@ def spawn(job: Job, out: int, err: int, freed: Sequence[int]) -> int:
         os.close(home)
 
 
-def _forked(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) -> int:
+def _fork_and_exec(job: Job, path: str, output: tuple[int, int], reset_signals: Iterable[int]) -> int:
     """Start a command with fork and exec, which can set a user and limits but takes three times as long.
 
     Raises:
         NotStarted: the child failed before exec and has exited.
     """
     source, sink = os.pipe2(os.O_CLOEXEC)
-    with os.fdopen(source, "rb") as said:
+    with os.fdopen(source, "rb") as errors:
         child = os.fork()
         if child == 0:
             try:
-                _become(job, path, output, freed)
+                _exec_command(job, path, output, reset_signals)
             except BaseException as fault:  # noqa: BLE001 - the child must never return to keeper code
-                os.write(sink, str(fault).encode(errors="replace")[:MAX_WORDS])
+                os.write(sink, str(fault).encode(errors="replace")[:MAX_MESSAGE_CHARS])
             os._exit(127)
         os.close(sink)
-        why = said.read().decode(errors="replace")  # exec closes the pipe
+        why = errors.read().decode(errors="replace")  # exec closes the pipe
     if why:
         os.waitpid(child, 0)
         raise NotStarted(why)
     return child
 
 
-def _become(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) -> None:
+def _exec_command(job: Job, path: str, output: tuple[int, int], reset_signals: Iterable[int]) -> None:
     """In the forked child, apply the job's limits and user, then exec. Never returns normally."""
     Deadline().set(job.begin_by_s)  # a user lookup can be slow; exec deletes the timer
     os.setsid()
     for number, handle in enumerate(output, 1):
         os.dup2(handle, number)
-    for each in freed:
+    for each in reset_signals:
         signal.signal(each, signal.SIG_DFL)
     limits = (
         (resource.RLIMIT_NOFILE, job.nofile),
         (resource.RLIMIT_AS, job.memory_bytes),
         (resource.RLIMIT_CPU, job.cpu_s),
     )
-    for which, most in limits:
-        if most is not None:
-            resource.setrlimit(which, (most, most))
+    for which, limit in limits:
+        if limit is not None:
+            resource.setrlimit(which, (limit, limit))
     if job.umask is not None:
         os.umask(job.umask)
     env = job.env
@@ -121,7 +123,7 @@ def _become(job: Job, path: str, output: tuple[int, int], freed: Iterable[int]) 
     os.execve(path, job.argv, env)  # noqa: S606 - no shell, on purpose
 
 
-def _program(name: str, env: dict[str, str]) -> str:
+def _find_program(name: str, env: dict[str, str]) -> str:
     """Return a program's path, searching the command's PATH unless the name contains a slash.
 
     Raises:
@@ -130,7 +132,7 @@ def _program(name: str, env: dict[str, str]) -> str:
     """
     if "/" in name:
         return name
-    paths = [os.path.join(place, name) for place in env.get("PATH", os.defpath).split(":")]  # noqa: PTH118 - preserves the path as given
+    paths = [os.path.join(directory, name) for directory in env.get("PATH", os.defpath).split(":")]  # noqa: PTH118 - preserves the path as given
     found = [path for path in paths if os.path.isfile(path)]  # noqa: PTH113 - the same
     for path in found:
         if os.access(path, os.X_OK):

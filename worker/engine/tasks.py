@@ -14,9 +14,9 @@ from typing import Final
 from fencepost.log import get_logger
 from fencepost.worker.capability import LaunchCapability
 from fencepost.worker.engine import instrumentation
-from fencepost.worker.engine.base import NotNow, Proof, Refused, Trace
+from fencepost.worker.engine.base import Proof, Refused, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.cgroup import is_empty
-from fencepost.worker.engine.disk_room import DiskRoom
+from fencepost.worker.engine.disk_space import DiskSpace
 from fencepost.worker.engine.loop_watchdog import LoopWatchdog
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.signature import BadArguments, Signature
@@ -49,7 +49,7 @@ class TaskEngine:
         """Serve `tasks`; `data_dir` holds the ledger."""
         self._tasks = tasks
         self._clock = clock
-        self._room = DiskRoom(data_dir)
+        self._disk = DiskSpace(data_dir)
         self.calls: set[Call] = set()
         loop = asyncio.get_running_loop()
         loop.set_default_executor(ThreadPoolExecutor(_MAX_THREADS))
@@ -64,7 +64,7 @@ class TaskEngine:
         assert isinstance(target, TaskTarget), "engines get targets of their kind"
         task = self._tasks.get(target.task)
         if task is None:
-            raise NotNow(f"task {target.task} is not registered on this worker")
+            raise TemporarilyRefused(f"task {target.task} is not registered on this worker")
         try:
             arguments = task.arguments(target.args)
         except BadArguments as fault:
@@ -89,35 +89,35 @@ class TaskEngine:
             Tracker(task.package),
             is_async=task.is_async,
             limit_s=limit_s,
-            void_from_s=capability.void_from_s,
+            expires_at_s=capability.expires_at_s,
         )
 
     def _report_blocked(self, culprit: "asyncio.Task[object]", location: str) -> None:
         for call in self.calls.copy():
             call.report_if_blocking(culprit, location)
 
-    def reattach(self, _trace: Trace) -> None:
+    def reattach(self, _ref: WorkRef) -> None:
         """Return None: an in-process task dies with its worker."""
 
-    def ended_since(self, _trace: Trace) -> None:
+    def late_outcome(self, _ref: WorkRef) -> None:
         """Return None: the result of an interrupted function is lost (see `base.Engine`)."""
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, ref: WorkRef) -> Proof:
         """Report that the function died with its process. Work that it started elsewhere may continue."""
-        if trace.execution_id is None:
+        if ref.execution_id is None:
             return Proof("the task was never called: no receipt was stored", alive=False, quiet=True)
-        process = trace.execution_id.removeprefix("process ")
+        process = ref.execution_id.removeprefix("process ")
         return Proof(
             f"process {process} exited, which stopped the task; work that the task started in other processes"
             " or over the network may still be running",
             alive=False,
         )
 
-    def has_room(self) -> bool:
-        return self._room.is_there()
+    def has_disk_space(self) -> bool:
+        return self._disk.is_sufficient()
 
     def read_output(
-        self, _run_id: str, _attempt: int, _stream: StreamName, offset: int, _most: int, *, back: bool = False
+        self, _run_id: str, _attempt: int, _stream: StreamName, offset: int, _max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
         """Return nothing: in-process tasks write to the application's log (see `base.HostEngine`)."""
         return 0 if back else offset, b""
@@ -143,7 +143,7 @@ class Call:
         *,
         is_async: bool,
         limit_s: float | None,
-        void_from_s: float,
+        expires_at_s: float,
     ) -> None:
         """Prepare the call. It is a member of `calls` while any part of it runs."""
         self.receipt = Receipt(f"process {os.getpid()}", clock.wall_ms())
@@ -154,7 +154,7 @@ class Call:
         self._tracker = tracker
         self._is_async = is_async
         self._limit_s = limit_s
-        self._void_from_s = void_from_s
+        self._expires_at_s = expires_at_s
         self._loop = asyncio.get_running_loop()
         self._body: asyncio.Task[None] | None = None
         self._cause: str | None = None  # "stopped" or "timeout"
@@ -187,7 +187,9 @@ class Call:
             try:
                 thread.start()
             except RuntimeError as fault:
-                return refusal(f"cannot start a thread for the task: {fault}", self._clock.wall_ms(), by_work=False)
+                return refusal(
+                    f"cannot start a thread for the task: {fault}", self._clock.wall_ms(), job_at_fault=False
+                )
             self._calls.add(self)
         timer = None if self._limit_s is None else self._loop.call_later(self._limit_s, self._interrupt, "timeout")
         outcome = await self._outcome
@@ -213,7 +215,7 @@ class Call:
 
     def _may_start(self) -> bool:
         """Check the permit at the last moment, because the process may have stalled since `submit`."""
-        return self._cause is None and self._clock.mono_s() <= self._void_from_s
+        return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
     async def _run_async(self) -> None:
         result = await call_async(self._function, self._run, registered_hooks()) if self._may_start() else None
@@ -249,7 +251,7 @@ class Call:
 
     def _outcome_of(self, result: Result | None, cause: str | None, left_running: str) -> Outcome:
         if result is None:
-            return refusal(_NOT_CALLED, self._clock.wall_ms(), by_work=False)
+            return refusal(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
         if left_running:
             result = result.with_note(f"left running: {left_running}")
         if self._blocked_at:

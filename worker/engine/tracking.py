@@ -71,7 +71,7 @@ class Tracker:
             self._prune()
             roots = [key for key in self._items.copy() if isinstance(key, tuple)]
         for root in roots:
-            for each in host.below(root):
+            for each in host.descendants(root):
                 self.add_process(each.pid, background=True)
 
     def cancel_tasks(self) -> None:

@@ -8,13 +8,13 @@ import aiohttp
 from msgspec.structs import replace
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import Proof, Refused, Trace
-from fencepost.worker.engine.dialling import Network
-from fencepost.worker.engine.outgoing import HttpClient, forbidden, start_of, words_for
+from fencepost.worker.engine.address_filter import Network
+from fencepost.worker.engine.base import Proof, Refused, WorkRef
+from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, read_limited
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_answer import answered, failed
 from fencepost.worker.engine.webhook_request import Request, request_of
+from fencepost.worker.engine.webhook_response import failure_outcome, response_outcome
 from fencepost.worker.outcome import Outcome, Receipt, refusal
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import Claim, FailureReason
@@ -48,16 +48,16 @@ class WebhookEngine:
         request = request_of(claim, self._secrets, now_ms=now_ms)
         limit_s = claim.endpoint.timeout_ms / 1000
         return Delivery(
-            self._client, request, self._clock, limit_s=limit_s, void_from_s=capability.void_from_s, began_ms=now_ms
+            self._client, request, self._clock, limit_s=limit_s, expires_at_s=capability.expires_at_s, began_ms=now_ms
         )
 
-    def reattach(self, _trace: Trace) -> None:
+    def reattach(self, _ref: WorkRef) -> None:
         """Return None: a request dies with the process that sends it."""
 
-    def ended_since(self, _trace: Trace) -> None:
+    def late_outcome(self, _ref: WorkRef) -> None:
         """Return None: the response to an interrupted request is lost."""
 
-    def prove(self, _trace: Trace) -> Proof:
+    def prove(self, _ref: WorkRef) -> Proof:
         """Report that the request is no longer in flight, but may have been received."""
         return Proof("the endpoint may or may not have received it", alive=False)
 
@@ -72,7 +72,7 @@ class Delivery:
         clock: Clock,
         *,
         limit_s: float,
-        void_from_s: float,
+        expires_at_s: float,
         began_ms: int,
     ) -> None:
         self.receipt = Receipt(f"{request.method} {request.host}"[:256], began_ms)
@@ -80,14 +80,14 @@ class Delivery:
         self._request = request
         self._clock = clock
         self._limit_s = limit_s
-        self._void_from_s = void_from_s
+        self._expires_at_s = expires_at_s
         self._sending: asyncio.Timeout | None = None
         self._is_stopped = False
 
     def stop(self) -> None:
         """Abort the request, or prevent it from being sent."""
         self._is_stopped = True
-        self._void_from_s = float("-inf")
+        self._expires_at_s = float("-inf")
         if self._sending is not None and not self._sending.expired():
             self._sending.reschedule(asyncio.get_running_loop().time())
 
@@ -96,7 +96,7 @@ class Delivery:
 
     async def observe(self) -> Outcome:
         """Send the request once and return the outcome. Cancellation closes the connection."""
-        if self._clock.mono_s() > self._void_from_s:
+        if self._clock.mono_s() > self._expires_at_s:
             return refusal("not sent: the attempt was stopped or its permit expired", self._clock.wall_ms())
         status: int | None = None
         try:
@@ -105,27 +105,27 @@ class Delivery:
                 await self._client.send(self._request.method, self._request) as response,
             ):
                 status = response.status
-                body = await start_of(response.content)
+                body = await read_limited(response.content)
                 response.close()  # discard the rest of the body
         except TimeoutError:
             if self._is_stopped:
-                outcome = self._failed("no_answer", "stopped before the endpoint responded", status)
+                outcome = self._failure_outcome("no_answer", "stopped before the endpoint responded", status)
             else:
-                outcome = self._failed("timeout", f"no complete response within {self._limit_s:g} s", status)
+                outcome = self._failure_outcome("timeout", f"no complete response within {self._limit_s:g} s", status)
         except (aiohttp.ClientError, OSError, ValueError) as fault:
-            outcome = self._judged(fault, status)
+            outcome = self._error_outcome(fault, status)
         else:
             hidden = self._request.hidden | self._client.secrets
-            outcome = answered(status, response.headers, body, hidden=hidden, now_ms=self._clock.wall_ms())
+            outcome = response_outcome(status, response.headers, body, hidden=hidden, now_ms=self._clock.wall_ms())
         self._sending = None
         return replace(outcome, before_stop=not self._is_stopped)
 
-    def _judged(self, fault: Exception, status: int | None) -> Outcome:
+    def _error_outcome(self, fault: Exception, status: int | None) -> Outcome:
         """Return the outcome for a connection error, without its text, which may contain a secret URL."""
-        if (why := forbidden(fault)) is not None:
+        if (why := blocked_reason(fault)) is not None:
             return refusal(f"{self._request.host}: {why}", self._clock.wall_ms())
-        return self._failed("no_answer", words_for(fault), status)
+        return self._failure_outcome("no_answer", describe_error(fault), status)
 
-    def _failed(self, reason: FailureReason, words: str, status: int | None) -> Outcome:
-        words = f"{self._request.host}: {words}"
-        return failed(reason, words, now_ms=self._clock.wall_ms(), http_status=status)
+    def _failure_outcome(self, reason: FailureReason, message: str, status: int | None) -> Outcome:
+        message = f"{self._request.host}: {message}"
+        return failure_outcome(reason, message, now_ms=self._clock.wall_ms(), http_status=status)

@@ -29,8 +29,8 @@ OURS: Final = (
 _HARMLESS: Final = frozenset({"content-type", "accept", "user-agent"})
 _PIECES: Final = re.compile(r"[/?&=;:,\s]+")
 _PLAIN_WORD: Final = re.compile(r"[a-z]{1,15}")
-_LEAST_HIDDEN: Final = 6
-_LEAST_KEY_BYTES: Final = 24
+_MIN_REDACTED_CHARS: Final = 6
+_MIN_KEY_BYTES: Final = 24
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,11 +50,11 @@ class Request:
     hidden: frozenset[str] = field(repr=False)
 
 
-def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, place: str = "") -> Request:
+def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_path: str = "") -> Request:
     """Build and sign the request to a claim's endpoint.
 
     Args:
-        place: a path that replaces the endpoint's, or a query string to append to its URL.
+        status_path: a path that replaces the endpoint's, or a query string to append to its URL.
 
     Raises:
         Refused: the URL, a header or a secret is invalid. The message quotes none of their values.
@@ -65,8 +65,8 @@ def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, place: str = 
     namespace = claim.binding.namespace
     method = method_of(target) if isinstance(target, WebhookTarget) else "POST"
     try:
-        url, credentials = _address(secrets.text_of(namespace, endpoint.url), place)
-        own = {name: secrets.text_of(namespace, value) for name, value in endpoint.headers.items()}
+        url, credentials = _build_url(secrets.resolve(namespace, endpoint.url), status_path)
+        own = {name: secrets.resolve(namespace, value) for name, value in endpoint.headers.items()}
         if credentials is not None and "authorization" not in {name.lower() for name in own}:
             own["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
         headers = _own_headers(own, method)
@@ -78,20 +78,22 @@ def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, place: str = 
         signature = _signature(claim.idempotency_key, body, endpoint, secrets, namespace, now_ms)
         headers.update(dict.fromkeys(SIGNATURES, signature))
     secret = [credentials or "", *(value for name, value in own.items() if name.lower() not in _HARMLESS)]
-    return Request(method, url.host_port_subcomponent or "", url, headers, body, _hidden(secret, url.raw_path))
+    return Request(
+        method, url.host_port_subcomponent or "", url, headers, body, _strings_to_redact(secret, url.raw_path)
+    )
 
 
-def _address(text: str, place: str) -> tuple[URL, str | None]:
+def _build_url(text: str, status_path: str) -> tuple[URL, str | None]:
     """Return the URL, without normalization, and the `user:password` removed from it.
 
     The whole request target is passed as the path, because yarl would drop the `?` of an empty query.
     """
     scheme, userinfo, authority, target = split_url(text)
     path = target if target.startswith("/") else f"/{target}"
-    if place.startswith("?"):
-        path += place if "?" not in path else f"&{place[1:]}"
-    elif place:
-        path = place
+    if status_path.startswith("?"):
+        path += status_path if "?" not in path else f"&{status_path[1:]}"
+    elif status_path:
+        path = status_path
     url = URL.build(scheme=scheme, authority=authority, path=path, encoded=True)
     if not userinfo:
         return url, None
@@ -127,23 +129,23 @@ def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
 def _signature(key: str, body: bytes, endpoint: Endpoint, secrets: SecretFiles, namespace: str, now_ms: int) -> str:
     """Return one signature per signing secret, space-separated, newest first."""
     signed_at = datetime.fromtimestamp(now_ms // 1000, UTC)
-    signers = [Webhook(_signing_key(secrets.read(namespace, name), name)) for name in endpoint.sign_with]
+    signers = [Webhook(_decode_signing_key(secrets.read(namespace, name), name)) for name in endpoint.sign_with]
     return " ".join(each.sign(key, signed_at, body) for each in signers)
 
 
-def _signing_key(text: str, name: str) -> bytes:
+def _decode_signing_key(text: str, name: str) -> bytes:
     encoded = text.removeprefix("whsec_").rstrip("=")
     try:
         key = b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
     except (binascii.Error, ValueError):
         key = b""
-    if len(key) < _LEAST_KEY_BYTES:
-        words = f"whsec_ and the base64 of at least {_LEAST_KEY_BYTES} random bytes"
-        raise Refused(f"invalid signing secret {name}: expected {words}")
+    if len(key) < _MIN_KEY_BYTES:
+        expected = f"whsec_ and the base64 of at least {_MIN_KEY_BYTES} random bytes"
+        raise Refused(f"invalid signing secret {name}: expected {expected}")
     return key
 
 
-def _hidden(secret: list[str], path: str) -> frozenset[str]:
+def _strings_to_redact(secret: list[str], path: str) -> frozenset[str]:
     """Return the strings to redact: each secret and the path, whole and in parts, as an error page might echo them.
 
     Short lower-case words in the path are exempt, because they help to diagnose errors.
@@ -151,4 +153,4 @@ def _hidden(secret: list[str], path: str) -> frozenset[str]:
     pieces = {path, *(piece for part in secret for piece in (part, *_PIECES.split(part)))}
     pieces |= {piece for piece in _PIECES.split(path) if _PLAIN_WORD.fullmatch(piece) is None}
     written = {form for piece in pieces for form in (piece, unquote(piece), piece.replace("/", "\\/"))}
-    return frozenset(word for word in written if len(word) >= _LEAST_HIDDEN)
+    return frozenset(word for word in written if len(word) >= _MIN_REDACTED_CHARS)

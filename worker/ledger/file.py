@@ -20,7 +20,7 @@ import msgspec
 
 from fencepost.log import get_logger
 from fencepost.worker.errors import Unfit
-from fencepost.worker.ledger.incarnation import draw_id
+from fencepost.worker.ledger.incarnation import random_id
 from fencepost.worker.ledger.legacy import flag_live_attempts
 from fencepost.worker.ledger.lineage import Lineage
 from fencepost.worker.ledger.row import LedgerRow
@@ -52,7 +52,7 @@ _COPY_LOCKS: Final = (("copy.lock", fcntl.LOCK_EX), (LOCK, fcntl.LOCK_SH))
 An embedded worker of that version would report every unfinished task in the ledger as dead.
 """
 COLUMNS: Final = "run_id, attempt, state, answered_ms, body, sum"
-_SEALED: Final = "SELECT name, value FROM ledger WHERE name != 'sum' ORDER BY name"
+_METADATA: Final = "SELECT name, value FROM ledger WHERE name != 'sum' ORDER BY name"
 
 _encoder: Final = msgspec.json.Encoder()
 _decoder: Final = msgspec.json.Decoder(LedgerRow)
@@ -131,35 +131,35 @@ def _advice(fault: Exception) -> str:
     return "repair it or use another data_dir"
 
 
-def stored(run_id: str, attempt: int, row: LedgerRow) -> Stored:
+def encode_row(run_id: str, attempt: int, row: LedgerRow) -> Stored:
     """Encode a row as the values of `COLUMNS`, including its checksum."""
-    said = (run_id, attempt, row.state.value, row.answered_ms, _encoder.encode(row).decode())
-    return *said, _row_sum(*said)
+    values = (run_id, attempt, row.state.value, row.answered_ms, _encoder.encode(row).decode())
+    return *values, _row_checksum(*values)
 
 
-def sound(found: Iterable[Stored]) -> list[LedgerRow]:
+def decode_valid_rows(found: Iterable[Stored]) -> list[LedgerRow]:
     """Decode stored rows, logging and skipping those that fail their checksum."""
     rows = []
     for row in found:
-        said, body, checksum = row[:-1], row[-2], row[-1]
+        values, body, checksum = row[:-1], row[-2], row[-1]
         # Corruption can also turn a text column into bytes.
-        if isinstance(body, str) and checksum in {None, _row_sum(*said)}:
+        if isinstance(body, str) and checksum in {None, _row_checksum(*values)}:
             rows.append(_decoder.decode(body))
         else:
-            _log.error("ignored a corrupt ledger row; its attempt is unknown", run_id=said[0], attempt=said[1])
+            _log.error("ignored a corrupt ledger row; its attempt is unknown", run_id=values[0], attempt=values[1])
     return rows
 
 
-def seal(db: sqlite3.Connection) -> None:
+def update_metadata_checksum(db: sqlite3.Connection) -> None:
     """Update the metadata checksum. Call it in the transaction that changes the metadata."""
-    db.execute("INSERT OR REPLACE INTO ledger VALUES ('sum', ?)", (str(_sum_of(db.execute(_SEALED).fetchall())),))
+    db.execute("INSERT OR REPLACE INTO ledger VALUES ('sum', ?)", (str(_checksum(db.execute(_METADATA).fetchall())),))
 
 
-def _sum_of(said: Sequence[object]) -> int:
-    return crc32(repr(tuple(said)).encode(errors="replace"))
+def _checksum(values: Sequence[object]) -> int:
+    return crc32(repr(tuple(values)).encode(errors="replace"))
 
 
-def _row_sum(run_id: str, attempt: int, state: str, answered_ms: int | None, body: str) -> int:
+def _row_checksum(run_id: str, attempt: int, state: str, answered_ms: int | None, body: str) -> int:
     """Return a row's CRC-32. This runs on every write, so it avoids reformatting the body."""
     of = f"{run_id}/{attempt}/{state}/{answered_ms}"
     return crc32(body.encode(errors="replace"), crc32(of.encode(errors="replace")))
@@ -222,7 +222,7 @@ def _inspect(path: Path, worker: str) -> None:
         # A corrupt page would otherwise crash the worker at a later write.
         damaged = db.execute("PRAGMA integrity_check(1)").fetchone() != ("ok",)
         if damaged or (
-            version == FORMAT and kept is not None and kept[0] != str(_sum_of(db.execute(_SEALED).fetchall()))
+            version == FORMAT and kept is not None and kept[0] != str(_checksum(db.execute(_METADATA).fetchall()))
         ):
             raise Unfit(f"{path} is corrupt: check the disk, and use another data_dir")
 
@@ -235,8 +235,8 @@ def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomne
     if not db.execute("SELECT 1 FROM sqlite_schema").fetchone():
         for statement in _SCHEMA:
             db.execute(statement)
-        born = [("id", draw_id(randomness)), ("worker", worker), ("life", "0")]
-        db.executemany("INSERT INTO ledger (name, value) VALUES (?, ?)", born)
+        metadata = [("id", random_id(randomness)), ("worker", worker), ("life", "0")]
+        db.executemany("INSERT INTO ledger (name, value) VALUES (?, ?)", metadata)
     if db.execute("PRAGMA user_version").fetchone()[0] < FORMAT:
         # Format 1 kept its lineage only in its rows.
         for name in ("cluster_id", "generation"):
@@ -247,20 +247,22 @@ def _prepare(db: sqlite3.Connection, locks: Sequence[int], worker: str, randomne
         flag_live_attempts(db)
         db.execute(f"PRAGMA user_version = {FORMAT}")
     db.execute("UPDATE ledger SET value = CAST(value AS INTEGER) + 1 WHERE name = 'life'")
-    seal(db)
-    said = dict(db.execute("SELECT name, value FROM ledger").fetchall())
-    unanswered = sound(db.execute(f"SELECT {COLUMNS} FROM attempt WHERE answered_ms IS NULL ORDER BY run_id, attempt"))
-    lost = sound(db.execute(f"SELECT {COLUMNS} FROM attempt WHERE state = 'lost' ORDER BY run_id, attempt"))
+    update_metadata_checksum(db)
+    values = dict(db.execute("SELECT name, value FROM ledger").fetchall())
+    unanswered = decode_valid_rows(
+        db.execute(f"SELECT {COLUMNS} FROM attempt WHERE answered_ms IS NULL ORDER BY run_id, attempt")
+    )
+    lost = decode_valid_rows(db.execute(f"SELECT {COLUMNS} FROM attempt WHERE state = 'lost' ORDER BY run_id, attempt"))
     (answered,) = db.execute("SELECT COUNT(*) FROM attempt WHERE answered_ms IS NOT NULL").fetchone()
     db.execute("COMMIT")
-    lineage = Lineage(said["cluster_id"], int(said["generation"]))
-    return Opened(db, locks, said["id"], int(said["life"]), lineage, unanswered, lost, answered)
+    lineage = Lineage(values["cluster_id"], int(values["generation"]))
+    return Opened(db, locks, values["id"], int(values["life"]), lineage, unanswered, lost, answered)
 
 
 def _sync_folder(folder: Path) -> None:
     """Fsync a directory and its parent, because both the ledger and the directory may be new."""
-    for place in (folder, folder.parent):
-        handle = os.open(place, os.O_RDONLY | os.O_DIRECTORY)
+    for directory in (folder, folder.parent):
+        handle = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
         try:
             os.fsync(handle)
         finally:

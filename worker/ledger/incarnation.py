@@ -20,7 +20,7 @@ class Incarnation:
     """
 
     def __init__(self, *, worker: str, ledger: str, life: int, lineage: Lineage, randomness: Randomness) -> None:
-        self.id = draw_id(randomness)
+        self.id = random_id(randomness)
         self.worker = worker
         self.ledger = ledger
         self.life = life
@@ -36,7 +36,7 @@ class Incarnation:
         """
         return next(self._numbers)
 
-    def judge(self, reply: PollReply) -> LineageRelation:
+    def classify_reply(self, reply: PollReply) -> LineageRelation:
         """Compare a reply's lineage with ours. A reply from a superseded epoch also counts as EARLIER."""
         relation = relation_of(self.lineage, lineage_of(reply))
         return LineageRelation.EARLIER if relation is LineageRelation.SAME and reply.epoch < self.epoch else relation
@@ -51,6 +51,6 @@ def lineage_of(reply: PollReply) -> Lineage:
     return Lineage(reply.cluster_id, reply.generation)
 
 
-def draw_id(randomness: Randomness) -> str:
+def random_id(randomness: Randomness) -> str:
     """Return 128 random bits as 32 hex digits."""
     return f"{randomness.getrandbits(128):032x}"

@@ -18,14 +18,21 @@ import msgspec
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine import forks
 from fencepost.worker.errors import LedgerBroken
-from fencepost.worker.ledger.file import COLUMNS, Opened, open_file, seal, sound, stored
+from fencepost.worker.ledger.file import (
+    COLUMNS,
+    Opened,
+    decode_valid_rows,
+    encode_row,
+    open_file,
+    update_metadata_checksum,
+)
 from fencepost.worker.ledger.lineage import Lineage
 from fencepost.worker.ledger.row import Command, Consume, Decision, Denied, Fence, LedgerRow, RowState, step
 from fencepost.worker.ports import Clock, Randomness
 
 Key = tuple[str, int]
 
-_KEEP: Final = (
+_UPSERT: Final = (
     f"INSERT INTO attempt ({COLUMNS}) VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (run_id, attempt) DO UPDATE SET"
     " state = excluded.state, answered_ms = excluded.answered_ms, body = excluded.body, sum = excluded.sum"
 )
@@ -57,8 +64,8 @@ class Ledger:
         self._clock = clock
         self._unanswered = {(row.binding.run_id, row.binding.attempt): row for row in file.unanswered}
         self._lost = {(row.binding.run_id, row.binding.attempt): row for row in file.lost}
-        self._asked: list[tuple[Sequence[tuple[Key, Command]], asyncio.Future[list[Decision]]]] = []
-        self._followers: list[set[Key]] = []
+        self._queued: list[tuple[Sequence[tuple[Key, Command]], asyncio.Future[list[Decision]]]] = []
+        self._subscribers: list[set[Key]] = []
 
     @classmethod
     def open(cls, data_dir: Path, *, worker: str, clock: Clock, randomness: Randomness, is_copy: bool = False) -> Self:
@@ -85,7 +92,7 @@ class Ledger:
         known = self._unanswered.get((run_id, attempt))
         if known is not None:
             return known
-        found = self._read(f"SELECT {COLUMNS} FROM attempt WHERE run_id = ? AND attempt = ?", (run_id, attempt))
+        found = self._select_rows(f"SELECT {COLUMNS} FROM attempt WHERE run_id = ? AND attempt = ?", (run_id, attempt))
         return found[0] if found else None
 
     def unanswered(self) -> Sequence[LedgerRow]:
@@ -104,7 +111,7 @@ class Ledger:
     def changes(self) -> set[Key]:
         """Subscribe to changes: return a set that receives the key of every row written. The subscriber clears it."""
         changed = set[Key]()
-        self._followers.append(changed)
+        self._subscribers.append(changed)
         return changed
 
     def lost(self) -> Sequence[LedgerRow]:
@@ -121,8 +128,8 @@ class Ledger:
         Concurrent calls share a commit. The commands take effect even if the caller is cancelled.
         """
         decided: asyncio.Future[list[Decision]] = asyncio.get_running_loop().create_future()
-        self._asked.append((commands, decided))
-        if len(self._asked) == 1:
+        self._queued.append((commands, decided))
+        if len(self._queued) == 1:
             try:
                 await asyncio.sleep(0)  # let other ready callers join this commit
             finally:
@@ -134,8 +141,8 @@ class Ledger:
         decision = await self.step(run_id, attempt, command)
         if isinstance(decision, Denied):
             return decision
-        void_from_s = self._clock.mono_s() + command.limit_s - command.waited_s
-        return LaunchCapability(run_id, attempt, command.token, mint=MINT, void_from_s=void_from_s)
+        expires_at_s = self._clock.mono_s() + command.limit_s - command.waited_s
+        return LaunchCapability(run_id, attempt, command.token, mint=MINT, expires_at_s=expires_at_s)
 
     def adopt(self, lineage: Lineage, why: str) -> list[Key]:
         """Store a lineage and fence earlier generations' unconsumed reservations in one commit; return their keys.
@@ -156,7 +163,7 @@ class Ledger:
     def settled(self, *, before_ms: int, limit: int) -> list[LedgerRow]:
         """Return up to `limit` rows that were last acknowledged before `before_ms`, oldest first."""
         query = f"SELECT {COLUMNS} FROM attempt WHERE answered_ms < ? ORDER BY answered_ms, run_id, attempt LIMIT ?"
-        return self._read(query, (before_ms, limit))
+        return self._select_rows(query, (before_ms, limit))
 
     def forget(self, keys: Iterable[Key]) -> None:
         """Delete rows, except those with an unacknowledged report."""
@@ -169,19 +176,19 @@ class Ledger:
 
     def _commit(self) -> None:
         """Apply all queued commands in one transaction, then wake their callers."""
-        asked, self._asked = self._asked, []
+        queued, self._queued = self._queued, []
         now_ms = self._clock.wall_ms()
         rows: dict[Key, LedgerRow] = {}
         try:
-            decisions = [[self._decide(rows, *each, now_ms) for each in commands] for commands, _ in asked]
+            decisions = [[self._decide(rows, *each, now_ms) for each in commands] for commands, _ in queued]
             if rows:
                 self._write(rows)
         except LedgerBroken as fault:
-            for _, decided in asked[1:]:  # the first caller is running this method and gets the exception directly
+            for _, decided in queued[1:]:  # the first caller is running this method and gets the exception directly
                 if not decided.done():
                     decided.set_exception(fault)
             raise
-        for (_, decided), answer in zip(asked, decisions, strict=True):
+        for (_, decided), answer in zip(queued, decisions, strict=True):
             if not decided.done():
                 decided.set_result(answer)
 
@@ -199,9 +206,9 @@ class Ledger:
             if lineage is not None:
                 kept = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
                 self._db.executemany("UPDATE ledger SET value = ? WHERE name = ?", kept)
-                seal(self._db)
-            self._db.executemany(_KEEP, [stored(*key, row) for key, row in rows.items()])
-        for changed in self._followers:
+                update_metadata_checksum(self._db)
+            self._db.executemany(_UPSERT, [encode_row(*key, row) for key, row in rows.items()])
+        for changed in self._subscribers:
             changed.update(rows)
         for key, row in rows.items():
             before = self._lost.pop(key, None)
@@ -213,9 +220,9 @@ class Ledger:
             elif self._unanswered.pop(key, None) is not None:
                 self.answered += 1
 
-    def _read(self, query: str, values: tuple[object, ...]) -> list[LedgerRow]:
+    def _select_rows(self, query: str, values: tuple[object, ...]) -> list[LedgerRow]:
         try:
-            return sound(self._db.execute(query, values))
+            return decode_valid_rows(self._db.execute(query, values))
         except (sqlite3.Error, msgspec.MsgspecError) as fault:
             raise LedgerBroken(f"the ledger cannot be read: {fault}") from fault
 

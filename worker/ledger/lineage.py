@@ -50,10 +50,10 @@ class LineageRelation(Enum):
     FOREIGN = "foreign"  # another cluster: always rejected
 
 
-def relation_of(known: Lineage, heard: Lineage) -> LineageRelation:
+def relation_of(known: Lineage, received: Lineage) -> LineageRelation:
     """Compare the lineage received from an owner with the ledger's."""
-    if known.cluster_id not in {"", heard.cluster_id}:
+    if known.cluster_id not in {"", received.cluster_id}:
         return LineageRelation.FOREIGN
-    if heard.generation < known.generation:
+    if received.generation < known.generation:
         return LineageRelation.EARLIER
-    return LineageRelation.SAME if heard == known else LineageRelation.LATER
+    return LineageRelation.SAME if received == known else LineageRelation.LATER

@@ -38,7 +38,7 @@ class LedgerRow(Struct, frozen=True, kw_only=True, omit_defaults=True):
         reservation: the idempotency key of the permit request.
         kind: selects the engine after a restart. A newer release may have stored an unknown kind.
         host: where the attempt was reserved and launched, if known.
-        claim: for a remote job, the result of `engine.base.kept_of`.
+        claim: for a remote job, the result of `engine.base.claim_to_store`.
         permit_known: the owner confirmed that a permit exists.
         token: the fencing token of the consumed permit.
         accept_answered: the owner has answered the `Accept` report.
@@ -163,12 +163,22 @@ class Settle:
 
 
 @dataclass(frozen=True, slots=True)
-class Remember:
+class ExtendRetention:
     """Restart the row's retention period, because the owner still has the run."""
 
 
 Command = (
-    Reserve | Consume | Fence | LearnPermit | KeepReceipt | End | NoteStop | Lose | SettleAccept | Settle | Remember
+    Reserve
+    | Consume
+    | Fence
+    | LearnPermit
+    | KeepReceipt
+    | End
+    | NoteStop
+    | Lose
+    | SettleAccept
+    | Settle
+    | ExtendRetention
 )
 
 
@@ -214,17 +224,17 @@ MOVES: Final = MappingProxyType[tuple[RowState | None, type[Command]], RowState]
         (_R.ACCEPTED, Lose): _R.LOST,
         (_R.ENDED, SettleAccept): _R.ENDED,
         (_R.ENDED, Settle): _R.ENDED,
-        (_R.ENDED, Remember): _R.ENDED,
+        (_R.ENDED, ExtendRetention): _R.ENDED,
         (_R.FENCED, NoteStop): _R.FENCED,
         (_R.FENCED, LearnPermit): _R.FENCED,
         (_R.FENCED, Settle): _R.FENCED,
-        (_R.FENCED, Remember): _R.FENCED,
+        (_R.FENCED, ExtendRetention): _R.FENCED,
         (_R.LOST, End): _R.ENDED,
         (_R.LOST, Lose): _R.LOST,
         (_R.LOST, NoteStop): _R.LOST,
         (_R.LOST, SettleAccept): _R.LOST,
         (_R.LOST, Settle): _R.LOST,
-        (_R.LOST, Remember): _R.LOST,
+        (_R.LOST, ExtendRetention): _R.LOST,
     }
 )
 
@@ -248,16 +258,16 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
         )
         return fresh, Done()
     # New evidence waits until the previous report is acknowledged, so that the two answers cannot be confused.
-    is_news = row.state is RowState.LOST and isinstance(command, End | Lose)
-    is_aside = isinstance(command, Remember) or (row.state is RowState.LOST and isinstance(command, NoteStop))
-    if (row.answer is not None) is not (is_news or is_aside):
+    is_update = row.state is RowState.LOST and isinstance(command, End | Lose)
+    is_aside = isinstance(command, ExtendRetention) or (row.state is RowState.LOST and isinstance(command, NoteStop))
+    if (row.answer is not None) is not (is_update or is_aside):
         return row, Denied(Reason.SETTLED if row.answer is not None else Reason.ILLEGAL_MOVE, state)
-    if is_news:
+    if is_update:
         row = replace(row, answer=None, answered_ms=None)
     refusal = _guard(row, command)
     if refusal is not None:
         return row, Denied(refusal, state)
-    return _change(replace(row, state=target), command, now_ms), Done()
+    return _update_fields(replace(row, state=target), command, now_ms), Done()
 
 
 def _guard(row: LedgerRow, command: Command) -> Reason | None:
@@ -271,7 +281,7 @@ def _guard(row: LedgerRow, command: Command) -> Reason | None:
     return Reason.GRANT_EXPIRED if command.waited_s > command.limit_s else None
 
 
-def _change(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911 - one line per command
+def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911 - one line per command
     match command:
         case Reserve():
             raise AssertionError("a reservation only makes a row")
@@ -293,7 +303,7 @@ def _change(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa
             return replace(row, accept_answered=True)
         case Settle(answer=answer):
             return replace(row, answer=answer, answered_ms=now_ms)
-        case Remember():
+        case ExtendRetention():
             return replace(row, answered_ms=now_ms)
         case _:
             assert_never(command)

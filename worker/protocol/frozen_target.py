@@ -7,7 +7,7 @@ import msgspec
 
 from fencepost.worker.protocol.targets import CommandTarget, Target
 
-NOT_ITS_OWN: Final = (
+DIGEST_MISMATCH: Final = (
     "the target does not match the digest in its claim: it is corrupt, or this worker is"
     " too old to support all of its fields"
 )

@@ -62,16 +62,16 @@ class Taken(Struct, frozen=True):
 class Occupancy:
     """Counts a worker's occupied slots."""
 
-    __slots__ = ("_by_kind", "_by_pool", "_counts", "_kept", "_of_the_rest", "places")
+    __slots__ = ("_by_kind", "_by_pool", "_counts", "_reserved", "_unreserved_by_kind", "places")
 
     def __init__(self, places: Places, taken: Iterable[Taken] = ()) -> None:
         """`taken` may exceed the slot count if that was lowered while work was running."""
         self.places = places
-        self._kept = sum(places.pools.values())
+        self._reserved = sum(places.pools.values())
         self._counts = Counter[tuple[str, str]]()
         self._by_kind = Counter[str | None]()
         self._by_pool = Counter[str | None]()
-        self._of_the_rest = Counter[str | None]()
+        self._unreserved_by_kind = Counter[str | None]()
         for each in taken:
             self.add(each.kind, each.pool, each.count)
 
@@ -105,13 +105,13 @@ class Occupancy:
         self._by_kind[of_kind] += count
         self._by_pool[of_pool] += count
         if of_pool is None:
-            self._of_the_rest[of_kind] += count
+            self._unreserved_by_kind[of_kind] += count
 
     def _free(self, group: Group) -> int:
         kind, pool = group
-        most = self.places.of_kind(kind)
+        limit = self.places.of_kind(kind)
         if pool is None:
-            own = max(most - self._kept, 1) - self._of_the_rest[kind]
+            own = max(limit - self._reserved, 1) - self._unreserved_by_kind[kind]
         else:
             own = self.places.pools[pool] - self._by_pool[pool]
-        return min(most - self._by_kind[kind], own)
+        return min(limit - self._by_kind[kind], own)

@@ -12,9 +12,9 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.admission.operations import answers, fence_op, permit_op
 from fencepost.runner.checkpoint.ops import Op, ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.worker.admission.reports import OpenReport, effect_of, held, open_reports
-from fencepost.worker.engine.base import Proof, Trace
-from fencepost.worker.ledger import earlier_lives
+from fencepost.worker.admission.reports import OpenReport, command_for_answer, held, open_reports
+from fencepost.worker.engine.base import Proof, WorkRef
+from fencepost.worker.ledger import recovery
 from fencepost.worker.ledger.lineage import Host
 from fencepost.worker.ledger.row import Command, Decision, Denied, LedgerRow, RowState, step
 from fencepost.worker.outcome import Outcome, Receipt
@@ -92,7 +92,7 @@ class Notes:
         if key not in self._settled:
             row: LedgerRow = self.rows[task.row]
             open_rows = [row] if row.answer is None else []
-            observed, lost = earlier_lives.judge(
+            observed, lost = recovery.recover_rows(
                 open_rows, self._engines[task.engine], incarnation, self.host(incarnation)
             )
             for _, loss in lost:
@@ -110,7 +110,7 @@ class Notes:
         row: LedgerRow | None = self.rows[task.row]
         if not self._keeps or row is None or row.state is not RowState.LOST or row.answer is None:
             return None
-        found = earlier_lives.news_of(row, self._engines[task.engine], self.host(incarnation), searches=True)
+        found = recovery.recheck_lost(row, self._engines[task.engine], self.host(incarnation), scan_processes=True)
         return None if found is None else self.step(task, found)[0]
 
     def hands_over(self, task: Task, by: str) -> Task:
@@ -157,7 +157,7 @@ class Notes:
         """Return the task once the worker has heard the answer to a word that it is still saying."""
         said: Said = self.words[word]
         assert not isinstance(said, PermitRequest)
-        command = effect_of(said, answer)
+        command = command_for_answer(said, answer)
         return task if command is None else self.step(task, command)[0]
 
     def held(self, task: Task, incarnation: str) -> Held | None:
@@ -200,12 +200,12 @@ class _Engine:
         self._addressable = addressable or keeps
         self._keeps = keeps
 
-    def reattach(self, trace: Trace) -> _Began | None:
+    def reattach(self, trace: WorkRef) -> _Began | None:
         if self._keeps and self._state in "aSFRX":
             return _Began(None if self._state == "R" else Receipt("e1", 0))
         return _Began(None) if self._addressable and trace.execution_id is not None else None
 
-    def ended_since(self, trace: Trace) -> Outcome | None:
+    def late_outcome(self, trace: WorkRef) -> Outcome | None:
         del trace
         return ENDS.get(self._state) if self._keeps else None
 

@@ -10,7 +10,7 @@ from random import Random
 from typing import TYPE_CHECKING
 
 from fencepost.worker.capability import LaunchCapability
-from fencepost.worker.engine.base import NotNow, OutcomeUnknown, Proof, Refused, SubmissionUnknown, Trace
+from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, SubmissionUnknown, TemporarilyRefused, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, FailureReason, WebhookTarget
 from tests import promises
@@ -208,10 +208,12 @@ class SimulatedEngine:
             raise SubmissionUnknown("the connection broke")
         if manner.accepts == "refuses":
             await asyncio.sleep(manner.submit_s)
-            raise (NotNow if claim.binding.attempt % 2 else Refused)("no process is left, or no such program")
+            raise (TemporarilyRefused if claim.binding.attempt % 2 else Refused)(
+                "no process is left, or no such program"
+            )
         await asyncio.sleep(manner.submit_s / 2)
-        if self._world.clocks[self._machine.name].mono_s() > capability.void_from_s:
-            raise NotNow("its permit is void")
+        if self._world.clocks[self._machine.name].mono_s() > capability.expires_at_s:
+            raise TemporarilyRefused("its permit is void")
         work = self._machine.start(claim, manner, self._life)
         await asyncio.sleep(manner.submit_s / 2)
         if manner.accepts == "loses the answer":
@@ -229,7 +231,7 @@ class SimulatedEngine:
             world.loop.after(reception.lasts_s / 2, self._life, world.receivers.receive, claim)
         return SimulatedWork(self._machine, work)
 
-    def has_room(self) -> bool:
+    def has_disk_space(self) -> bool:
         return True
 
     def read_output(self, *_: object) -> tuple[int, bytes]:
@@ -238,13 +240,13 @@ class SimulatedEngine:
     def forget(self, run_id: str, attempt: int) -> None:
         pass
 
-    def reattach(self, trace: Trace) -> SimulatedWork | None:
+    def reattach(self, trace: WorkRef) -> SimulatedWork | None:
         work = self._machine.works.get((trace.run_id, trace.attempt))
         if work is None or not work.manner.addressable:
             return None
         return SimulatedWork(self._machine, work)
 
-    def ended_since(self, trace: Trace) -> Outcome | None:
+    def late_outcome(self, trace: WorkRef) -> Outcome | None:
         work = self._machine.works.get((trace.run_id, trace.attempt))
         if work is None or work.alive or work.exit_code is None or not work.manner.addressable:
             return None
@@ -253,7 +255,7 @@ class SimulatedEngine:
     def is_empty(self, cgroup: str) -> bool:
         return self._machine.is_empty(cgroup)
 
-    def prove(self, trace: Trace) -> Proof:
+    def prove(self, trace: WorkRef) -> Proof:
         work = self._machine.works.get((trace.run_id, trace.attempt))
         alive = work is not None and work.alive
         return Proof("it is alive" if alive else "nothing of it is alive", alive)

@@ -18,7 +18,7 @@ from typing import Any
 
 from fencepost.main import main
 from fencepost.worker.engine.engines import Engines
-from fencepost.worker.engine.keeping import OwnKeeper
+from fencepost.worker.engine.keeper_pool import OwnKeeper
 from fencepost.worker.engine.webhook import Delivery
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.outcome import Outcome

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from fencepost.worker.admission import forgetting
+from fencepost.worker.admission import pruning
 from fencepost.worker.admission.client import Unreachable
-from fencepost.worker.admission.forgetting import BATCH, Forgetter
+from fencepost.worker.admission.pruning import BATCH, LedgerPruner
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Lineage
@@ -76,7 +76,7 @@ class Place:
     loop: VirtualLoop
     ledger: Ledger
     owner: Owner
-    forgetter: Forgetter
+    forgetter: LedgerPruner
     deleted: list[tuple[str, int]]
 
     def pass_time(self, seconds: float) -> None:
@@ -106,7 +106,7 @@ def place(loop: VirtualLoop, folder: Path) -> Iterator[Place]:
     ledger = Ledger.open(folder / "w1", worker="w1", clock=clock, randomness=Random(1))
     life = Incarnation(worker="w1", ledger=ledger.id, life=ledger.life, lineage=Lineage("c", 3), randomness=Random(2))
     deleted: list[tuple[str, int]] = []
-    forgetter = Forgetter(ledger, owner, life, clock=clock, timing=timing, forget=lambda *key: deleted.append(key))
+    forgetter = LedgerPruner(ledger, owner, life, clock=clock, timing=timing, forget=lambda *key: deleted.append(key))
     yield Place(loop, ledger, owner, forgetter, deleted)
     ledger.close()
 
@@ -192,8 +192,8 @@ def test_many_rows_go_a_batch_at_a_time(place: Place) -> None:
 def test_of_too_many_rows_the_oldest_go_as_soon_as_the_owner_has_forgotten_their_runs(
     place: Place, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(forgetting, "MANY", 10)
-    monkeypatch.setattr(forgetting, "BATCH", 4)
+    monkeypatch.setattr(pruning, "MAX_ANSWERED_ROWS", 10)
+    monkeypatch.setattr(pruning, "BATCH", 4)
     monkeypatch.setattr(place.forgetter, "_timing", Timing(retention_s=30 * DAY_S))  # the default scan interval
     for n in range(30):
         place.put(f"r{n:04d}", CONSUME, RECEIPT, ENDED)

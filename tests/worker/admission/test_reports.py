@@ -2,7 +2,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from fencepost.worker.admission.reports import effect_of, held, held_back_s, open_reports
+from fencepost.worker.admission.reports import command_for_answer, held, open_reports, report_delay_s
 from fencepost.worker.ledger.row import LearnPermit, LedgerRow, RowState, Settle, SettleAccept
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import (
@@ -84,7 +84,7 @@ def test_after_a_noted_stop_an_end_is_a_confirmed_stop() -> None:
     ],
 )
 def test_only_a_fresh_acceptance_waits_for_an_end_that_says_it_too(row: LedgerRow, now_ms: int, held_s: float) -> None:
-    assert held_back_s(row, now_ms) == pytest.approx(held_s)
+    assert report_delay_s(row, now_ms) == pytest.approx(held_s)
 
 
 def test_a_stop_before_consumption_is_a_confirmed_stop_that_was_never_consumed() -> None:
@@ -97,7 +97,7 @@ def test_a_stop_before_consumption_is_a_confirmed_stop_that_was_never_consumed()
 @pytest.mark.parametrize("kind", ["recorded", "evidence", "no_such_run"])
 def test_final_answers_settle(kind: str) -> None:
     report = CannotTell(**WHO)
-    assert effect_of(report, Answer(kind)) == Settle(kind)
+    assert command_for_answer(report, Answer(kind)) == Settle(kind)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +112,7 @@ def test_final_answers_settle(kind: str) -> None:
     ],
 )
 def test_what_other_answers_mean(report: object, answer: Answer, change: object) -> None:
-    assert effect_of(report, answer) == change
+    assert command_for_answer(report, answer) == change
 
 
 @pytest.mark.parametrize(

@@ -14,7 +14,7 @@ import pytest
 
 from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
 from fencepost.worker.engine import host
-from fencepost.worker.engine.base import Refused, Trace
+from fencepost.worker.engine.base import Refused, WorkRef
 from fencepost.worker.engine.output import MAX_BYTES
 from fencepost.worker.protocol import CommandTarget, SecretName
 from tests.rigs.commands import ended, engine, fifo, handles, keepers, output, shell, start, submit, up
@@ -159,7 +159,7 @@ async def test_a_disk_that_is_nearly_full_has_no_room_for_more(folder: Path, mon
     monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_bavail=free_mib[0], f_frsize=1 << 20))
     said = []
     for free_mib[0] in (500, 63, 70, 81):
-        said.append(one.has_room())
+        said.append(one.has_disk_space())
     assert said == [True, False, False, True], "a little more than the reserve, or it would flap"
 
 
@@ -190,7 +190,7 @@ async def test_nothing_is_left_of_many_commands_in_a_row(folder: Path) -> None:
         assert (await ended(one, f"r{number}", "echo", "hi")).succeeded
     assert keepers(folder) == [keeper], "one was enough"
     assert (handles(), handles(keeper[0]), threading.active_count()) == before
-    assert not host.below(keeper), "not even a zombie"
+    assert not host.descendants(keeper), "not even a zombie"
 
 
 async def test_the_receipt_names_the_process_and_proves_its_end(folder: Path) -> None:
@@ -202,16 +202,16 @@ async def test_the_receipt_names_the_process_and_proves_its_end(folder: Path) ->
     found = host.process(int(pid))
     assert found is not None
     assert found.started_ticks == int(started)
-    trace = Trace(folder.name, 1, work.receipt.execution_id)
-    assert f"alive now: process(es) {pid}" in engine(folder).prove(trace).words
-    assert f"alive now: process(es) {pid}" in engine(folder).prove(Trace(folder.name, 1, None)).words, (
+    trace = WorkRef(folder.name, 1, work.receipt.execution_id)
+    assert f"alive now: process(es) {pid}" in engine(folder).prove(trace).description
+    assert f"alive now: process(es) {pid}" in engine(folder).prove(WorkRef(folder.name, 1, None)).description, (
         "found by its environment"
     )
     work.stop()
     await work.observe()
-    assert "no process of the job" in engine(folder).prove(trace).words
-    restarted = Trace(folder.name, 1, f"another-boot/{pid}/{started}")
-    assert "the job is not running" in engine(folder).prove(restarted).words
+    assert "no process of the job" in engine(folder).prove(trace).description
+    restarted = WorkRef(folder.name, 1, f"another-boot/{pid}/{started}")
+    assert "the job is not running" in engine(folder).prove(restarted).description
 
 
 def test_a_stranger_under_the_same_pid_is_not_signalled() -> None:
@@ -230,8 +230,8 @@ def test_a_stranger_under_the_same_pid_is_not_named_as_what_is_alive(folder: Pat
     try:
         found = host.process(child.pid)
         assert found is not None
-        traced = [Trace("r1", 1, f"{host.boot_id()}/{child.pid}/{found.started_ticks - by}") for by in (0, 1)]
-        own, reused = (engine(folder).prove(trace).words for trace in traced)
+        traced = [WorkRef("r1", 1, f"{host.boot_id()}/{child.pid}/{found.started_ticks - by}") for by in (0, 1)]
+        own, reused = (engine(folder).prove(trace).description for trace in traced)
         assert own == f"it was process {child.pid}; alive now: process(es) {child.pid}"
         assert "no process of the job" in reused
     finally:
@@ -246,8 +246,8 @@ def test_what_is_known_by_the_number_of_its_session_alone_is_called_perhaps(fold
     said, _ = shell.communicate()
     left, started = map(int, said.split())
     try:
-        told = engine(folder).prove(Trace("r1", 1, f"{host.boot_id()}/{shell.pid}/{started}"))
-        assert f"alive now: possibly {left}, matched only by a session" in told.words
+        told = engine(folder).prove(WorkRef("r1", 1, f"{host.boot_id()}/{shell.pid}/{started}"))
+        assert f"alive now: possibly {left}, matched only by a session" in told.description
         assert told.alive, "nobody may take it for quiet"
     finally:
         os.kill(left, signal.SIGKILL)

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
-from fencepost.worker.engine.base import OUTLIVES_WORKER, Engine, Refused, Trace, Work
+from fencepost.worker.engine.base import OUTLIVES_WORKER, Engine, Refused, Work, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import kind_of
 from tests.rigs.commands import HostClock
@@ -57,7 +57,7 @@ async def test_nothing_begins_once_its_permission_is_void(rig: Rig) -> None:
     async with rig.life() as engine:
         try:
             outcome = await end_of(
-                await engine.submit(permission(rig, void_from_s=HostClock().mono_s() - 1), rig.claim())
+                await engine.submit(permission(rig, expires_at_s=HostClock().mono_s() - 1), rig.claim())
             )
         except Refused:
             pass
@@ -109,12 +109,12 @@ async def test_the_next_life_sees_the_real_end_or_knows_that_it_cannot(rig: Rig,
         kind = kind_of(rig.claim().target)
     async with rig.life() as engine:
         known = receipt.execution_id if receipt_kept else None
-        trace = Trace(rig.run_id, 1, known, kind, claim=rig.claim(), consumed_ms=receipt.started_ms)
+        trace = WorkRef(rig.run_id, 1, known, kind, claim=rig.claim(), consumed_ms=receipt.started_ms)
         await taken_up(rig, engine, trace)
         assert engine.prove(trace).alive is False
 
 
-async def taken_up(rig: Rig, engine: Engine, trace: Trace) -> None:
+async def taken_up(rig: Rig, engine: Engine, trace: WorkRef) -> None:
     work = engine.reattach(trace)
     assert (work is not None) == (trace.kind in OUTLIVES_WORKER)
     if work is not None:

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.worker.engine import dialling
+from fencepost.worker.engine import address_filter
+from fencepost.worker.engine.address_filter import Forbidden, check_address
 from fencepost.worker.engine.base import Refused
-from fencepost.worker.engine.dialling import Forbidden, judge
 from tests.rigs.receiver import LOOPBACK, delivery, receiver, sent, webhooks
 
 INSIDE = [
@@ -71,7 +71,7 @@ def answers(monkeypatch: pytest.MonkeyPatch, *addresses: str) -> list[str]:
         found = [(socket.AF_INET6 if ":" in each else socket.AF_INET, each) for each in addresses]
         return [(family, socket.SOCK_STREAM, 6, "", (each, port)) for family, each in found]
 
-    monkeypatch.setattr(dialling.socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(address_filter.socket, "getaddrinfo", getaddrinfo)
     return asked
 
 
@@ -89,7 +89,7 @@ async def test_c68_a_name_with_one_inside_address_among_public_ones_is_refused(
 async def test_c68_an_address_is_judged_when_it_is_dialled_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The name was public when it was looked up: only the socket's own judge is left."""
     answers(monkeypatch, "127.0.0.1")
-    real = dialling.judge
+    real = address_filter.check_address
     seen = []
 
     def once_public(text: str, allowed: object) -> None:
@@ -97,7 +97,7 @@ async def test_c68_an_address_is_judged_when_it_is_dialled_too(tmp_path: Path, m
         if len(seen) > 1:
             real(text, allowed)
 
-    monkeypatch.setattr(dialling, "judge", once_public)
+    monkeypatch.setattr(address_filter, "check_address", once_public)
     async with receiver() as at, webhooks(tmp_path, open_to=()) as engine:
         outcome = await sent(engine, delivery(f"http://rebinding.example:{at.port}/"))
     assert (outcome.reason, at.received) == ("refused", [])
@@ -115,15 +115,15 @@ async def test_allowed_networks_are_reached_by_name_and_number(tmp_path: Path, m
     "public", ["93.184.215.14", "2606:2800:21f:cb07::1", "::ffff:93.184.215.14", "64:ff9b::5db8:d70e"]
 )
 def test_public_addresses_are_open_to_all(public: str) -> None:
-    judge(public, ())
+    check_address(public, ())
 
 
 def test_an_allowed_network_opens_itself_alone() -> None:
-    judge("10.1.2.3", [ip_network("10.1.0.0/16")])
-    judge("::ffff:10.1.2.3", [ip_network("10.1.0.0/16")])
+    check_address("10.1.2.3", [ip_network("10.1.0.0/16")])
+    check_address("::ffff:10.1.2.3", [ip_network("10.1.0.0/16")])
     for other in ("10.2.0.1", "fd00::1", "127.0.0.1"):
         with pytest.raises(Forbidden, match="networks"):
-            judge(other, [ip_network("10.1.0.0/16")])
+            check_address(other, [ip_network("10.1.0.0/16")])
 
 
 async def test_a_name_whose_servers_are_silent_holds_up_no_other(
@@ -137,7 +137,7 @@ async def test_a_name_whose_servers_are_silent_holds_up_no_other(
             raise OSError("no answer")
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", ("127.0.0.1", port))]
 
-    monkeypatch.setattr(dialling.socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(address_filter.socket, "getaddrinfo", getaddrinfo)
     async with receiver() as at, webhooks(tmp_path) as engine, asyncio.TaskGroup() as group:
         silent = [group.create_task(sent(engine, delivery(f"http://silent{n}.example/"))) for n in range(50)]
         await asyncio.sleep(0)

@@ -16,9 +16,9 @@ from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.base import NotNow, Refused
+from fencepost.worker.engine.base import Refused, TemporarilyRefused
 from fencepost.worker.engine.remote import RemoteEngine, RemoteJob
-from fencepost.worker.engine.remote_answer import Answer, job_of
+from fencepost.worker.engine.remote_response import Answer, parse_status
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import request_of
 from fencepost.worker.protocol.targets import extensions_of
@@ -128,7 +128,7 @@ async def test_a_long_status_message_is_truncated_after_parsing(folder):
 
 
 async def test_a_throttled_submission_reports_retry_after(folder):
-    with pytest.raises(NotNow) as throttled:
+    with pytest.raises(TemporarilyRefused) as throttled:
         await remote_outcome(folder, response(429, "Retry-After: 120\r\n"))
     assert throttled.value.retry_after_ms == 120_000
 
@@ -138,9 +138,9 @@ def test_a_throttled_status_poll_waits_for_retry_after(folder):
     polled_s = []
 
     class Throttling(RemoteEngine):
-        async def ask(self, *_):
+        async def fetch_status(self, *_):
             polled_s.append(self.clock.mono_s())
-            return job_of(answers.pop(0)), None
+            return parse_status(answers.pop(0)), None
 
     async def observe():
         engine = Throttling(SecretFiles(folder), networks=(), clock=VirtualClock(0))

@@ -11,7 +11,7 @@ import pytest
 
 from fencepost.worker import task as registry
 from fencepost.worker.engine import host
-from fencepost.worker.engine.base import Refused, Trace
+from fencepost.worker.engine.base import Refused, WorkRef
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable, task_outcome
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.engine.signature import signatures
@@ -112,13 +112,13 @@ async def test_the_next_incarnation_collects_the_result(folder):
     work = await submit(engine(folder), "deaf", folder.name, folder=str(folder))
     await started(folder)
     commands.opened.close()
-    successor, trace = engine(folder), Trace(folder.name, 1, work.receipt.execution_id)
+    successor, trace = engine(folder), WorkRef(folder.name, 1, work.receipt.execution_id)
     assert successor.prove(trace).alive
-    assert successor.ended_since(trace) is None
+    assert successor.late_outcome(trace) is None
     (folder / "release").touch()
     outcome = await asyncio.wait_for(successor.reattach(trace).observe(), 30)
     assert (outcome.succeeded, outcome.evidence) == (True, "returned 'released'")
-    assert successor.ended_since(trace) == outcome
+    assert successor.late_outcome(trace) == outcome
 
 
 async def test_invalid_arguments_start_no_process(folder):

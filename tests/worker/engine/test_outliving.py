@@ -15,9 +15,9 @@ import pytest
 from fencepost import linux
 from fencepost.worker.capability import MINT, LaunchCapability
 from fencepost.worker.engine import host
-from fencepost.worker.engine.base import NotNow, OutcomeUnknown, SubmissionUnknown, Trace
+from fencepost.worker.engine.base import OutcomeUnknown, SubmissionUnknown, TemporarilyRefused, WorkRef
 from fencepost.worker.engine.command import CommandWork
-from fencepost.worker.engine.keeping import Keepers, read
+from fencepost.worker.engine.keeper_pool import KeeperPool, read_record
 from fencepost.worker.engine.output import PART_BYTES
 from fencepost.worker.engine.record import Limits, Record
 from fencepost.worker.outcome import Outcome
@@ -62,14 +62,14 @@ async def killed_worker(folder: Path, script: str, timeout_ms: int = 0) -> None:
 
 def taken_up(folder: Path) -> CommandWork:
     """Return the command as the next life of the worker takes it up, without a receipt."""
-    work = engine(folder).reattach(Trace(folder.name, 1, None))
+    work = engine(folder).reattach(WorkRef(folder.name, 1, None))
     assert work is not None
     return work
 
 
 def kept_by(folder: Path, run_id: str) -> int:
     """Return the pid of the keeper of a run."""
-    found = [read(path) for path in (folder / "keepers").iterdir()]
+    found = [read_record(path) for path in (folder / "keepers").iterdir()]
     return next(record.keeper[0] for record in found if record is not None and record.run_id == run_id)
 
 
@@ -174,12 +174,12 @@ async def test_an_end_that_is_proved_late_is_known_after_all(folder: Path, *, re
         opened.close()
         one = engine(folder)
     assert (await ended(one, "r2", "true")).succeeded
-    assert one.ended_since(Trace(folder.name, 1, None)) is None
+    assert one.late_outcome(WorkRef(folder.name, 1, None)) is None
     (keeper,) = {key for key in keepers(folder) if key[0] == kept_by(folder, folder.name)}
     outsider.kill()
     outsider.wait()
     await until_dead(keeper)
-    outcome = one.ended_since(Trace(folder.name, 1, None))
+    outcome = one.late_outcome(WorkRef(folder.name, 1, None))
     assert outcome is not None
     assert (outcome.reason, outcome.exit_code) == ("exit", 7)
     one.forget(folder.name, 1)
@@ -196,7 +196,7 @@ async def test_a_command_that_was_handed_over_and_not_begun_never_begins_late(fo
     await asyncio.sleep(0)  # it is on its way now
     handing.cancel()
     opened.close()
-    assert engine(folder).reattach(Trace(folder.name, 1, None)) is None, "there is no record of it"
+    assert engine(folder).reattach(WorkRef(folder.name, 1, None)) is None, "there is no record of it"
     host.send(keeper, signal.SIGCONT)
     await until_dead(keeper)
     assert not (folder / "started").exists()
@@ -220,11 +220,11 @@ async def test_a_keeper_that_stood_still_just_before_the_start_never_begins_late
     folder: Path, monkeypatch: pytest.MonkeyPatch, worker: str
 ) -> None:
     """It had looked whether the command is wanted, and goes on long after everybody gave that up."""
-    monkeypatch.setattr("fencepost.worker.engine.keeping._NURSERY", STANDS_STILL)
+    monkeypatch.setattr("fencepost.worker.engine.keeper_pool._FORK_SERVER", STANDS_STILL)
     one = engine(folder)
     void_s = time.clock_gettime(time.CLOCK_BOOTTIME) + 1.0
     made = claim(("r1", 1), incarnation="i", ledger="l", target=CommandTarget(argv=("touch", str(folder / "started"))))
-    asked = asyncio.ensure_future(one.submit(LaunchCapability("r1", 1, 7, mint=MINT, void_from_s=void_s), made))
+    asked = asyncio.ensure_future(one.submit(LaunchCapability("r1", 1, 7, mint=MINT, expires_at_s=void_s), made))
     while not (found := keepers(folder)):  # noqa: ASYNC110 - its first record is a file
         await asyncio.sleep(0.01)
     if worker == "ended":
@@ -259,8 +259,8 @@ async def test_a_command_whose_worker_died_as_it_was_about_to_begin_is_no_failur
 async def test_a_permission_that_is_void_by_now_begins_nothing(folder: Path) -> None:
     """A worker that stood still after it had used its permission may ask for a start long after."""
     made = claim(("r1", 1), incarnation="i", ledger="l", target=CommandTarget(argv=("touch", str(folder / "started"))))
-    void = LaunchCapability("r1", 1, 7, mint=MINT, void_from_s=time.clock_gettime(time.CLOCK_BOOTTIME) - 0.001)
-    with pytest.raises(NotNow, match="permit expired"):
+    void = LaunchCapability("r1", 1, 7, mint=MINT, expires_at_s=time.clock_gettime(time.CLOCK_BOOTTIME) - 0.001)
+    with pytest.raises(TemporarilyRefused, match="permit expired"):
         await engine(folder).submit(void, made)
     assert not (folder / "started").exists()
 
@@ -273,7 +273,7 @@ async def test_an_exit_that_came_before_the_stop_is_the_result(folder: Path) -> 
     limits = Limits(leftover_grace_s=2.0, drain_s=0.2)
     work = await start(folder, "sh", "-c", f"sh -c '{deaf}' & read go < {go}", limits=limits)
     left = await pid_from(so_far)
-    (record,) = [read(path) for path in (folder / "keepers").iterdir()]
+    (record,) = [read_record(path) for path in (folder / "keepers").iterdir()]
     assert record is not None
     assert record.command is not None
     await asyncio.to_thread(go.write_text, "go\n")
@@ -338,7 +338,7 @@ async def test_a_host_without_room_refuses_one_command_and_no_more(
     folder: Path, monkeypatch: pytest.MonkeyPatch, who: str
 ) -> None:
     """Every descriptor that it may have is in use."""
-    monkeypatch.setattr("fencepost.worker.engine.command._ROOM_S", 0.3)
+    monkeypatch.setattr("fencepost.worker.engine.command._START_TIMEOUT_S", 0.3)
     one = engine(folder)
     busy = await submit(one, "r0", "sleep", "600")
     idle = await submit(one, "r1", "true")
@@ -348,7 +348,7 @@ async def test_a_host_without_room_refuses_one_command_and_no_more(
     limits = resource.prlimit(pid, resource.RLIMIT_NOFILE)
     resource.prlimit(pid, resource.RLIMIT_NOFILE, (next_handle(pid), limits[1]))
     try:
-        with pytest.raises(NotNow, match="Too many open files"):
+        with pytest.raises(TemporarilyRefused, match="Too many open files"):
             await submit(one, "r2", "true")
     finally:
         resource.prlimit(pid, resource.RLIMIT_NOFILE, limits)
@@ -380,6 +380,6 @@ async def test_a_keeper_that_had_no_room_does_not_speak_for_the_one_that_started
                 "r1", n, host.boot_id(), (n, 1), 0, state=state, command=(n, 1) if state == "running" else None
             )
             (kept / name).write_bytes(record.encoded())
-    with Keepers(kept, Limits()) as found:
+    with KeeperPool(kept, Limits()) as found:
         told = [found.earlier("r1", n) for n in range(1, 11)]
     assert [each and each.state for each in told] == ["running"] * 10

@@ -11,7 +11,7 @@ RUN = "019ca6b1-dc00-8d52-b3d3-4cbeaccb96c4"
 def kept(folder: Path, chunks: list[bytes], *, part_bytes: int = 10) -> list[tuple[int, bytes]]:
     """Write chunks, and return what a reader then finds, piece by piece, each with its offset."""
     outputs = OutputFolder(folder)
-    sink = BoundedOutput(str(outputs.place(RUN, 1) / "out"), part_bytes=part_bytes)
+    sink = BoundedOutput(str(outputs.directory(RUN, 1) / "out"), part_bytes=part_bytes)
     for chunk in chunks:
         sink.take(chunk)
     sink.close()
@@ -80,10 +80,10 @@ def test_a_full_disk_ends_the_keeping_and_nothing_else() -> None:
 def test_output_stands_in_a_folder_of_its_run_s_day_and_goes_with_it(folder: Path) -> None:
     outputs = OutputFolder(folder)
     for attempt in (1, 2):
-        sink = BoundedOutput(str(outputs.place(RUN, attempt) / "err"))
+        sink = BoundedOutput(str(outputs.directory(RUN, attempt) / "err"))
         sink.take(b"so far")
         sink.close()
-    assert outputs.place(RUN, 1) == folder / "2026-03-01" / f"{RUN}.1"
+    assert outputs.directory(RUN, 1) == folder / "2026-03-01" / f"{RUN}.1"
     outputs.forget(RUN, 1)
     assert outputs.read(RUN, 1, "err", 0, 99) == (0, b"")
     assert outputs.read(RUN, 2, "err", 3, 99) == (3, b"far")

@@ -12,7 +12,7 @@ import pytest
 
 from fencepost import linux
 from fencepost.worker.engine import host
-from fencepost.worker.engine.base import OutcomeUnknown, Trace
+from fencepost.worker.engine.base import OutcomeUnknown, WorkRef
 from fencepost.worker.engine.command import CommandWork
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.outcome import Outcome
@@ -266,5 +266,5 @@ async def test_after_kill_9_of_the_worker_the_next_life_sees_the_whole_tree(fold
     assert await asyncio.to_thread(gone.wait) == -signal.SIGKILL
     (command,) = (each for each in living(folder) if each.pid != escaped.pid)
     execution_id = f"{host.boot_id()}/{command.pid}/{command.started_ticks}" if receipt else None
-    proof = engine(folder).prove(Trace(folder.name, 1, execution_id)).words
+    proof = engine(folder).prove(WorkRef(folder.name, 1, execution_id)).description
     assert {str(command.pid), str(escaped.pid)} == set(proof.rpartition("process(es) ")[2].split(", "))

@@ -12,7 +12,7 @@ import pytest
 from fencepost.config.files import load_worker
 from fencepost.errors import Mistake
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.base import NotNow
+from fencepost.worker.engine.base import TemporarilyRefused
 from fencepost.worker.engine.proxy import matches
 from fencepost.worker.engine.remote import RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
@@ -145,7 +145,7 @@ async def test_a_rejected_tunnel_proves_that_a_remote_job_was_not_submitted(tmp_
         destination("https") as (server, _),
         RemoteEngine(secrets, networks=LOOPBACK, clock=HostClock(), proxy=proxy) as engine,
     ):
-        with pytest.raises(NotNow, match=r"proxy rejected CONNECT with HTTP 40[17]"):
+        with pytest.raises(TemporarilyRefused, match=r"proxy rejected CONNECT with HTTP 40[17]"):
             await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), job(f"https://app.localhost:{server.port}"))
 
 

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.base import NotNow, OutcomeUnknown, Refused, Trace, kept_of
-from fencepost.worker.engine.remote import Pace, RemoteEngine, RemoteJob
-from fencepost.worker.engine.remote_answer import Job
+from fencepost.worker.engine.base import OutcomeUnknown, Refused, TemporarilyRefused, WorkRef, claim_to_store
+from fencepost.worker.engine.remote import PollSettings, RemoteEngine, RemoteJob
+from fencepost.worker.engine.remote_response import Job
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim
@@ -55,7 +55,9 @@ async def submitted(engine: RemoteEngine, made: Claim) -> RemoteJob:
     return await engine.submit(LaunchCapability("r1", 1, 7, mint=MINT), made)
 
 
-async def end_of(folder: Path, script: Script, *, stops: bool = False, pace: Pace = QUICK, **options: int) -> Outcome:
+async def end_of(
+    folder: Path, script: Script, *, stops: bool = False, pace: PollSettings = QUICK, **options: int
+) -> Outcome:
     async with receiver(script) as at, remote(folder, pace) as engine, asyncio.timeout(20):
         script.received = at.received
         work = await submitted(engine, job(f"{at.url}/jobs?team=a", **options))
@@ -103,7 +105,9 @@ async def test_an_engine_that_is_not_found_for_a_moment_is_asked_on(folder: Path
     assert (outcome.succeeded, outcome.evidence) == (True, "the remote engine reports that the job succeeded: 42 rows")
 
 
-@pytest.mark.parametrize(("status", "raised"), [(409, Refused), (404, Refused), (307, Refused), (429, NotNow)])
+@pytest.mark.parametrize(
+    ("status", "raised"), [(409, Refused), (404, Refused), (307, Refused), (429, TemporarilyRefused)]
+)
 async def test_a_refusal_says_that_nothing_was_started(folder: Path, status: int, raised: type[Exception]) -> None:
     words = f"a job of {TOKEN}"
     answer = f"HTTP/1.1 {status} No\r\nContent-Length: {len(words)}\r\n\r\n{words}".encode()
@@ -118,7 +122,7 @@ async def test_where_nobody_listens_nothing_was_started(folder: Path) -> None:
     async with receiver() as at:
         url = at.url
     async with remote(folder) as engine:
-        with pytest.raises(NotNow, match="no connection"):
+        with pytest.raises(TemporarilyRefused, match="no connection"):
             await submitted(engine, job(url))
 
 
@@ -159,10 +163,10 @@ async def test_an_engine_that_is_silent_for_long_leaves_it_unknown_until_it_spea
         work = await submitted(engine, made)
         with pytest.raises(OutcomeUnknown, match="no job status"):
             await work.observe()
-        trace = Trace("r1", 1, "/jobs/1", "remote", claim=kept_of(made), consumed_ms=HostClock().wall_ms())
-        assert engine.ended_since(trace) is None
+        trace = WorkRef("r1", 1, "/jobs/1", "remote", claim=claim_to_store(made), consumed_ms=HostClock().wall_ms())
+        assert engine.late_outcome(trace) is None
         script.answers["GET"] = standing("failed", "no disk")
-        while (outcome := engine.ended_since(trace)) is None:  # noqa: ASYNC110 - it is asked as the worker does
+        while (outcome := engine.late_outcome(trace)) is None:  # noqa: ASYNC110 - it is asked as the worker does
             await asyncio.sleep(0.01)
         assert (outcome.succeeded, outcome.reason, outcome.tail) == (False, "remote", "no disk")
 
@@ -175,7 +179,7 @@ class Patient(RemoteEngine):
         self.ends_at_s: dict[str, float] = {}
         self.asked_s: dict[str, list[float]] = defaultdict(list)
 
-    async def ask(self, _: Claim, place: str) -> tuple[Job, float | None]:
+    async def fetch_status(self, _: Claim, place: str) -> tuple[Job, float | None]:
         self.asked_s[place].append(self.clock.mono_s())
         is_over = self.clock.mono_s() >= self.ends_at_s.get(place, 3_600.0)
         return Job("succeeded" if is_over else "running"), None
@@ -187,13 +191,13 @@ def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -
     """So many questions at once would take all connections and the whole core. A short job is still noticed soon."""
 
     async def story() -> None:
-        engine, claim = Patient(folder), kept_of(job("http://127.0.0.1:1"))
+        engine, claim = Patient(folder), claim_to_store(job("http://127.0.0.1:1"))
         assert claim is not None
         engine.ends_at_s = {"/3999": 5.0}
         if is_new:
             jobs = [RemoteJob(engine, claim, Receipt(f"/{n}", 0), 0) for n in range(4_000)]
         else:
-            traces = [Trace("r1", n, f"/{n}", "remote", claim=claim, consumed_ms=0) for n in range(4_000)]
+            traces = [WorkRef("r1", n, f"/{n}", "remote", claim=claim, consumed_ms=0) for n in range(4_000)]
             jobs = [found for each in traces if (found := engine.reattach(each)) is not None]
         observers = [asyncio.ensure_future(each.observe()) for each in jobs]
         await asyncio.sleep(600)
@@ -213,7 +217,7 @@ def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -
 
 async def test_jobs_that_wait_cost_neither_a_connection_nor_a_task_each(folder: Path) -> None:
     script = Script(POST=accepted(), GET=standing("running", head="Retry-After: 3600\r\n"))
-    async with receiver(script) as at, remote(folder, Pace()) as engine, asyncio.timeout(60):
+    async with receiver(script) as at, remote(folder, PollSettings()) as engine, asyncio.timeout(60):
         script.received = at.received
         works = [await submitted(engine, job(at.url)) for _ in range(200)]
         observers = [asyncio.ensure_future(work.observe()) for work in works]

@@ -14,12 +14,12 @@ from tests.rigs.receiver import keep_secret
 def test_a_value_stands_for_itself_and_a_name_for_its_file(tmp_path: Path) -> None:
     keep_secret(tmp_path, "slack", "https://hooks.example/T0")
     secrets = SecretFiles(tmp_path / "secrets")
-    assert secrets.text_of("demo", "plain") == "plain"
-    assert secrets.text_of("demo", SecretName("slack")) == "https://hooks.example/T0"
+    assert secrets.resolve("demo", "plain") == "plain"
+    assert secrets.resolve("demo", SecretName("slack")) == "https://hooks.example/T0"
     keep_secret(tmp_path, "slack", "line one\nline two\n")
-    assert secrets.text_of("demo", SecretName("slack")) == "line one\nline two\n", "one newline is the editor's"
+    assert secrets.resolve("demo", SecretName("slack")) == "line one\nline two\n", "one newline is the editor's"
     with pytest.raises(Refused, match="other/slack"):
-        secrets.text_of("other", SecretName("slack"))
+        secrets.resolve("other", SecretName("slack"))
 
 
 @pytest.mark.parametrize(

@@ -12,11 +12,11 @@ from typing import Any, Literal
 import pytest
 
 from fencepost.worker.capability import MINT, LaunchCapability
-from fencepost.worker.engine.base import NotNow, Refused
+from fencepost.worker.engine.base import Refused, TemporarilyRefused
 from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import Call, TaskEngine
 from fencepost.worker.errors import Unfit
-from fencepost.worker.ledger.earlier_lives import judge
+from fencepost.worker.ledger.recovery import recover_rows
 from fencepost.worker.ledger.row import LedgerRow, Lose, RowState
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import MAX_TAIL_BYTES, TaskTarget
@@ -209,7 +209,7 @@ async def test_a_call_that_does_not_fit_is_refused_and_one_of_another_program_is
             await submitted(made, kind="monthly")
     async with engine(tmp_path, work) as made:
         made._tasks = {}
-        with pytest.raises(NotNow, match="task work is not registered"):
+        with pytest.raises(TemporarilyRefused, match="task work is not registered"):
             await submitted(made, kind="daily")
 
 
@@ -230,7 +230,7 @@ async def test_the_next_life_says_what_is_proved_and_no_more(
     state = RowState.CONSUMED if receipt is None else RowState.ACCEPTED
     row = LedgerRow(binding=BINDING, reservation="v", reserved_ms=1, kind="task", state=state, receipt=receipt)
     async with engine(tmp_path, lambda run: None) as made:  # noqa: ARG005 - the run is given
-        resumed, ((_, noted),) = judge([row], made, "i2")
+        resumed, ((_, noted),) = recover_rows([row], made, "i2")
     assert resumed == []
     assert isinstance(noted, Lose)
     assert words in noted.evidence

@@ -252,7 +252,7 @@ async def test_a_capability_sends_one_delivery_of_its_own_attempt(tmp_path: Path
         await (await engine.submit(capability, delivery(at.url))).observe()
         with pytest.raises(CapabilityMisuse):
             await engine.submit(capability, delivery(at.url))
-        late = LaunchCapability("r1", 1, 7, mint=MINT, void_from_s=0.0)
+        late = LaunchCapability("r1", 1, 7, mint=MINT, expires_at_s=0.0)
         assert (await (await engine.submit(late, delivery(at.url))).observe()).reason == "refused"
     assert len(at.received) == 1
 

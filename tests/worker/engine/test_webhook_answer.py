@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from fencepost.worker.engine.webhook_answer import answered, retry_after_ms
+from fencepost.worker.engine.webhook_response import response_outcome, retry_after_ms
 from fencepost.worker.protocol import MAX_RETRY_AFTER_MS
 
 NOW_MS = int(datetime(1994, 11, 6, 8, 49, 7, tzinfo=UTC).timestamp() * 1000)
@@ -44,6 +44,6 @@ def test_an_instant_is_of_the_clock_that_wrote_it() -> None:
 
 
 def test_an_excerpt_is_cut_at_a_whole_character_and_hides_before_it_cuts() -> None:
-    outcome = answered(500, {}, b"x" * 1_020 + "s3cret-žž".encode(), hidden={"s3cret-žž"}, now_ms=0)
+    outcome = response_outcome(500, {}, b"x" * 1_020 + "s3cret-žž".encode(), hidden={"s3cret-žž"}, now_ms=0)
     assert outcome.tail == "x" * 1_020 + "[hid"
-    assert answered(500, {}, b"\xff" * 2_000, hidden=(), now_ms=0).tail == "\ufffd" * 341
+    assert response_outcome(500, {}, b"\xff" * 2_000, hidden=(), now_ms=0).tail == "\ufffd" * 341

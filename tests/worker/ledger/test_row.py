@@ -10,6 +10,7 @@ from fencepost.worker.ledger.row import (
     Denied,
     Done,
     End,
+    ExtendRetention,
     Fence,
     KeepReceipt,
     LearnPermit,
@@ -17,7 +18,6 @@ from fencepost.worker.ledger.row import (
     Lose,
     NoteStop,
     Reason,
-    Remember,
     Reserve,
     RowState,
     Settle,
@@ -41,7 +41,7 @@ COMMANDS: list[Command] = [
     Lose("gone"),
     SettleAccept(),
     Settle("recorded"),
-    Remember(),
+    ExtendRetention(),
 ]
 ROW = LedgerRow(binding=BINDING, reservation="x1", reserved_ms=1)
 ROWS: list[LedgerRow | None] = [None, *(replace(ROW, state=state) for state in RowState)]
@@ -117,8 +117,8 @@ def test_a_settled_row_changes_no_more_unless_there_is_news_of_what_was_lost(com
 def test_a_settled_row_may_be_remembered_and_an_open_one_may_not(state: RowState) -> None:
     open_row = replace(ROW, state=state)
     settled = replace(open_row, answer="recorded", answered_ms=20)
-    assert step(settled, Remember(), now_ms=50) == (replace(settled, answered_ms=50), Done())
-    assert step(open_row, Remember(), now_ms=50) == (open_row, Denied(Reason.ILLEGAL_MOVE, state))
+    assert step(settled, ExtendRetention(), now_ms=50) == (replace(settled, answered_ms=50), Done())
+    assert step(open_row, ExtendRetention(), now_ms=50) == (open_row, Denied(Reason.ILLEGAL_MOVE, state))
 
 
 def test_the_first_stop_counts() -> None:

@@ -29,12 +29,12 @@ def connector(allowed: Sequence[Network]) -> TCPConnector:
     Connections are not reused, so a response cannot be attributed to the wrong request. The session closes it.
     """
 
-    def judged_socket(info: tuple[Any, ...]) -> socket.socket:
+    def checked_socket(info: tuple[Any, ...]) -> socket.socket:
         family, kind, proto, _, address = info
-        judge(address[0], allowed)
+        check_address(address[0], allowed)
         return socket.socket(family, kind, proto)
 
-    return TCPConnector(limit=0, force_close=True, resolver=_Resolver(allowed), socket_factory=judged_socket)
+    return TCPConnector(limit=0, force_close=True, resolver=_Resolver(allowed), socket_factory=checked_socket)
 
 
 def proxy_connector() -> TCPConnector:
@@ -47,15 +47,15 @@ async def resolve_allowed(host: str, allowed: Sequence[Network]) -> list[Resolve
     return await _Resolver(allowed).resolve(host)
 
 
-def judge(text: str, allowed: Sequence[Network]) -> None:
+def check_address(text: str, allowed: Sequence[Network]) -> None:
     """Raise Forbidden unless an IP address is public or in an allowed network."""
-    address = _reached(ip_address(text.partition("%")[0]))
+    address = _unwrap_ipv4(ip_address(text.partition("%")[0]))
     if any(address in network for network in allowed) or _is_public(address):
         return
     raise Forbidden(f"private address {address} is blocked; add it to `networks` in worker.toml")
 
 
-def _reached(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
+def _unwrap_ipv4(address: IPv4Address | IPv6Address) -> IPv4Address | IPv6Address:
     """Return the IPv4 address embedded in a mapped or NAT64 address; any other address unchanged."""
     if any(address in network for network in _IPV4_INSIDE):
         return IPv4Address(int(address) & 0xFFFF_FFFF)
@@ -85,11 +85,13 @@ class _Resolver(AbstractResolver):
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
         """Return the addresses of a name. Raises OSError."""
-        answer: Future[list[Any]] = Future()
-        threading.Thread(target=_ask, args=(answer, host, port, family), name=f"name-{host}"[:40], daemon=True).start()
+        future: Future[list[Any]] = Future()
+        threading.Thread(
+            target=_getaddrinfo_into, args=(future, host, port, family), name=f"name-{host}"[:40], daemon=True
+        ).start()
         found = []
-        for kind, _, proto, _, address in await asyncio.wrap_future(answer):
-            judge(address[0], self._allowed)
+        for kind, _, proto, _, address in await asyncio.wrap_future(future):
+            check_address(address[0], self._allowed)
             flags = socket.AI_NUMERICHOST | socket.AI_NUMERICSERV
             found.append(
                 ResolveResult(hostname=host, host=address[0], port=port, family=kind, proto=proto, flags=flags)
@@ -100,12 +102,12 @@ class _Resolver(AbstractResolver):
         """Nothing to close."""
 
 
-def _ask(answer: Future[list[Any]], host: str, port: int, family: int) -> None:
-    if not answer.set_running_or_notify_cancel():
+def _getaddrinfo_into(future: Future[list[Any]], host: str, port: int, family: int) -> None:
+    if not future.set_running_or_notify_cancel():
         return
     try:
-        answer.set_result(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM))
+        future.set_result(socket.getaddrinfo(host, port, family, socket.SOCK_STREAM))
     except OSError as fault:
-        answer.set_exception(fault)
+        future.set_exception(fault)
     except UnicodeError:  # a label longer than 63 characters
-        answer.set_exception(OSError("invalid host name"))
+        future.set_exception(OSError("invalid host name"))

@@ -8,10 +8,10 @@ import msgspec
 from msgspec import Struct
 from yarl import URL
 
-from fencepost.worker.engine.base import NotNow, Refused
-from fencepost.worker.engine.webhook_answer import shown
+from fencepost.worker.engine.base import Refused, TemporarilyRefused
+from fencepost.worker.engine.webhook_response import redacted_excerpt
 
-MOST_PLACE_CHARS: Final = 256
+MAX_PATH_CHARS: Final = 256
 MAX_BODY_BYTES: Final = 1 << 20
 _ACCEPTED: Final = 202
 _OK: Final = 200
@@ -30,7 +30,7 @@ class NoAnswer(Exception):
         self.pause_s = pause_s or 0.0
 
 
-class Missing(NoAnswer):
+class JobNotFound(NoAnswer):
     """The service does not currently know the job."""
 
 
@@ -64,8 +64,8 @@ class Answer:
     retry_after_ms: int | None
 
     def __str__(self) -> str:
-        said = shown(self.body.decode(errors="replace"), self.hidden)
-        return f"{self.host} answered {self.status}: {said}".removesuffix(": ")
+        excerpt = redacted_excerpt(self.body.decode(errors="replace"), self.hidden)
+        return f"{self.host} answered {self.status}: {excerpt}".removesuffix(": ")
 
     @property
     def pause_s(self) -> float | None:
@@ -73,7 +73,7 @@ class Answer:
         return None if self.retry_after_ms is None else self.retry_after_ms / 1000
 
 
-def demand_accepted(answer: Answer) -> None:
+def require_accepted(answer: Answer) -> None:
     """Raise unless the response to a submission is 202 Accepted.
 
     Raises:
@@ -82,30 +82,30 @@ def demand_accepted(answer: Answer) -> None:
         NoAnswer: the job may have started; the response could be from an intermediary.
     """
     if answer.status == _TOO_MANY:
-        raise NotNow(str(answer), retry_after_ms=answer.retry_after_ms)
+        raise TemporarilyRefused(str(answer), retry_after_ms=answer.retry_after_ms)
     if answer.status in _NOT_STARTED and answer.status != _REQUEST_TIMEOUT:
         raise Refused(str(answer), retry_after_ms=answer.retry_after_ms)
     if answer.status != _ACCEPTED:
         raise NoAnswer(str(answer), answer.pause_s)
 
 
-def place_of(location: str | None, asked: URL) -> str | None:
+def parse_location(location: str | None, request_url: URL) -> str | None:
     """Return the status path from a `Location` header; None if it is invalid or on another origin.
 
     Requests carry the endpoint's secrets, so a response must not redirect them to another host.
     """
     if location is None or not location.isascii() or not location.isprintable():
         return None
-    base = URL(str(asked), encoded=True)
+    base = URL(str(request_url), encoded=True)
     try:
         found = base.join(URL(location, encoded=True))
-        place = found.raw_path_qs if found.origin() == base.origin() else ""
+        path = found.raw_path_qs if found.origin() == base.origin() else ""
     except ValueError:
         return None
-    return place if 0 < len(place) <= MOST_PLACE_CHARS else None
+    return path if 0 < len(path) <= MAX_PATH_CHARS else None
 
 
-def job_of(answer: Answer) -> Job:
+def parse_status(answer: Answer) -> Job:
     """Parse a status response and redact its message.
 
     Raises:
@@ -113,7 +113,7 @@ def job_of(answer: Answer) -> Job:
         NoAnswer: the response is an error or is malformed.
     """
     if answer.status in _GONE:
-        raise Missing(str(answer))
+        raise JobNotFound(str(answer))
     if answer.status != _OK:
         raise NoAnswer(str(answer), answer.pause_s)
     if len(answer.body) > MAX_BODY_BYTES:
@@ -122,4 +122,4 @@ def job_of(answer: Answer) -> Job:
         job = _job.decode(answer.body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         raise NoAnswer(f"{answer} (not a valid job status)") from None
-    return Job(job.state, shown(job.message, answer.hidden))
+    return Job(job.state, redacted_excerpt(job.message, answer.hidden))

@@ -13,25 +13,25 @@ from fencepost.worker.protocol import MAX_PIECE_BYTES, VERSION, OutputPiece, Out
 _log = get_logger("worker.output")
 
 
-class OutputTeller:
+class OutputSender:
     """Reads stored output from the engine and sends it to the owner."""
 
-    def __init__(self, ledger: Ledger, engine: HostEngine, admission: Admission, life: Incarnation) -> None:
+    def __init__(self, ledger: Ledger, engine: HostEngine, admission: Admission, incarnation: Incarnation) -> None:
         self._ledger = ledger
         self._engine = engine
         self._admission = admission
-        self._life = life
+        self._incarnation = incarnation
 
-    async def tell(self, wanted: Sequence[OutputWanted], live: Collection[Key]) -> None:
+    async def send(self, wanted: Sequence[OutputWanted], live: Collection[Key]) -> None:
         """Send one chunk per request, without retrying. Attempts in `live` may still write more."""
-        pieces = [self._piece(each, may_grow=(each.run_id, each.attempt) in live) for each in wanted]
-        lineage = (self._life.lineage.cluster_id, self._life.lineage.generation)
+        pieces = [self._read_chunk(each, may_grow=(each.run_id, each.attempt) in live) for each in wanted]
+        lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)
         try:
-            await self._admission.outputs(Outputs(VERSION, self._life.next_number(), pieces, *lineage))
+            await self._admission.outputs(Outputs(VERSION, self._incarnation.next_number(), pieces, *lineage))
         except NotAnswered as fault:
             _log.debug("request_failed", why=str(fault))
 
-    def _piece(self, wanted: OutputWanted, *, may_grow: bool) -> OutputPiece:
+    def _read_chunk(self, wanted: OutputWanted, *, may_grow: bool) -> OutputPiece:
         offset, data = self._engine.read_output(
             wanted.run_id, wanted.attempt, wanted.stream, wanted.offset, MAX_PIECE_BYTES, back=wanted.back
         )

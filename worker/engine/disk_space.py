@@ -12,14 +12,14 @@ _RECOVERY_BYTES: Final = 16 << 20  # hysteresis: extra space needed to accept wo
 _log = get_logger("worker.engine")
 
 
-class DiskRoom:
+class DiskSpace:
     """Monitors free space on the file system of one directory."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
         self._is_full = False
 
-    def is_there(self) -> bool:
+    def is_sufficient(self) -> bool:
         """Return whether there is enough free space for more work, and log when that changes."""
         found = os.statvfs(self._folder)
         free = found.f_bavail * found.f_frsize

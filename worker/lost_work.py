@@ -6,17 +6,17 @@ from typing import Final
 
 from fencepost.log import get_logger
 from fencepost.worker.engine.base import HostEngine
-from fencepost.worker.ledger.earlier_lives import news_of
 from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.ledger.recovery import recheck_lost
 from fencepost.worker.ledger.row import End, LedgerRow, Lose
 
-LOOK_S: Final = 2.0
+CHECK_INTERVAL_S: Final = 2.0
 
-_log = get_logger("worker.lookout")
+_log = get_logger("worker.lost_work")
 
 
-class Lookout:
+class LostWorkMonitor:
     """Rechecks the ledger's lost rows and stores late outcomes and new evidence."""
 
     def __init__(self, ledger: Ledger, engine: HostEngine, host: Host | None, changed: Callable[[], None]) -> None:
@@ -25,31 +25,31 @@ class Lookout:
         self._engine = engine
         self._host = host
         self._changed = changed
-        self._looks = 0
+        self._checks = 0
 
     async def run(self) -> None:
         """Check periodically until cancelled."""
         while True:
-            await self.look()
-            await asyncio.sleep(LOOK_S)
+            await self.check()
+            await asyncio.sleep(CHECK_INTERVAL_S)
 
-    async def look(self) -> None:
+    async def check(self) -> None:
         """Recheck every acknowledged lost row. Process scans are slow, so each call runs only one, in rotation."""
         lost = [row for row in self._ledger.lost() if row.answer is not None]
         alive = [row for row in lost if row.alive]
-        searched = alive[self._looks % len(alive)] if alive else None
-        self._looks += 1
-        news: list[tuple[Key, End | Lose]] = []
+        searched = alive[self._checks % len(alive)] if alive else None
+        self._checks += 1
+        updates: list[tuple[Key, End | Lose]] = []
         for row in lost:
-            found = news_of(row, self._engine, self._host, searches=row is searched)
+            found = recheck_lost(row, self._engine, self._host, scan_processes=row is searched)
             if found is not None:
-                news.append(((row.binding.run_id, row.binding.attempt), found))
-        if news:
-            _log.info("lost_attempts_updated", attempts=[f"{run_id}.{attempt}" for (run_id, attempt), _ in news])
-            await self._ledger.steps(news)
+                updates.append(((row.binding.run_id, row.binding.attempt), found))
+        if updates:
+            _log.info("lost_attempts_updated", attempts=[f"{run_id}.{attempt}" for (run_id, attempt), _ in updates])
+            await self._ledger.steps(updates)
             self._changed()
 
-    async def say_again(self, row: LedgerRow) -> None:
+    async def repeat_stop_proof(self, row: LedgerRow) -> None:
         """Report again that a lost attempt has provably stopped, unless a report is already pending."""
         await self._ledger.step(row.binding.run_id, row.binding.attempt, Lose(row.evidence, quiet=True))
         self._changed()

@@ -13,28 +13,28 @@ from fencepost.worker.admission.client import Admission, NotAnswered
 from fencepost.worker.admission.reports import OpenReport, key_of, last_report
 from fencepost.worker.ledger.incarnation import Incarnation
 from fencepost.worker.ledger.ledger import Ledger
-from fencepost.worker.ledger.row import LedgerRow, Remember
+from fencepost.worker.ledger.row import ExtendRetention, LedgerRow
 from fencepost.worker.ports import Clock
 from fencepost.worker.protocol import VERSION, Answer, FenceRequest, Fences, Reports
 from fencepost.worker.timing import Timing
 
-_log = get_logger("worker.forgetting")
+_log = get_logger("worker.pruning")
 GONE: Final = "no_such_run"
-MANY: Final = 100_000  # acknowledged rows (about 60 MB) above which the retention period is ignored
+MAX_ANSWERED_ROWS: Final = 100_000  # acknowledged rows (about 60 MB) above which the retention period is ignored
 BATCH: Final = 256
-AWAY_S: Final = 60.0  # after a failed request
+RETRY_S: Final = 60.0  # after a failed request
 PAUSE_S: Final = 1.0  # between batches; pruning is not urgent
 SHORT_PAUSE_S: Final = 0.1  # above the row limit, to keep up with 1,000 attempts per second
 
 
-class Forgetter:
+class LedgerPruner:
     """Prunes old rows in batches. All of its state is in the ledger."""
 
     def __init__(
         self,
         ledger: Ledger,
         admission: Admission,
-        life: Incarnation,
+        incarnation: Incarnation,
         *,
         clock: Clock,
         timing: Timing,
@@ -44,19 +44,19 @@ class Forgetter:
         self._ledger = ledger
         self._forget = forget
         self._admission = admission
-        self._life = life
+        self._incarnation = incarnation
         self._clock = clock
         self._timing = timing
 
     async def run(self) -> None:
         """Prune until cancelled."""
         while True:
-            pause_s = await self._step()
+            pause_s = await self._prune_batch()
             await asyncio.sleep(pause_s)
 
-    async def _step(self) -> float:
+    async def _prune_batch(self) -> float:
         """Prune one batch and return the delay before the next, in seconds."""
-        too_many = self._ledger.answered > MANY
+        too_many = self._ledger.answered > MAX_ANSWERED_ROWS
         before_ms = self._clock.wall_ms() - (0 if too_many else int(self._timing.retention_s * 1_000))
         rows = self._ledger.settled(before_ms=before_ms, limit=BATCH)
         if not rows:
@@ -65,13 +65,13 @@ class Forgetter:
         self._delete(known_gone)
         asked = [row for row in rows if row.answer != GONE]
         try:
-            answers = await self._repeat([last_report(row) for row in asked])
+            answers = await self._resend([last_report(row) for row in asked])
         except NotAnswered as fault:
             _log.debug("request_failed", why=str(fault))
-            return max(AWAY_S, fault.retry_after_s or 0.0)
+            return max(RETRY_S, fault.retry_after_s or 0.0)
         gone = [row for row in asked if answers[_key(row)].kind == GONE]
         self._delete(gone)
-        await self._ledger.steps([(_key(row), Remember()) for row in asked if row not in gone])
+        await self._ledger.steps([(_key(row), ExtendRetention()) for row in asked if row not in gone])
         if known_gone or gone:
             _log.debug("ledger_pruned", rows=len(known_gone) + len(gone))
         if too_many:
@@ -83,17 +83,20 @@ class Forgetter:
             self._forget(*_key(row))
         self._ledger.forget([_key(row) for row in rows])
 
-    async def _repeat(self, due: Sequence[OpenReport]) -> dict[tuple[str, int], Answer]:
+    async def _resend(self, due: Sequence[OpenReport]) -> dict[tuple[str, int], Answer]:
         """Resend reports and return the answers by attempt. Raises NotAnswered."""
         fences = [report for report in due if isinstance(report, FenceRequest)]
         reports = [report for report in due if not isinstance(report, FenceRequest)]
-        lineage = (self._life.lineage.cluster_id, self._life.lineage.generation)  # other lineages must not answer
+        lineage = (
+            self._incarnation.lineage.cluster_id,
+            self._incarnation.lineage.generation,
+        )  # other lineages must not answer
         answers: list[tuple[OpenReport, Answer]] = []
         if fences:
-            message = Fences(VERSION, self._life.next_number(), fences, *lineage)
+            message = Fences(VERSION, self._incarnation.next_number(), fences, *lineage)
             answers += zip(fences, await self._admission.fences(message), strict=True)
         if reports:
-            rest = Reports(VERSION, self._life.next_number(), reports, *lineage)
+            rest = Reports(VERSION, self._incarnation.next_number(), reports, *lineage)
             answers += zip(reports, await self._admission.reports(rest), strict=True)
         return {key_of(report): answer for report, answer in answers}
 

@@ -17,19 +17,19 @@ from typing import Final, Protocol, Self
 import msgspec
 
 from fencepost.worker.engine import forks, host
-from fencepost.worker.engine.record import RECORD_BYTES, STOP, Limits, Record, whole
+from fencepost.worker.engine.record import RECORD_BYTES, STOP, Limits, Record, verified_json
 
-_NURSERY: Final = (
+_FORK_SERVER: Final = (
     "import sys; sys.path.insert(0, sys.argv.pop(1)); from fencepost.worker.engine.keeper import main; main()"
 )
 _ROOT: Final = str(Path(__file__).parents[3])
-_LOADED_WITH: Final = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
+_INTERPRETER_ENV: Final = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
 """Variables that the interpreter may need to start. Commands do not inherit them."""
 _OPEN_FILES: Final = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 """The original soft limit, which commands inherit even after the worker raises its own."""
-_SPARE_S: Final = 10.0  # idle time after which a keeper exits
+_IDLE_TIMEOUT_S: Final = 10.0  # idle time after which a keeper exits
 _BUSY_S: Final = 0.001  # retry interval while the fork server is busy
-_LOOK_S: Final = 0.2  # poll interval for the record of an earlier incarnation's keeper
+_POLL_S: Final = 0.2  # poll interval for the record of an earlier incarnation's keeper
 
 
 class Keeper(Protocol):
@@ -51,64 +51,64 @@ class Keeper(Protocol):
 class OwnKeeper:
     """A reusable keeper created by this incarnation and reached through a socket. Implements `Keeper`."""
 
-    def __init__(self, way: socket.socket, path: Path, give_back: "Callable[[OwnKeeper], None]") -> None:
-        """`path` is the keeper's record file; `give_back` is called on release."""
+    def __init__(self, sock: socket.socket, path: Path, on_release: "Callable[[OwnKeeper], None]") -> None:
+        """`path` is the keeper's record file; `on_release` is called on release."""
         self.path = path
-        self.is_fit = True
+        self.is_reusable = True
         self.trouble: Record | None = None
-        self._way = way
-        self._give_back = give_back
+        self._socket = sock
+        self._on_release = on_release
         self._records = asyncio.Queue[Record | None]()
         self._key: host.Key | None = None
         self._loop = asyncio.get_running_loop()
-        self._loop.add_reader(way, self._read)
+        self._loop.add_reader(sock, self._read)
 
-    def hand(self, job: bytes) -> None:
+    def assign(self, job: bytes) -> None:
         """Send an encoded job to the keeper. Raises OSError if it was not delivered."""
-        self._way.send(job)
+        self._socket.send(job)
 
     def has_begun(self, run_id: str, attempt: int) -> bool:
         """Return whether the record file names this attempt, in which case the command may have started."""
-        record = read(self.path)
+        record = read_record(self.path)
         return record is not None and (record.run_id, record.attempt) == (run_id, attempt)
 
     async def next(self) -> Record | None:
         record = await self._records.get()
         if record is None or record.trouble:
-            self.is_fit, self.trouble = False, record
+            self.is_reusable, self.trouble = False, record
         elif record.command is not None:
             self._key = record.keeper
         return record
 
     def stop(self) -> bool:
         assert self._key is not None, "it has started a command"
-        self.is_fit = False  # the signal may come late, and must not hit another command
+        self.is_reusable = False  # the signal may come late, and must not hit another command
         return host.send(self._key, STOP)
 
     def release(self) -> None:
         """Return the keeper to the pool."""
-        self._give_back(self)
+        self._on_release(self)
 
     def close(self) -> None:
         """Close the socket, so that the keeper exits once its process tree is empty. Idempotent."""
-        if self._way.fileno() >= 0:
-            self._loop.remove_reader(self._way)
-            self._way.close()
+        if self._socket.fileno() >= 0:
+            self._loop.remove_reader(self._socket)
+            self._socket.close()
 
     def _read(self) -> None:
         try:
-            raw = self._way.recv(RECORD_BYTES)
+            raw = self._socket.recv(RECORD_BYTES)
         except BlockingIOError:
             return
         except ConnectionResetError:
             raw = b""
         if not raw:
-            self.is_fit = False
+            self.is_reusable = False
             self.close()
-        self._records.put_nowait(_decoded(raw))
+        self._records.put_nowait(_decode_record(raw))
 
 
-class EarlierKeeper:
+class InheritedKeeper:
     """A keeper that outlived its worker, reached through its record file and signals. Implements `Keeper`."""
 
     def __init__(self, path: Path, record: Record) -> None:
@@ -118,14 +118,14 @@ class EarlierKeeper:
     async def next(self) -> Record | None:
         """Poll until the record is final or reports a problem; return None if the keeper died first."""
         while True:
-            lives = host.is_alive(self.record.keeper)  # checked first: a dead keeper's record cannot change
-            record = read(self._path)
+            is_alive = host.is_alive(self.record.keeper)  # checked first: a dead keeper's record cannot change
+            record = read_record(self._path)
             if record is not None and (record.is_final or record.trouble):
                 self.record = record
                 return record
-            if not lives:
+            if not is_alive:
                 return None
-            await asyncio.sleep(_LOOK_S)
+            await asyncio.sleep(_POLL_S)
 
     def stop(self) -> bool:
         return host.send(self.record.keeper, STOP)
@@ -136,7 +136,7 @@ class EarlierKeeper:
             self._path.unlink(missing_ok=True)
 
 
-class Keepers:
+class KeeperPool:
     """All keepers known to this incarnation. A context manager that needs a running event loop.
 
     Keepers are reused, because forking is their main cost. Each has a preallocated record file, which the next command
@@ -152,24 +152,24 @@ class Keepers:
         self._spare = 0
         self._sweep: asyncio.TimerHandle | None = None
         self._earlier = dict[tuple[str, int], tuple[Path, Record]]()
-        self._left = set[Path]()
-        self._nursery: tuple[subprocess.Popen[bytes], socket.socket] | None = None
+        self._unclaimed = set[Path]()
+        self._fork_server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
     def __enter__(self) -> Self:
         self._folder.mkdir(mode=0o700, exist_ok=True)
         found = list(self._folder.iterdir())
-        self._left = set(found)
+        self._unclaimed = set(found)
         for path in found:
-            record = read(path)
+            record = read_record(path)
             if record is None:
                 continue
             if not record.is_final and host.is_alive(record.keeper):
-                self._left.discard(path)
+                self._unclaimed.discard(path)
             # One keeper may have refused the attempt for lack of resources before another started it.
             key = (record.run_id, record.attempt)
             if key not in self._earlier or record.state != "refused":
                 self._earlier[key] = (path, record)
-        self._nursery = self._started()
+        self._fork_server = self._start_fork_server()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -177,12 +177,12 @@ class Keepers:
             self._sweep.cancel()
         for keeper in self._own:
             keeper.close()
-        self._end_nursery()
+        self._stop_fork_server()
 
     def earlier(self, run_id: str, attempt: int) -> Record | None:
         """Return an attempt's current record if its keeper is inherited or detached from the pool; otherwise None."""
         path, record = self._earlier.get((run_id, attempt), (None, None))
-        return record if path is None else read(path) or record
+        return record if path is None else read_record(path) or record
 
     def forget(self, run_id: str, attempt: int) -> None:
         """Delete an attempt's leftover record, if any."""
@@ -190,30 +190,30 @@ class Keepers:
         if path is not None:
             path.unlink(missing_ok=True)
 
-    def take_up(self, record: Record) -> EarlierKeeper:
-        """Return the inherited keeper of a record. Call before the first `hand`, which deletes unclaimed records."""
+    def adopt(self, record: Record) -> InheritedKeeper:
+        """Return the inherited keeper of a record. Call before the first `assign`, which deletes unclaimed records."""
         path, _ = self._earlier[record.run_id, record.attempt]
-        self._left.discard(path)
-        return EarlierKeeper(path, record)
+        self._unclaimed.discard(path)
+        return InheritedKeeper(path, record)
 
-    async def hand(self, job: bytes) -> OwnKeeper:
+    async def assign(self, job: bytes) -> OwnKeeper:
         """Send an encoded job to an idle or new keeper, whose next record shows whether it started.
 
         Raises:
             OSError: the host lacks the resources for a keeper; the job did not start.
         """
-        while self._left:  # by now the ledger accounts for every record that was not reattached
-            self._left.pop().unlink(missing_ok=True)
+        while self._unclaimed:  # by now the ledger accounts for every record that was not reattached
+            self._unclaimed.pop().unlink(missing_ok=True)
         while self._idle:
             keeper = self._idle.pop()
             self._spare = min(self._spare, len(self._idle))
             with suppress(BrokenPipeError, ConnectionResetError):  # it died while idle
-                if keeper.is_fit:
-                    keeper.hand(job)
+                if keeper.is_reusable:
+                    keeper.assign(job)
                     return keeper
-            self._drop(keeper)
-        keeper = await self._forked()
-        keeper.hand(job)
+            self._discard(keeper)
+        keeper = await self._create_keeper()
+        keeper.assign(job)
         return keeper
 
     def take_back(self, keeper: OwnKeeper) -> None:
@@ -223,28 +223,28 @@ class Keepers:
             keeper.close()
             self._own.discard(keeper)
             return
-        if not keeper.is_fit:
-            self._drop(keeper)
+        if not keeper.is_reusable:
+            self._discard(keeper)
             return
         self._idle.append(keeper)
         if self._sweep is None:
             self._spare = len(self._idle)
-            self._sweep = asyncio.get_running_loop().call_later(_SPARE_S, self._end_spare)
+            self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle)
 
-    def _end_spare(self) -> None:
+    def _sweep_idle(self) -> None:
         """Discard the keepers that have been idle since the last sweep. The idle list is a stack."""
         for keeper in self._idle[: self._spare]:
-            self._drop(keeper)
+            self._discard(keeper)
         del self._idle[: self._spare]
         self._spare = len(self._idle)
-        self._sweep = asyncio.get_running_loop().call_later(_SPARE_S, self._end_spare) if self._idle else None
+        self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle) if self._idle else None
 
-    def _drop(self, keeper: OwnKeeper) -> None:
+    def _discard(self, keeper: OwnKeeper) -> None:
         keeper.close()
         keeper.path.unlink(missing_ok=True)
         self._own.discard(keeper)
 
-    async def _forked(self) -> OwnKeeper:
+    async def _create_keeper(self) -> OwnKeeper:
         """Create a keeper with its socket and record file. Raises OSError."""
         with ExitStack() as done, ExitStack() as undo:
             file, name = tempfile.mkstemp(dir=self._folder)
@@ -255,35 +255,35 @@ class Keepers:
             done.callback(theirs.close)
             undo.callback(ours.close)
             ours.setblocking(False)  # noqa: FBT003 - positional-only
-            await self._ask([theirs.fileno(), file])
+            await self._request_fork([theirs.fileno(), file])
             undo.pop_all()
         keeper = OwnKeeper(ours, Path(name), self.take_back)
         self._own.add(keeper)
         return keeper
 
-    async def _ask(self, handles: list[int]) -> None:
+    async def _request_fork(self, handles: list[int]) -> None:
         """Send a new keeper's descriptors to the fork server, restarting that if it has died. Raises OSError."""
         while True:
-            if self._nursery is None:
-                self._nursery = self._started()
+            if self._fork_server is None:
+                self._fork_server = self._start_fork_server()
             try:
-                socket.send_fds(self._nursery[1], [b"k"], handles)
+                socket.send_fds(self._fork_server[1], [b"k"], handles)
             except BlockingIOError:  # its queue is full
                 await asyncio.sleep(_BUSY_S)
             except (BrokenPipeError, ConnectionResetError):
-                self._end_nursery()
+                self._stop_fork_server()
             else:
                 return
 
-    def _started(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
+    def _start_fork_server(self) -> tuple[subprocess.Popen[bytes], socket.socket]:
         """Start the fork server and return its process and socket. Raises OSError."""
         ours, theirs = _socket_pair()
         ours.setblocking(False)  # noqa: FBT003 - positional-only
-        words = [_ROOT, str(theirs.fileno()), json.dumps(astuple(self._limits)), str(_OPEN_FILES)]
+        args = [_ROOT, str(theirs.fileno()), json.dumps(astuple(self._limits)), str(_OPEN_FILES)]
         try:
             process = subprocess.Popen(  # noqa: S603 - fixed interpreter and module
-                [sys.executable, "-I", "-S", "-c", _NURSERY, *words],
-                env=_LOADED_WITH,
+                [sys.executable, "-I", "-S", "-c", _FORK_SERVER, *args],
+                env=_INTERPRETER_ENV,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 stderr=subprocess.DEVNULL,
@@ -297,15 +297,15 @@ class Keepers:
             theirs.close()
         return process, ours
 
-    def _end_nursery(self) -> None:
+    def _stop_fork_server(self) -> None:
         """Stop the fork server. Its keepers keep running."""
-        if self._nursery is not None:
-            process, way = self._nursery
+        if self._fork_server is not None:
+            process, sock = self._fork_server
             with suppress(OSError):
-                way.shutdown(socket.SHUT_RDWR)  # works even if a child forked by C code holds a duplicate
-            way.close()
+                sock.shutdown(socket.SHUT_RDWR)  # works even if a child forked by C code holds a duplicate
+            sock.close()
             process.wait()
-            self._nursery = None
+            self._fork_server = None
 
 
 def _socket_pair() -> tuple[socket.socket, socket.socket]:
@@ -316,16 +316,16 @@ def _socket_pair() -> tuple[socket.socket, socket.socket]:
     return pair
 
 
-def read(path: Path) -> Record | None:
+def read_record(path: Path) -> Record | None:
     """Read a keeper's record file; return None if it is missing, empty or partly written."""
     try:
-        return _decoded(path.read_bytes())
+        return _decode_record(path.read_bytes())
     except OSError:
         return None
 
 
-def _decoded(raw: bytes) -> Record | None:
-    text = whole(raw)
+def _decode_record(raw: bytes) -> Record | None:
+    text = verified_json(raw)
     try:
         return None if text is None else msgspec.json.decode(text, type=Record)
     except msgspec.MsgspecError:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from fencepost.log import get_logger
-from fencepost.worker.engine.base import ENDS_WITH_WORKER, LIVES_ON_HOST, Engine, HostEngine, Trace, Work
+from fencepost.worker.engine.base import ENDS_WITH_WORKER, LIVES_ON_HOST, Engine, HostEngine, Work, WorkRef
 from fencepost.worker.engine.engines import ISOLATED_TASK
 from fencepost.worker.ledger.ledger import Key
 from fencepost.worker.ledger.lineage import Host
@@ -14,10 +14,10 @@ _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot
 _EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
 _CUT_OFF: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
 
-_log = get_logger("worker.earlier_lives")
+_log = get_logger("worker.recovery")
 
 
-def judge(
+def recover_rows(
     rows: Iterable[LedgerRow], engine: HostEngine, incarnation: str, host: Host | None = None
 ) -> tuple[list[tuple[LedgerRow, Work]], list[tuple[Key, Lose | KeepReceipt]]]:
     """Reattach to the unfinished rows of earlier incarnations where possible, and plan to mark the others lost.
@@ -31,49 +31,49 @@ def judge(
     """
     open_states = {RowState.RESERVED, RowState.CONSUMED, RowState.ACCEPTED}
     resumed: list[tuple[LedgerRow, Work]] = []
-    noted: list[tuple[Key, Lose | KeepReceipt]] = []
+    commands: list[tuple[Key, Lose | KeepReceipt]] = []
     for row in rows:
         if row.state not in open_states or row.binding.incarnation == incarnation:
             continue
         key = (row.binding.run_id, row.binding.attempt)
-        work = engine.reattach(trace_of(row)) if row.state is not RowState.RESERVED else None
+        work = engine.reattach(work_ref(row)) if row.state is not RowState.RESERVED else None
         if work is not None:
             resumed.append((row, work))
             if row.receipt is None and work.receipt is not None:
-                noted.append((key, KeepReceipt(work.receipt)))
+                commands.append((key, KeepReceipt(work.receipt)))
             _log.info("attempt_resumed", run_id=key[0], attempt=key[1])
             continue
-        loss = loss_of(row, engine)
-        proof = _CUT_OFF if row.kind in ENDS_WITH_WORKER else _proof(row, engine, host)
+        loss = loss_command(row, engine)
+        proof = _CUT_OFF if row.kind in ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
         if proof is not None:
             loss = Lose(f"{proof}; before that: {loss.evidence}", quiet=True)
-        noted.append((key, loss))
+        commands.append((key, loss))
         _log.warning("attempt_lost", run_id=key[0], attempt=key[1], evidence=loss.evidence)
-    return resumed, noted
+    return resumed, commands
 
 
-def news_of(
-    row: LedgerRow, engine: HostEngine, host: Host | None = None, *, searches: bool = False
+def recheck_lost(
+    row: LedgerRow, engine: HostEngine, host: Host | None = None, *, scan_processes: bool = False
 ) -> End | Lose | None:
     """Recheck a lost attempt; return the command that records a late outcome or new evidence, if there is any.
 
     Args:
-        searches: also scan all processes for survivors, which is slow.
+        scan_processes: also scan all processes for survivors, which is slow.
     """
-    outcome = engine.ended_since(trace_of(row))
+    outcome = engine.late_outcome(work_ref(row))
     if outcome is not None:
         return End(outcome)
     if row.quiet:
         return None
-    proof = _proof(row, engine, host)
+    proof = _proof_of_stop(row, engine, host)
     if proof is not None:
         return Lose(f"{proof}; before that: {row.evidence}", quiet=True)
-    if row.alive and searches and not (now := engine.prove(trace_of(row))).alive:
-        return Lose(f"the surviving processes have exited; {now.words}")
+    if row.alive and scan_processes and not (now := engine.prove(work_ref(row))).alive:
+        return Lose(f"the surviving processes have exited; {now.description}")
     return None
 
 
-def _proof(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
+def _proof_of_stop(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
     """Describe the reboot or empty cgroup that proves an attempt stopped for good; None without such proof."""
     if host is None or row.host is None or row.kind not in LIVES_ON_HOST:
         return None
@@ -83,7 +83,7 @@ def _proof(row: LedgerRow, engine: HostEngine, host: Host | None) -> str | None:
     return _EMPTIED if earlier not in {None, host.cgroup} and engine.is_empty(earlier) else None
 
 
-def loss_of(row: LedgerRow, engine: Engine) -> Lose:
+def loss_command(row: LedgerRow, engine: Engine) -> Lose:
     """Return the command that marks a row lost, with its last phase and the host's current state as evidence."""
     if row.state is RowState.RESERVED:
         return Lose(
@@ -91,18 +91,18 @@ def loss_of(row: LedgerRow, engine: Engine) -> Lose:
             " the process that reserved it has exited"
         )
     stop = "" if row.stop_noted_ms is None else "; a stop had been requested"
-    host = engine.prove(trace_of(row))
+    host = engine.prove(work_ref(row))
     if row.receipt is None:
         perhaps = "" if host.quiet else ": it may or may not have been launched"
-        came = f"consumed_without_receipt{perhaps}{stop}"
+        phase = f"consumed_without_receipt{perhaps}{stop}"
     else:
-        came = f"observer_lost: the job was launched, and the worker monitoring it exited{stop}"
-    return Lose(f"{came}; {host.words}", host.alive, host.quiet)
+        phase = f"observer_lost: the job was launched, and the worker monitoring it exited{stop}"
+    return Lose(f"{phase}; {host.description}", host.alive, host.quiet)
 
 
-def trace_of(row: LedgerRow) -> Trace:
+def work_ref(row: LedgerRow) -> WorkRef:
     """Extract the fields that an engine needs to find a row's work."""
-    return Trace(
+    return WorkRef(
         run_id=row.binding.run_id,
         attempt=row.binding.attempt,
         execution_id=row.receipt.execution_id if row.receipt is not None else None,

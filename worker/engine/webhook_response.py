@@ -14,7 +14,9 @@ HIDDEN: Final = "[hidden]"
 _SECONDS: Final = re.compile(r"[0-9]+(\.[0-9]*)?")
 
 
-def answered(status: int, headers: Mapping[str, str], body: bytes, *, hidden: Collection[str], now_ms: int) -> Outcome:
+def response_outcome(
+    status: int, headers: Mapping[str, str], body: bytes, *, hidden: Collection[str], now_ms: int
+) -> Outcome:
     """Return the outcome for an HTTP response. A 2xx is a success, which confirms only receipt.
 
     Args:
@@ -25,11 +27,11 @@ def answered(status: int, headers: Mapping[str, str], body: bytes, *, hidden: Co
     if 200 <= status < 300:  # noqa: PLR2004 - the 2xx range
         return Outcome(succeeded=True, reason=None, exit_code=None, ended_ms=now_ms, http_status=status)
     location = headers.get("Location")
-    said = body.decode(errors="replace")
-    words = f"Location: {location}\n{said}" if location is not None else said
-    return failed(
+    text = body.decode(errors="replace")
+    message = f"Location: {location}\n{text}" if location is not None else text
+    return failure_outcome(
         "http",
-        words,
+        message,
         hidden=hidden,
         now_ms=now_ms,
         http_status=status,
@@ -37,9 +39,9 @@ def answered(status: int, headers: Mapping[str, str], body: bytes, *, hidden: Co
     )
 
 
-def failed(
+def failure_outcome(
     reason: FailureReason,
-    words: str,
+    message: str,
     *,
     now_ms: int,
     hidden: Collection[str] = (),
@@ -52,13 +54,13 @@ def failed(
         reason=reason,
         exit_code=None,
         ended_ms=now_ms,
-        tail=shown(words, hidden),
+        tail=redacted_excerpt(message, hidden),
         http_status=http_status,
         retry_after_ms=retry_after_ms,
     )
 
 
-def shown(text: str, hidden: Collection[str] = ()) -> str:
+def redacted_excerpt(text: str, hidden: Collection[str] = ()) -> str:
     """Redact secrets from response text, then truncate it to `MAX_TAIL_BYTES`."""
     text = text.replace("\0", "")
     for word in sorted(hidden, key=len, reverse=True):
@@ -76,14 +78,14 @@ def retry_after_ms(text: str | None, date: str | None, *, now_ms: int) -> int | 
     text = (text or "").strip()
     if _SECONDS.fullmatch(text):
         return ceil(min(float(text) * 1000, MAX_RETRY_AFTER_MS))
-    until_ms = _instant_ms(text)
+    until_ms = _parse_http_date_ms(text)
     if until_ms is None:
         return None
-    from_ms = _instant_ms(date or "")
+    from_ms = _parse_http_date_ms(date or "")
     return max(0, min(until_ms - (now_ms if from_ms is None else from_ms), MAX_RETRY_AFTER_MS))
 
 
-def _instant_ms(text: str) -> int | None:
+def _parse_http_date_ms(text: str) -> int | None:
     try:
         found = parsedate_to_datetime(text)
         # HTTP dates are always GMT, but the asctime format names no zone.
