@@ -1,1 +1,1 @@
-"""What Fencepost's voter costs and gains, measured beside etcd on the same machine: `make bench`."""
+"""Benchmarks of Fencepost and comparable systems on the same machine: `make bench`."""

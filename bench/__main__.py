@@ -1,4 +1,4 @@
-"""`python -m bench`: all parts or some, printed as Markdown; nothing of a run is left behind."""
+"""Run benchmark scenarios and print the results as Markdown."""
 
 import shlex
 import signal
@@ -50,109 +50,102 @@ LONG_PARTS = (
 
 
 def arguments() -> Namespace:
-    """Return what the command line says."""
     parser = ArgumentParser(prog="python -m bench", description=__doc__, formatter_class=ArgumentDefaultsHelpFormatter)
     parser.add_argument(
         "parts",
         nargs="*",
         metavar="PART",
-        help=f"some of {', '.join(PARTS)}, {', '.join(LONG_PARTS)}; without any: the first {len(PARTS)}",
+        help=f"any of {', '.join(PARTS)}, {', '.join(LONG_PARTS)}; by default, the first {len(PARTS)}",
     )
-    parser.add_argument("--repeats", type=int, default=5, help="rounds of the throughput part")
-    parser.add_argument("--seconds", type=float, default=2.0, help="what counts of a load")
-    parser.add_argument("--warm", type=float, default=0.7, help="seconds of a load before that")
-    parser.add_argument("--faults", type=int, default=5, help="how often each fault of the failover part")
-    parser.add_argument("--rows", type=int, default=100_000, help="rows of the restart part")
-    parser.add_argument("--restarts", type=int, default=3, help="how often each start of the restart part")
-    parser.add_argument(
-        "--questions", type=int, default=100, help="how often each schedule of the calendar part is asked"
-    )
-    parser.add_argument("--pulses", type=int, default=200, help="of each size of the schedules part")
-    parser.add_argument("--minutes", type=float, default=10.0, help="of the soak and the each-second part")
-    parser.add_argument("--retained", type=int, default=1_000_000, help="runs of the retained part")
-    parser.add_argument("--admissions", type=int, default=1_000, help="of each round of the retained part")
-    parser.add_argument("--rounds", type=int, default=3, help="of the path and the tls part, as far as --budget goes")
-    parser.add_argument("--burst", type=int, default=3_000, help="jobs due at one instant, of the path part")
-    parser.add_argument("--many", type=int, default=10_000, help="the same, where it is compared with APScheduler")
-    parser.add_argument(
-        "--late", type=int, default=10, help="seconds of each look at lateness, of the path and the webhooks part"
-    )
-    parser.add_argument(
-        "--load", type=int, default=800, help="jobs due each second, of the consoles and the each-second part"
-    )
-    parser.add_argument("--slots", type=int, default=200, help="of the worker of the path part")
-    parser.add_argument("--tasks", action="store_true", help="the jobs of the path part are Python functions")
-    parser.add_argument("--commands", type=int, default=2_000, help="of each turn of the commands part")
-    parser.add_argument("--deliveries", type=int, default=2_000, help="of each turn of the webhooks part")
-    parser.add_argument("--idle", type=int, default=20, help="seconds of the idle and the waiting part")
-    parser.add_argument("--waiting", type=int, default=5_000, help="attempts of each kind of the waiting part")
-    parser.add_argument("--budget", type=int, default=590, help="seconds after which a run is given up; 0 for none")
-    parser.add_argument("--folder", help="where to work, on a real disk; without it: the temporary folder")
-    parser.add_argument("--no-etcd", action="store_true", help="leave etcd out")
-    parser.add_argument("--no-peers", action="store_true", help="leave out what the path part measures on PostgreSQL")
+    parser.add_argument("--repeats", type=int, default=5, help="throughput, retained: rounds")
+    parser.add_argument("--seconds", type=float, default=2.0, help="throughput, restart: seconds per measurement")
+    parser.add_argument("--warm", type=float, default=0.7, help="warm-up seconds before each measurement")
+    parser.add_argument("--faults", type=int, default=5, help="failover: repetitions of each fault")
+    parser.add_argument("--rows", type=int, default=100_000, help="restart: rows of state")
+    parser.add_argument("--restarts", type=int, default=3, help="restart: repetitions")
+    parser.add_argument("--questions", type=int, default=100, help="calendar: lookups per expression")
+    parser.add_argument("--pulses", type=int, default=200, help="schedules: turns per size")
+    parser.add_argument("--minutes", type=float, default=10.0, help="soak, each-second: duration")
+    parser.add_argument("--retained", type=int, default=1_000_000, help="retained: number of stored runs")
+    parser.add_argument("--admissions", type=int, default=1_000, help="retained: admissions per round")
+    parser.add_argument("--rounds", type=int, default=3, help="rounds of path and other comparisons, within --budget")
+    parser.add_argument("--burst", type=int, default=3_000, help="path, tls: jobs due at once")
+    parser.add_argument("--many", type=int, default=10_000, help="path: jobs due at once against APScheduler")
+    parser.add_argument("--late", type=int, default=10, help="path, webhooks: seconds per latency measurement")
+    parser.add_argument("--load", type=int, default=800, help="consoles, each-second: jobs per second")
+    parser.add_argument("--slots", type=int, default=200, help="worker slots")
+    parser.add_argument("--tasks", action="store_true", help="path: run Python tasks instead of a stub engine")
+    parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
+    parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
+    parser.add_argument("--idle", type=int, default=20, help="idle, waiting: seconds to measure")
+    parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
+    parser.add_argument("--budget", type=int, default=590, help="overall timeout in seconds; 0 for none")
+    parser.add_argument("--folder", help="working directory on a real disk, instead of the temporary directory")
+    parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
+    parser.add_argument("--no-peers", action="store_true", help="path: skip Procrastinate and APScheduler")
     found = parser.parse_args()
     if not set(found.parts) <= {*PARTS, *LONG_PARTS}:
-        parser.error(f"a part is one of {', '.join((*PARTS, *LONG_PARTS))}")
+        parser.error(f"unknown scenario; choose from {', '.join((*PARTS, *LONG_PARTS))}")
     return found
 
 
 def measure(wanted: Namespace, folder: Path) -> None:
-    """Run the parts that are wanted."""
+    """Run the requested scenarios."""
     parts = wanted.parts or PARTS
     with_etcd = not wanted.no_etcd and etcd.version() is not None
     say("# Bench\n")
     host.tell(folder, shlex.join(["python", "-m", "bench", *sys.argv[1:]]))
     if not with_etcd and {"throughput", "failover"} & set(parts):
-        say(f"\netcd is left out: {'as asked' if wanted.no_etcd else etcd.MISSING}.")
+        say(f"\nSkipping etcd: {'--no-etcd' if wanted.no_etcd else etcd.MISSING}.")
     if "throughput" in parts:
-        say(f"\n## Throughput: median (least-largest) of {wanted.repeats} rounds of {wanted.seconds:g} s, taking turns")
+        say(f"\n## Throughput: median (min-max) of {wanted.repeats} rounds of {wanted.seconds:g} s, alternating")
         throughput.run(folder, wanted.repeats, wanted.warm, wanted.seconds, with_etcd=with_etcd)
     if "failover" in parts:
-        say(f"\n## Failover: median (least-largest) of {wanted.faults}")
+        say(f"\n## Failover: median (min-max) of {wanted.faults}")
         failover.run(folder, wanted.faults, with_etcd=with_etcd)
     if "restart" in parts:
-        say("\n## A filled state")
+        say("\n## Restart with a large state")
         restart.run(folder, wanted.rows, wanted.restarts, wanted.warm, wanted.seconds)
     if "calendar" in parts:
-        say("\n## The next run of a schedule")
+        say("\n## Computing the next occurrence")
         next_run.run(wanted.questions)
     _measure_path(wanted, folder)
     _measure_long(wanted, folder)
 
 
 def _measure_path(wanted: Namespace, folder: Path) -> None:
-    """Run the parts that have jobs take the whole way: through voters and a worker that does nothing."""
+    """Run the requested end-to-end scenarios that use no-op jobs."""
     parts = wanted.parts
     if "path" in parts:
-        say("\n## The path of a run: median (least-largest) of the rounds, taking turns")
+        say("\n## End to end: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=wanted.many, late_s=wanted.late, slots=wanted.slots)
         path.run(folder, wanted.rounds, size, with_peers=not wanted.no_peers, with_tasks=wanted.tasks)
     if "tls" in parts:
-        say("\n## What TLS costs: median (least-largest) of the rounds, taking turns")
+        say("\n## TLS overhead: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots)
         tls.run(folder, wanted.rounds, size)
     if "consoles" in parts:
-        say("\n## What open consoles cost: median (least-largest) of the rounds, taking turns")
+        say("\n## Console overhead: median (min-max) of alternating rounds")
         consoles.run(folder, wanted.rounds, wanted.load)
 
 
 def _measure_long(wanted: Namespace, folder: Path) -> None:
-    """Run what else is only measured on request, as far as it is."""
+    """Run the other optional scenarios that were requested."""
     parts = wanted.parts
     if "commands" in parts:
-        say(f"\n## Commands: median (least-largest) of {wanted.rounds} rounds, taking turns\n")
+        say(f"\n## Commands: median (min-max) of {wanted.rounds} rounds, alternating\n")
         commands.run(folder, wanted.rounds, wanted.commands, wanted.slots)
     if "webhooks" in parts:
-        say(f"\n## Webhooks: median (least-largest) of {wanted.rounds} rounds, taking turns\n")
+        say(f"\n## Webhooks: median (min-max) of {wanted.rounds} rounds, alternating\n")
         webhooks.run(folder, wanted.rounds, wanted.deliveries, wanted.slots, wanted.late)
     if "idle" in parts:
-        say("\n## Nothing to do")
+        say("\n## Idle cluster")
         idle.run(folder, wanted.idle)
     if "each-second" in parts:
-        say(f"\n## {wanted.load:,} schedules of one second, for {wanted.minutes:g} minutes\n")
+        say(f"\n## {wanted.load:,} one-second schedules for {wanted.minutes:g} minutes\n")
         each_second.run(folder, wanted.load, wanted.minutes)
     if "waiting" in parts:
-        say("\n## Attempts that only wait")
+        say("\n## Waiting attempts")
         waiting.run(folder / "waiting", wanted.waiting, wanted.idle)
     if "task-starts" in parts:
         say(f"\n## Starting a task: median of {wanted.rounds} rounds")
@@ -161,9 +154,7 @@ def _measure_long(wanted: Namespace, folder: Path) -> None:
         say("\n## Many schedules: one pulse, and a takeover")
         schedules.run(folder, wanted.pulses)
     if "retained" in parts:
-        say(
-            f"\n## Retained runs: median (least-largest) of {wanted.repeats} rounds of {wanted.admissions}, taking turns"
-        )
+        say(f"\n## Retained runs: median (min-max) of {wanted.repeats} rounds of {wanted.admissions}, alternating")
         retained.run(folder, wanted.retained, wanted.repeats, wanted.admissions)
     if "soak" in parts:
         say("\n## Leadership under full load")
@@ -171,7 +162,7 @@ def _measure_long(wanted: Namespace, folder: Path) -> None:
 
 
 def main() -> int:
-    """Run, and clean up whatever happens; returns the exit code."""
+    """Run the benchmarks, always clean up, and return the exit code."""
     wanted = arguments()
     for signum in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.default_int_handler)
@@ -185,13 +176,13 @@ def main() -> int:
         print(f"bench: {failed}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:
-        print("\nbench: ended before its time", file=sys.stderr)
+        print("\nbench: interrupted", file=sys.stderr)
         return 130
     return 0
 
 
 def _out_of_time(_signum: int, _frame: FrameType | None) -> None:
-    raise Failed("the time of --budget is over; ask for fewer rounds, rows or parts, or for more time")
+    raise Failed("timed out; raise --budget, or request fewer rounds, rows or scenarios")
 
 
 if __name__ == "__main__":

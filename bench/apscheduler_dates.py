@@ -1,6 +1,6 @@
-"""APScheduler 3 with its store on PostgreSQL: how long until it has started jobs that are all due; peers' environment.
+"""Times how long APScheduler 3 on PostgreSQL takes to start a burst of jobs. Runs in the peers' environment.
 
-Usage: python -m bench.apscheduler_dates FOLDER_OF_THE_SOCKET JOBS. Prints seconds.
+Usage: python -m bench.apscheduler_dates SOCKET_DIRECTORY JOBS. Prints seconds.
 """
 
 import sys
@@ -15,12 +15,12 @@ started: list[float] = []
 
 
 def start() -> None:
-    """Note that a job has started."""
+    """Record the job's start time."""
     started.append(time.time())
 
 
 def scheduler(socket_folder: str, options: str = "") -> BackgroundScheduler:
-    """Return a paused scheduler with its defaults, ten threads for jobs among them."""
+    """Return a paused scheduler with default settings, including ten job threads."""
     store = SQLAlchemyJobStore(f"postgresql+psycopg://postgres@/postgres?host={socket_folder}{options}")
     found = BackgroundScheduler(jobstores={"default": store}, timezone=UTC)
     found.start(paused=True)
@@ -28,9 +28,9 @@ def scheduler(socket_folder: str, options: str = "") -> BackgroundScheduler:
 
 
 def fill(socket_folder: str, jobs: int) -> None:
-    """Store the jobs, without waiting for the disk at each: that is not what is measured.
+    """Store due jobs with asynchronous commits, since insertion is not measured.
 
-    Their scheduler stays paused until the process ends: one that is shut down looks for due jobs once more.
+    This scheduler is left paused, because shutting it down would run due jobs.
     """
     filling = scheduler(socket_folder, "&options=-csynchronous_commit%3Doff")
     due = datetime.now(UTC)
@@ -39,7 +39,7 @@ def fill(socket_folder: str, jobs: int) -> None:
 
 
 def main() -> None:
-    """Let a scheduler go for which all is due; print the time until the last job has started."""
+    """Resume a scheduler whose jobs are all due, and print the time until the last one starts."""
     socket_folder, jobs = sys.argv[1], int(sys.argv[2])
     fill(socket_folder, jobs)
     going = scheduler(socket_folder)

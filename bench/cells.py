@@ -1,4 +1,4 @@
-"""A compare-and-set state machine: cells with a version each, changed only by who names the version it has."""
+"""A minimal state machine of versioned cells, updated by compare-and-set."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -29,17 +29,16 @@ _commands: Final = msgspec.msgpack.Decoder(tuple[CompareAndSet, ...])
 
 
 def encode(ops: Sequence[CompareAndSet]) -> bytes:
-    """Return one command that tries each op by itself, in order."""
+    """Encode operations as one command. They are applied independently, in order."""
     return _packed.encode(ops)
 
 
 class Cells:
-    """The cells as a replicated table; a command's result has one byte an op: 1 = set, 0 = another version stood there."""
+    """A replicated table of cells. Results have one byte per operation: 1 for success, 0 for a version conflict."""
 
     version = 1
 
     def create(self, db: sqlite3.Connection) -> None:
-        """Create the one table."""
         db.execute(
             "CREATE TABLE cell (key BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL) WITHOUT ROWID"
         )
@@ -48,7 +47,7 @@ class Cells:
         """Its tables never change."""
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
-        """Apply one command; what is none changes nothing and results in no bytes."""
+        """Apply one command. An invalid one has no effect and an empty result."""
         try:
             ops = _commands.decode(command)
         except msgspec.MsgspecError:
@@ -56,13 +55,13 @@ class Cells:
         return bytes(_set(db, op) for op in ops)
 
     def flush(self, db: sqlite3.Connection) -> None:
-        """Write nothing: `apply` has."""
+        """Do nothing: `apply` writes directly."""
 
     def committed(self) -> None:
-        """Tell nobody."""
+        """Do nothing: there are no subscribers."""
 
     def forget(self) -> None:
-        """Forget nothing: all is in the tables."""
+        """Do nothing: there is no cache."""
 
 
 def _set(db: sqlite3.Connection, op: CompareAndSet) -> bool:

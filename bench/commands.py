@@ -1,4 +1,4 @@
-"""What it costs to run a command that does nothing: the engine alone beside plain asyncio, and the whole path of its run."""
+"""Throughput of running `true`: the command engine against plain asyncio, and end to end."""
 
 import asyncio
 import os
@@ -23,30 +23,30 @@ LATE_S: Final = 10
 
 
 def run(folder: Path, rounds: int, commands: int, slots: int) -> None:
-    """Print commands a second, `commands` in each turn, and how late the first of a lone run starts."""
+    """Print commands per second over rounds of `commands`, and the start latency under light load."""
     (folder / "engine").mkdir()
     ours, theirs = asyncio.run(_turns(folder / "engine", rounds, commands))
     with product.running(folder / "commands", slots, ("-m", "fencepost", "worker", "--config")) as system:
         late_ms = system.late_ms(1, LATE_S)
         whole = [commands / system.burst_s(commands) for _ in range(rounds)]
     table(
-        ["`true`", "commands/s", "to asyncio", "wanted"],
+        ["`true`", "commands/s", "ratio to asyncio", "target"],
         [
-            [f"asyncio, {AT_ONCE} at once: output in memory, no proof", spread(theirs), "", ""],
+            [f"asyncio, {AT_ONCE} at once: output in memory, no process tracking", spread(theirs), "", ""],
             [
-                f"the engine alone, {AT_ONCE} at once: tree proved empty",
+                f"engine only, {AT_ONCE} at once: verifies that all descendants exited",
                 spread(ours),
                 ratio(ours, theirs),
                 "at least 0.7 x",
             ],
-            [f"the whole path, {commands:,} due at once, {slots} slots", spread(whole), "", "at least 300"],
+            [f"end to end, {commands:,} due at once, {slots} slots", spread(whole), "", "at least 300"],
         ],
     )
-    say(f"\nOne a second, late by ms, p50 / most: {median(late_ms):,.0f} / {at(late_ms, 1.0):,.0f}.")
+    say(f"\nStart latency at one run per second, p50 / max: {median(late_ms):,.0f} / {at(late_ms, 1.0):,.0f} ms.")
 
 
 async def _turns(folder: Path, rounds: int, commands: int) -> tuple[list[float], list[float]]:
-    """Let both run so many commands in turn; return the rate of each turn."""
+    """Alternate between the engine and asyncio; return their rates per round, in that order."""
     ours, theirs = [], []
     with CommandEngine(folder, host_env=os.environ, clock=SystemClock(), secrets=SecretFiles(folder)) as engine:
         for turn in range(rounds):

@@ -1,4 +1,4 @@
-"""What open consoles cost the cluster: runs a second with and without ten people who look at the first page, taking turns."""
+"""Console overhead: throughput with and without ten viewers of the live overview page."""
 
 import http.client
 import sys
@@ -23,14 +23,14 @@ FORM: Final = {"Content-Type": "application/x-www-form-urlencoded", "Sec-Fetch-S
 
 
 def run(folder: Path, rounds: int, each_second: int) -> None:
-    """Offer the same steady load all the time, look at it without and with open pages, and print the table."""
+    """Measure one steady load alternately without and with viewers, and print the table."""
     looked: dict[bool, list[Steady]] = {False: [], True: []}
     with runners.running(folder / "consoles") as voters:
         cluster = product.Product(voters, slots=1_000, worker=product.NOOP)
         voters.processes.start(
             "console", [sys.executable, "-m", "fencepost", "console", "--config", str(voters.cluster / "console.toml")]
         )
-        cluster.steady(each_second, STEP_S)  # the first look is at a cluster that has just begun
+        cluster.steady(each_second, STEP_S)  # warm-up
 
         def once() -> None:
             looked[False].append(cluster.steady(each_second, STEP_S))
@@ -47,18 +47,18 @@ def run(folder: Path, rounds: int, each_second: int) -> None:
     rates = [[seen.jobs_per_s for seen in turns] for turns in (alone, watched)]
     say(f"\n{len(alone)} rounds; {each_second} jobs are due each second.\n")
     table(
-        ["what", "nobody looks", f"{PEOPLE} people look", "ratio", "wanted"],
+        ["metric", "no viewers", f"{PEOPLE} viewers", "ratio", "target"],
         [
             ["jobs/s", *(spread(each, 0) for each in rates), ratio(rates[1], rates[0]), WANTED],
-            row("CPU ms a job: owner", "owner"),
-            row("CPU ms a job: a follower", "follower 1"),
+            row("CPU ms per job: owner", "owner"),
+            row("CPU ms per job: a follower", "follower 1"),
         ],
     )
 
 
 @contextmanager
 def _open_pages(voters: runners.Runners) -> Iterator[None]:
-    """Have people sign in, each by themselves, and keep the live first page open."""
+    """Sign in `PEOPLE` separate sessions and keep their live pages open."""
     listen = load_console(voters.cluster / "console.toml").listen
     token = (voters.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
     with ExitStack() as closing:
@@ -71,11 +71,11 @@ def _open_pages(voters: runners.Runners) -> Iterator[None]:
             answer.read()
             cookie = answer.headers.get("Set-Cookie", "").partition(";")[0]
             if not cookie:
-                raise Failed("the console lets nobody in")
+                raise Failed("console sign-in failed")
             page.request("GET", "/?live=1", headers={"Cookie": cookie})
             stream = page.getresponse()
             if stream.headers.get("Content-Type") != "text/event-stream":
-                raise Failed("the console sends no live page")
+                raise Failed("the console did not return an event stream")
             threading.Thread(target=_read, args=(stream,), daemon=True).start()
         yield
 
@@ -89,7 +89,7 @@ def _answers(host: str, port: int) -> bool:
 
 
 def _read(stream: http.client.HTTPResponse) -> None:
-    """Take what a live page is sent, until it is closed."""
+    """Discard an event stream until it closes."""
     with suppress(OSError, ValueError, AttributeError, http.client.HTTPException):
         while stream.read1(1 << 16):
             pass

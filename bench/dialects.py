@@ -1,4 +1,4 @@
-"""How each system is asked over HTTP to do the same thing, and what its yes looks like."""
+"""Equivalent HTTP compare-and-set requests for Fencepost and etcd."""
 
 from base64 import b64encode
 from collections.abc import Sequence
@@ -11,38 +11,34 @@ from bench.cells import CompareAndSet, encode
 
 
 class Dialect(Protocol):
-    """One system's words."""
+    """One system's request and response format."""
 
     def request(self, ops: Sequence[CompareAndSet]) -> bytes:
-        """Return the request that carries these creations."""
+        """Encode an HTTP request that creates these cells."""
         ...
 
     def accepted(self, answer: wire.Answer, ops: int) -> bool:
-        """Return whether all of them were carried out."""
+        """Whether all operations succeeded."""
         ...
 
 
 class Fencepost:
-    """`bench.voter`'s listener: the command itself as the body, one byte an op as the answer."""
+    """The format of `bench.voter`: the command as the body, and one response byte per operation."""
 
     def __init__(self, token: str) -> None:
-        """Keep the bearer that each request carries."""
         self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/msgpack"}
 
     def request(self, ops: Sequence[CompareAndSet]) -> bytes:
-        """Return the request that carries these creations."""
         return wire.request("/bench/cells", encode(ops), self._headers)
 
     def accepted(self, answer: wire.Answer, ops: int) -> bool:
-        """Return whether all of them were carried out."""
         return answer.body == b"\x01" * ops
 
 
 class Etcd:
-    """etcd's JSON gateway: one transaction that compares each key's creation with none, and puts."""
+    """etcd's JSON gateway: one transaction that puts the keys if none exists."""
 
     def request(self, ops: Sequence[CompareAndSet]) -> bytes:
-        """Return the request that carries these creations."""
         keys = [b64encode(op.key).decode() for op in ops]
         compare = [{"key": key, "target": "CREATE", "create_revision": "0"} for key in keys]
         put = [
@@ -53,6 +49,6 @@ class Etcd:
         return wire.request("/v3/kv/txn", body, {"Content-Type": "application/json"})
 
     def accepted(self, answer: wire.Answer, ops: int) -> bool:
-        """Return whether all of them were carried out, which etcd does or leaves as one."""
+        """Whether the transaction, which is atomic, succeeded."""
         del ops
         return b'"succeeded":true' in answer.body

@@ -1,4 +1,4 @@
-"""Whether schedules of one second all run, each second, for minutes on end, and how late."""
+"""Skips and start latency of one-second schedules over several minutes."""
 
 import math
 from pathlib import Path
@@ -8,7 +8,7 @@ from bench import product
 from bench.figures import at
 from bench.table import table
 
-PLACES: Final = 2  # for each schedule: its next run may come while the last one is reported
+PLACES: Final = 2  # per schedule: a run may start while the previous one is being reported
 
 
 def run(folder: Path, schedules: int, minutes: float) -> None:
@@ -20,9 +20,9 @@ def run(folder: Path, schedules: int, minutes: float) -> None:
         ("runs that were due", f"{len(late_ms):,}", f"{schedules * round(60 * minutes):,}"),
         ("skipped", f"{len(late_ms) - len(ran):,}", "0"),
         (
-            "late by ms, p50 / p99 / most",
+            "latency in ms, p50 / p99 / max",
             " / ".join(f"{late:,.0f}" for late in (at(ran, 0.5), at(ran, 0.99), max(ran))),
             "",
         ),
     ]
-    table(("what", "seen", "wanted"), rows)
+    table(("metric", "value", "target"), rows)

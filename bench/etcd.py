@@ -41,7 +41,6 @@ class Members:
         self.processes = Processes(folder)
 
     def start(self, name: str) -> None:
-        """Start one member."""
         client, peer = f"http://127.0.0.1:{self.ports[name]}", self._peer_urls[name]
         options = {
             "name": name,
@@ -58,7 +57,7 @@ class Members:
         self.processes.start(name, ["etcd", *(f"--{option}={value}" for option, value in options.items())])
 
     def settled(self) -> str | None:
-        """Return who leads, or None unless every member is up, follows the same one and has applied the same."""
+        """Return the leader if all members are up and agree on it and on the applied index; otherwise None."""
         views: list[Any] = [
             asked(port, wire.request("/v3/maintenance/status", b"{}", {})) for port in self.ports.values()
         ]
@@ -69,17 +68,15 @@ class Members:
         return ids.get(views[0].get("leader")) if len(same) == 1 else None
 
     def change(self) -> bytes:
-        """Return the request of a fresh change."""
         return self._dialect.request(list(islice(self._fresh, 1)))
 
     def accepted(self, answer: wire.Answer) -> bool:
-        """Return whether the change was carried out."""
         return self._dialect.accepted(answer, 1)
 
 
 @contextmanager
 def running(folder: Path) -> Iterator[Members]:
-    """Start three members; leave none behind, whatever happens."""
+    """Start three members, and always stop them on exit."""
     folder.mkdir()
     members = Members(folder)
     try:

@@ -1,4 +1,4 @@
-"""Part 2: from the loss of the owner to the next accepted change, as a caller of the survivors sees it."""
+"""Failover time: from losing the owner to the next change that a survivor accepts."""
 
 import asyncio
 import signal
@@ -20,20 +20,20 @@ POLL_S: Final = 0.01
 ATTEMPT_S: Final = 2.0
 AWAY_S: Final = 30.0
 NOT_NOW: Final = frozenset({408, 429, 500, 502, 503, 504})
-"""What a survivor may answer while nobody leads; any other refusal is a fault of the bench, which must not count."""
+"""Statuses expected while there is no leader. Any other error is a benchmark bug and aborts the run."""
 CALM_S: Final = 1.5
-"""A cluster is left alone so long after it has settled, so that no fault meets the traces of the last."""
+"""Settling time between faults, so that each is independent of the last."""
 
 
 class Fault(Enum):
-    """What befalls the owner."""
+    """How the owner fails."""
 
     KILLED = "kill -9"
     STOPPED = "SIGSTOP"
 
 
 def run(folder: Path, times: int, *, with_etcd: bool) -> None:
-    """Measure both faults so many times for each system, and print the table."""
+    """Inject each fault `times` times per system, and print the table."""
     systems: list[Callable[[Path], AbstractContextManager[Cluster]]] = [runners.running]
     if with_etcd:
         systems.append(etcd.running)
@@ -43,14 +43,12 @@ def run(folder: Path, times: int, *, with_etcd: bool) -> None:
             for fault in Fault:
                 took_ms = [once(cluster, fault) * MS for _ in range(times)]
                 rows.append([cluster.title, fault.value, spread(took_ms), str(len(took_ms))])
-    say(
-        f"\n### The owner is lost: ms to the next accepted change (asked every {POLL_S * MS:.0f} ms, survivors in turn)\n"
-    )
-    table(["who", "fault", "ms", "n"], rows)
+    say(f"\n### Time from owner failure to the next accepted change (survivors probed every {POLL_S * MS:.0f} ms)\n")
+    table(["system", "fault", "ms", "n"], rows)
 
 
 def once(cluster: Cluster, fault: Fault) -> float:
-    """Lose the owner, time the next accepted change, and bring the owner back; return seconds."""
+    """Fail the owner, return the seconds until the next accepted change, and restart it."""
     owner = leader_of(cluster)
     time.sleep(CALM_S)
     owner = leader_of(cluster)  # it may have changed meanwhile
@@ -62,18 +60,16 @@ def once(cluster: Cluster, fault: Fault) -> float:
         cluster.processes.signal(owner, signal.SIGSTOP)
     took_s = asyncio.run(first_accepted(cluster, survivors)) - began_s
     if fault is Fault.STOPPED:
-        cluster.processes.kill(
-            owner
-        )  # what its operator would do; what a woken one does is the process tests' business
+        cluster.processes.kill(owner)  # as an operator would; the process tests cover a resumed owner
     cluster.start(owner)
     return took_s
 
 
 async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
-    """Ask for one change after another, none waiting for another; return when the first was accepted.
+    """Send overlapping changes every `POLL_S`; return the `perf_counter` time of the first success.
 
     Raises:
-        Failed: none was in time, or one was refused for good.
+        Failed: timeout, or a non-retryable error.
     """
     accepted: asyncio.Future[float] = asyncio.get_running_loop().create_future()
 

@@ -1,4 +1,4 @@
-"""Counting within a window of time, and medians with their spread."""
+"""Measurement windows and summary statistics."""
 
 import time
 from collections.abc import Sequence
@@ -11,18 +11,17 @@ MS: Final = 1_000
 
 
 class Shape(msgspec.Struct, frozen=True):
-    """How much is asked at once: closed-loop clients, each with so many ops in a command."""
+    """A load's concurrency: closed-loop clients, and operations per command."""
 
     clients: int
     ops: int
 
     def __str__(self) -> str:
-        """Return it as tables show it."""
         return f"{self.clients} x {self.ops}"
 
 
 class Load(msgspec.Struct, frozen=True):
-    """A shape and for how long: what comes back before `warm_s` is over is not counted."""
+    """A load shape with its warm-up and measurement durations."""
 
     shape: Shape
     warm_s: float
@@ -30,11 +29,11 @@ class Load(msgspec.Struct, frozen=True):
 
 
 class Measured(msgspec.Struct, frozen=True):
-    """What one window saw.
+    """The results of one measurement window.
 
     Attributes:
-        refused: answers that were no success, in the window or around it; 0 in a valid run.
-        client_cpu: share of one core that the process of the clients used.
+        refused: failed responses, including those outside the window; 0 in a valid run.
+        client_cpu: the client process's share of one core.
     """
 
     ops_per_s: float
@@ -45,10 +44,10 @@ class Measured(msgspec.Struct, frozen=True):
 
 
 class Window:
-    """The time in which answers count, and what they took."""
+    """Collects the latencies of responses that arrive within the measurement window."""
 
     def __init__(self, load: Load) -> None:
-        """Start warming now."""
+        """Start the warm-up."""
         self._load = load
         self._opens_s = time.perf_counter() + load.warm_s
         self._closes_s = self._opens_s + load.counted_s
@@ -57,12 +56,7 @@ class Window:
         self._cpu_s = time.process_time()
 
     def answered(self, sent_s: float, *, accepted: bool) -> bool:
-        """Note an answer that has come now; return whether its client should go on.
-
-        Args:
-            sent_s: `time.perf_counter()` just before its question left.
-            accepted: whether it was a success; a client that is refused ends.
-        """
+        """Record a response to a request sent at `perf_counter` time `sent_s`; return whether to send another."""
         now_s = time.perf_counter()
         if not accepted:
             self._refused += 1
@@ -71,7 +65,7 @@ class Window:
         return accepted and now_s < self._closes_s
 
     def measured(self) -> Measured:
-        """Return what was seen; call it when all clients have ended."""
+        """Summarize the window after all clients have finished."""
         took = sorted(self._took_s)
         if not took:
             return Measured(0.0, float("nan"), float("nan"), self._refused, self._cpu())
@@ -88,19 +82,19 @@ class Window:
 
 
 def spread(values: Sequence[float], digits: int = 0) -> str:
-    """Return the median with the least and the largest, as tables show it."""
+    """Format values as `median (min-max)`."""
     if not values:
         return "none"
     return f"{median(values):,.{digits}f} ({min(values):,.{digits}f}-{max(values):,.{digits}f})"
 
 
 def ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
-    """Return the median of the ratios within a round, as tables show it; without a peer's figures there is none."""
+    """Format the median per-round ratio; "none" if there are no peer results."""
     if not theirs:
         return "none"
     return f"{median(a / b for a, b in zip(ours, theirs, strict=True)):.2f} x"
 
 
 def at(values: Sequence[float], share: float) -> float:
-    """Return the value that this share of all stays below; the largest for a share of 1."""
+    """Return the quantile `share` of the values; 1 gives the maximum."""
     return sorted(values)[min(len(values) - 1, int(len(values) * share))]

@@ -1,4 +1,4 @@
-"""Endpoints for the webhooks part: they answer at once, until one is told to die, and tell how late requests came.
+"""A webhook receiver that records delivery latency and can simulate a dead endpoint.
 
 Usage: python -m bench.hook PORT
 """
@@ -14,10 +14,10 @@ from bench.figures import MS
 
 
 class Hook:
-    """Takes every POST.
+    """Accepts every POST.
 
-    `GET /late` returns by how many ms each planned one came late, and forgets them. After `GET /late?dead=/e0` nothing that
-    comes to `/e0` is answered, nor counted.
+    `GET /late` returns and resets the latencies in ms. After `GET /late?dead=/e0`, requests to `/e0` hang and are not
+    counted.
     """
 
     def __init__(self) -> None:
@@ -25,7 +25,7 @@ class Hook:
         self._dead: str | None = None
 
     async def take(self, request: web.Request) -> web.Response:
-        """Answer at once, or never."""
+        """Record the latency and respond 204, or hang if this path is dead."""
         if request.path == self._dead:
             await asyncio.Event().wait()
         planned = request.headers.get("X-Scheduled-For")
@@ -35,14 +35,13 @@ class Hook:
         return web.Response(status=204)
 
     async def late(self, request: web.Request) -> web.Response:
-        """Tell, and forget."""
+        """Return and reset the latencies, and optionally mark a path as dead."""
         self._dead = request.query.get("dead", self._dead)
         told, self._late_ms = self._late_ms, []
         return web.json_response(told)
 
 
 def main() -> None:
-    """Serve until told to end."""
     hook, app = Hook(), web.Application()
     app.router.add_get("/late", hook.late)
     app.router.add_post("/{path:.*}", hook.take)

@@ -1,4 +1,4 @@
-"""Where a run took place: figures mean little without it."""
+"""Describes the machine that a benchmark runs on."""
 
 import os
 import platform
@@ -20,7 +20,7 @@ from bench.table import say, table
 
 PROBES: Final = 50
 IN_MEMORY: Final = frozenset({"tmpfs", "ramfs"})
-STEAL: Final = 8  # the figure of that name in the first line of /proc/stat; those behind it are in others already
+STEAL: Final = 8  # position of steal time in /proc/stat; later fields are already included in others
 
 
 def tell(folder: Path, command: str) -> None:
@@ -43,25 +43,19 @@ def tell(folder: Path, command: str) -> None:
             f"Python {platform.python_version()}, SQLite {sqlite3.sqlite_version}, {packages}, etcd {etcd.version() or 'absent'}",
         ],
     ]
-    table(["what", "here"], rows)
+    table(["metric", "value"], rows)
 
 
 def disk_folder(wanted: str | None) -> Path:
-    """Return a folder on a real disk to work in.
-
-    Raises:
-        Failed: it lies in memory, where an fsync costs nothing.
-    """
+    """Return the working directory, or raise `Failed` if it is in memory, where fsync is free."""
     folder = Path(wanted or tempfile.gettempdir())
     if file_system(folder) in IN_MEMORY:
-        raise Failed(
-            f"{folder} lies in memory, so that fsync would cost nothing; name a folder on a disk with --folder"
-        )
+        raise Failed(f"{folder} is in memory, where fsync is free; use --folder to choose a directory on a disk")
     return folder
 
 
 def file_system(folder: Path) -> str:
-    """Return the type of the file system that a folder is on, as the kernel's table of mounts says."""
+    """Return a directory's file system type from /proc/mounts."""
     place, found = folder.resolve(), ("/", "unknown")
     for line in Path("/proc/mounts").read_text(encoding="utf-8").splitlines():
         _, mounted, kind, *_ = line.split(" ")
@@ -72,7 +66,7 @@ def file_system(folder: Path) -> str:
 
 @contextmanager
 def denied() -> Iterator[None]:
-    """Print in the end how much CPU this machine was denied meanwhile: a bad minute of its host is no result."""
+    """Print the CPU steal during the block, which shows whether other virtual machines distorted the results."""
     ended, shares = Event(), [0.0]
 
     def watch() -> None:
@@ -90,10 +84,7 @@ def denied() -> Iterator[None]:
     finally:
         ended.set()
         watching.join()
-        say(
-            f"\nOther machines on its host took {_denied(first, _ticks()):.1%} of this machine's CPU meanwhile,"
-            f" and {max(shares):.0%} in the worst second."
-        )
+        say(f"\nCPU steal: {_denied(first, _ticks()):.1%} overall, and {max(shares):.0%} in the worst second.")
 
 
 def _ticks() -> list[int]:
@@ -102,7 +93,7 @@ def _ticks() -> list[int]:
 
 
 def _denied(before: list[int], now: list[int]) -> float:
-    """Return the share of all CPU that others had between two readings."""
+    """Return the share of CPU time stolen between two readings."""
     spent = [after - earlier for earlier, after in zip(before, now, strict=True)][:STEAL]
     return spent[STEAL - 1] / max(1, sum(spent))
 
@@ -129,7 +120,7 @@ def _memory_gib() -> float:
 
 
 def _told(*argv: str) -> str:
-    """Return what a small program says, or why not."""
+    """Return a command's output, or "unknown"."""
     try:
         done = subprocess.run(argv, capture_output=True, text=True, timeout=10, check=False, cwd=ROOT)
     except OSError as fault:

@@ -1,4 +1,4 @@
-"""What a cluster costs that has nothing to do: three voters and a worker, with schedules that are not due."""
+"""CPU use of three voters and a worker when no schedule is due."""
 
 from pathlib import Path
 from typing import Final
@@ -11,8 +11,8 @@ SLOTS: Final = 10
 
 
 def run(folder: Path, seconds: float) -> None:
-    """Print how much CPU each process uses, seen for so many seconds."""
+    """Print each process's CPU use over `seconds`."""
     with product.running(folder / "idle", SLOTS) as system:
         used_ms = system.idle_ms(SCHEDULES, seconds)
     rows = [*used_ms.items(), ("all", sum(used_ms.values()))]
-    table(("process", "ms of CPU a second"), [(name, f"{ms:.1f}") for name, ms in rows])
+    table(("process", "CPU ms per second"), [(name, f"{ms:.1f}") for name, ms in rows])

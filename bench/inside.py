@@ -13,11 +13,11 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.node import Node
 
 FILL_CLIENTS: Final = 8
-FILL_OPS: Final = 100  # rows a command
+FILL_OPS: Final = 100  # rows per command
 
 
 async def measure(node: Node, load: Load) -> Measured:
-    """Run the clients of one load to their end; the whole process, its voter included, counts as the client's CPU."""
+    """Run a load to completion. Client CPU covers the whole process, including the voter."""
     window, fresh = Window(load), ops.fresh()
     async with asyncio.TaskGroup() as group:
         for _ in range(load.shape.clients):
@@ -34,12 +34,12 @@ async def _client(node: Node, window: Window, fresh: Iterator[CompareAndSet], si
 
 
 async def fill(node: Node, rows: int) -> float:
-    """Create so many rows through the log, as a cluster gets them in its life; return the seconds that it took."""
+    """Create rows through the log and return the elapsed seconds."""
     began_s, fresh = time.perf_counter(), ops.fresh()
     commands = iter([FILL_OPS] * (rows // FILL_OPS) + [rows % FILL_OPS] * (rows % FILL_OPS > 0))
 
     async def work() -> None:
-        for size in commands:  # shared: each takes what is next
+        for size in commands:  # shared between the clients
             assert await _created(node, encode(list(islice(fresh, size))), size), "leadership ended while filling"
 
     async with asyncio.TaskGroup() as group:

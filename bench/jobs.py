@@ -1,4 +1,4 @@
-"""What the path part asks of a system that runs jobs which do nothing, and the figures of its turn."""
+"""The end-to-end workload, and the interface of the systems that run it."""
 
 import math
 from collections.abc import Mapping, Sequence
@@ -7,24 +7,24 @@ from typing import Final, Protocol
 import msgspec
 
 STEP_S: Final = 4.0
-"""How long each steady load is looked at."""
+"""Measurement time per load step."""
 FIRST_SHARE: Final = 0.7
-"""The first of them, as a share of what the system did a second when all was due at once."""
+"""The first load step, as a share of the burst rate."""
 RISE: Final = 1.15
 MOST_STEPS: Final = 8
 KEPT_UP: Final = 0.9
-"""A system that does a smaller share of a load is offered no larger one."""
+"""The load stops rising once a system completes less than this share of it."""
 AT_ONCE: Final = (1, 10)
 
 
 class Size(msgspec.Struct, frozen=True):
-    """How much is asked of a system in one turn.
+    """Workload sizes for one round.
 
     Attributes:
-        burst: jobs that are due at one instant.
-        many: the same, where it is compared with APScheduler.
-        late_s: for how long jobs are due each second, where lateness is looked at.
-        slots: how many runs our worker works on at once; a peer finds out by itself what suits it.
+        burst: jobs due at once.
+        many: the same for the comparison with APScheduler.
+        late_s: duration of each latency measurement.
+        slots: the Fencepost worker's slots. Peers are tuned automatically.
     """
 
     burst: int
@@ -34,10 +34,10 @@ class Size(msgspec.Struct, frozen=True):
 
 
 class Steady(msgspec.Struct, frozen=True):
-    """What a steady load came to.
+    """Throughput under a steady load.
 
     Attributes:
-        cpu_ms: for each job done, by process.
+        cpu_ms: CPU time per finished job, by process.
     """
 
     jobs_per_s: float
@@ -50,12 +50,12 @@ class Steady(msgspec.Struct, frozen=True):
 
 
 class Turn(msgspec.Struct, frozen=True):
-    """What one system did in one turn.
+    """One system's results in one round.
 
     Attributes:
-        late_ms: from the due instant to the start of each job, by how many were due each second.
-        burst_per_s: jobs a second, from the instant at which all were due until the last was done.
-        many_s: the same of the larger burst, in seconds; None if none was asked for.
+        late_ms: start latencies, keyed by jobs due per second.
+        burst_per_s: jobs per second from the due time until the last finished.
+        many_s: duration of the larger burst, if requested.
     """
 
     late_ms: Mapping[int, Sequence[float]]
@@ -65,18 +65,14 @@ class Turn(msgspec.Struct, frozen=True):
 
 
 class Reading(msgspec.Struct, frozen=True):
-    """How far a system had come at an instant.
-
-    Attributes:
-        cpu_s: seconds of CPU that each process had used.
-    """
+    """A sample of the finished job count and each process's cumulative CPU time."""
 
     at_s: float
     done: int
     cpu_s: Mapping[str, float]
 
     def until(self, later: "Reading") -> Steady:
-        """Return what went on between two readings; without a job done its cost is infinite."""
+        """Return the throughput and CPU cost between two samples. The cost is infinite if no job finished."""
         done = later.done - self.done
         cpu_ms = {name: 1000 * (used - self.cpu_s[name]) for name, used in later.cpu_s.items()}
         return Steady(
@@ -86,23 +82,23 @@ class Reading(msgspec.Struct, frozen=True):
 
 
 class System(Protocol):
-    """A system that runs jobs; whatever it needs to know of a job is stored before the job is due."""
+    """A job scheduler under test. Jobs are stored before they are due."""
 
     def late_ms(self, at_once: int, seconds: int) -> list[float]:
-        """Let so many jobs be due at each of so many whole seconds; return how late each started, inf for never."""
+        """Schedule `at_once` jobs each second for `seconds`; return their start latencies, inf if skipped."""
         ...
 
     def burst_s(self, jobs: int) -> float:
-        """Let so many jobs be due at one instant; return the seconds from there until the last was done."""
+        """Schedule `jobs` for the same time; return the seconds from then until the last finishes."""
         ...
 
     def steady(self, each_second: int, counted_s: float) -> Steady:
-        """Let so many jobs be due each second from now on, and look at a window of it; the load may go on after it."""
+        """Offer a steady load and measure it for `counted_s`. The load may continue afterwards."""
         ...
 
 
 def turn(system: System, burst: int, late_s: int, many: int | None = None) -> Turn:
-    """Measure one system; the rising load comes last, since it leaves the system with more than it can do."""
+    """Measure latency, bursts and steady throughput. The last leaves the system overloaded."""
     late_ms = {at_once: system.late_ms(at_once, late_s) for at_once in AT_ONCE}
     burst_per_s = burst / system.burst_s(burst)
     many_s = system.burst_s(many) if many else None
@@ -110,7 +106,7 @@ def turn(system: System, burst: int, late_s: int, many: int | None = None) -> Tu
 
 
 def _steady(system: System, first_per_s: float) -> Steady:
-    """Offer one steady load after another until it is not kept up with; return what was the most."""
+    """Raise the load until the system falls behind; return the best step."""
     steps: list[Steady] = []
     for step in range(MOST_STEPS):
         each_second = math.ceil(first_per_s * RISE**step)

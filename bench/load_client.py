@@ -1,6 +1,6 @@
-"""A process of closed-loop clients over keep-alive HTTP: `python -m bench.load_client PORT TOKEN|etcd LOAD`.
+"""A closed-loop HTTP load generator for both systems: `python -m bench.load_client PORT TOKEN|etcd LOAD`.
 
-Prints what it measured as one line of JSON. The same code asks both systems.
+Prints its results as one line of JSON.
 """
 
 import asyncio
@@ -18,23 +18,22 @@ from bench.figures import Load, Measured, Window
 
 
 class Client(asyncio.Protocol):
-    """One connection that asks, waits for the answer, and asks again until the window closes."""
+    """A keep-alive connection with one request in flight, until the window closes."""
 
     def __init__(self, dialect: Dialect, window: Window, fresh: Iterator[CompareAndSet], size: int) -> None:
-        """Keep what to ask and where to count."""
         self._dialect, self._window, self._fresh, self._size = dialect, window, fresh, size
         self._buffer = b""
         self._sent_s = 0.0
         self.ended = asyncio.Event()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Ask the first time."""
+        """Send the first request."""
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
         self._ask()
 
     def data_received(self, data: bytes) -> None:
-        """Count an answer once it is whole, and go on."""
+        """Record each complete response and send the next request."""
         self._buffer += data
         answer = wire.answer(self._buffer)
         if answer is None:
@@ -47,7 +46,6 @@ class Client(asyncio.Protocol):
             self._transport.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """End."""
         del exc
         self.ended.set()
 
@@ -58,7 +56,7 @@ class Client(asyncio.Protocol):
 
 
 async def measure(port: int, dialect: Dialect, load: Load) -> Measured:
-    """Run the clients of one load to their end."""
+    """Run a load to completion."""
     loop, fresh, window = asyncio.get_running_loop(), ops.fresh(), Window(load)
     clients = [Client(dialect, window, fresh, load.shape.ops) for _ in range(load.shape.clients)]
     for client in clients:
@@ -70,7 +68,7 @@ async def measure(port: int, dialect: Dialect, load: Load) -> Measured:
 
 
 def main(port: str, who: str, load: str) -> None:
-    """Measure as the words of the command line say."""
+    """Run a JSON `load` and print the results. `who` is "etcd" or a Fencepost token."""
     dialect = Etcd() if who == "etcd" else Fencepost(who)
     measured = asyncio.run(measure(int(port), dialect, msgspec.json.decode(load, type=Load)))
     print(msgspec.json.encode(measured).decode())

@@ -1,4 +1,4 @@
-"""What the bench asks of a cluster, whichever system it is: who leads, and a change that anybody may make."""
+"""The interface of a three-member cluster under test."""
 
 import asyncio
 import http.client
@@ -20,7 +20,7 @@ class Cluster(Protocol):
 
     @property
     def ports(self) -> Mapping[str, int]:
-        """Where each member answers, by name."""
+        """Each member's HTTP port, by name."""
         ...
 
     def start(self, name: str) -> None:
@@ -28,25 +28,25 @@ class Cluster(Protocol):
         ...
 
     def settled(self) -> str | None:
-        """Return who leads, or None unless every member is up, linked and caught up."""
+        """Return the leader if every member is up, connected and caught up; otherwise None."""
         ...
 
     def change(self) -> bytes:
-        """Return the request of a fresh change, fit for every member."""
+        """Return an HTTP request for a new write, valid at any member."""
         ...
 
     def accepted(self, answer: wire.Answer) -> bool:
-        """Return whether the change was carried out."""
+        """Whether the write succeeded."""
         ...
 
 
 def leader_of(cluster: Cluster) -> str:
-    """Return who leads, once the cluster has settled."""
+    """Wait for the cluster to settle and return its leader."""
     return cluster.processes.wait_for(f"{cluster.title} to settle", cluster.settled)
 
 
 def asked(port: int, raw: bytes) -> Any:  # noqa: ANN401 - JSON
-    """Return what a member answers as JSON, or None while it does not answer with success."""
+    """Send a raw request and decode the JSON response; None on any failure."""
     try:
         answer = asyncio.run(_in_time(port, raw))
     except (OSError, wire.Torn):  # TimeoutError is one

@@ -1,4 +1,4 @@
-"""How long the calendar takes to name the next run: usual schedules, rare ones, and the worst that is accepted."""
+"""Time to compute the next occurrence of typical, rare and worst-case schedules."""
 
 import time
 from collections.abc import Iterator
@@ -19,7 +19,7 @@ ZONE: Final = "Europe/Berlin"
 
 
 def schedules() -> Iterator[tuple[str, Timing]]:
-    """Yield what is asked, each with how it is shown."""
+    """Yield each case's label and timing."""
     for text in (
         "* * * * *",
         "0 3 * * *",
@@ -53,7 +53,7 @@ def schedules() -> Iterator[tuple[str, Timing]]:
 
 
 def run(count: int) -> None:
-    """Print how long one question takes, asked so many times, 37 hours further each time, and the parse that is kept."""
+    """Print lookup times for `count` start times 37 hours apart, and the uncached parse time."""
     rows = []
     for shown, timing in schedules():
         took = [_ms(timing, START_MS + STEP_MS * i) for i in range(count)]

@@ -1,4 +1,4 @@
-"""The task of the path part with `--tasks`: a Python function that does nothing."""
+"""The no-op task for `path --tasks`."""
 
 from typing import Final
 

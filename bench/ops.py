@@ -1,6 +1,6 @@
-"""The operations of the load, the same for both systems: create a fresh cell, which nobody may have created before.
+"""The compare-and-set workload for both systems: create a cell if it is absent.
 
-Keys are ordered by time, as run ids are; keys and values have the sizes of a permit's.
+Keys are time-ordered like run IDs. Keys and values are the size of a permit's.
 """
 
 import time
@@ -14,6 +14,6 @@ VALUE: Final = b"worker-1" + bytes(range(32)) + b"\x01"
 
 
 def fresh() -> Iterator[CompareAndSet]:
-    """Yield creations of cells that no earlier call has named, on this machine."""
+    """Yield operations that create cells with unique keys."""
     for n in count(time.time_ns()):
         yield CompareAndSet(b"permit/" + n.to_bytes(8, "big") + b"/1", ABSENT, VALUE)

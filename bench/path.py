@@ -1,4 +1,4 @@
-"""The path of a run from its due instant to its recorded end, beside procrastinate and APScheduler on PostgreSQL."""
+"""End to end, from scheduled time to recorded result, against Procrastinate and APScheduler on PostgreSQL."""
 
 import math
 import signal
@@ -21,11 +21,11 @@ LATE_WANTED: Final = {1: "at most 20 / 35", 10: "at most 25 / 40"}
 
 
 class Round(msgspec.Struct, frozen=True):
-    """One turn of each.
+    """All systems' results in one round.
 
     Attributes:
-        moved: whether leadership moved during ours.
-        beside: None if there are no peers.
+        moved: Fencepost's leadership changed during the round.
+        beside: the peers' results, if they ran.
     """
 
     ours: Turn
@@ -34,15 +34,15 @@ class Round(msgspec.Struct, frozen=True):
 
 
 def run(folder: Path, most: int, size: Size, *, with_peers: bool, with_tasks: bool = False) -> None:
-    """Measure as many rounds as there is time for, `most` at most, and print the tables.
+    """Run up to `most` rounds within the time budget, and print the tables.
 
-    Our jobs do nothing, in an engine that does nothing, or `with_tasks` as Python functions, which those of the peers are.
+    Jobs use a stub engine or, `with_tasks`, no-op Python functions like the peers'.
 
     Raises:
-        Failed: not even the first round came to its end.
+        Failed: the first round did not finish.
     """
     peers = _peers() if with_peers else None
-    folder.chmod(0o711)  # the user of PostgreSQL must get to its data below
+    folder.chmod(0o711)  # the postgres user must reach its data directory
     rounds: list[Round] = []
     worker, target = (noop_tasks.WORKER, noop_tasks.TARGET) if with_tasks else (product.NOOP, product.COMMAND)
 
@@ -59,18 +59,18 @@ def run(folder: Path, most: int, size: Size, *, with_peers: bool, with_tasks: bo
     except Failed as failed:
         if not rounds:
             raise
-        say(f"\nThe last round was given up: {failed}")
-    say(f"\n{len(rounds)} of {most} rounds: one that --budget leaves no time for is not begun.\n")
+        say(f"\nThe last round was aborted: {failed}")
+    say(f"\nCompleted {len(rounds)} of {most} rounds within --budget.\n")
     if peers:
         peers.tell()
         say("")
     _tell([each.ours for each in rounds], [each.beside for each in rounds if each.beside], size)
     if moved := sum(each.moved for each in rounds):
-        say(f"\nNote: leadership moved in {moved} of them: the machine was too busy for these figures to be results.")
+        say(f"\nNote: leadership moved in {moved} rounds. The machine was overloaded; discard these results.")
 
 
 def repeat(once: Callable[[], None], most: int, left_s: Callable[[], float]) -> None:
-    """Do something, and again while more time is left than it has taken at the longest; `most` times at most."""
+    """Call `once` up to `most` times, while the remaining time exceeds its longest duration."""
     longest_s = 0.0
     for _ in range(most):
         if longest_s >= left_s():
@@ -81,7 +81,7 @@ def repeat(once: Callable[[], None], most: int, left_s: Callable[[], float]) -> 
 
 
 def left_s() -> float:
-    """Return what the alarm leaves that stands for --budget, or infinity without one."""
+    """Return the seconds left of --budget, or infinity."""
     return signal.getitimer(signal.ITIMER_REAL)[0] or math.inf
 
 
@@ -89,7 +89,7 @@ def _peers() -> Peers | None:
     try:
         return Peers()
     except Missing as missing:
-        say(f"\nThe peers are left out: {missing}.")
+        say(f"\nSkipping the peers: {missing}.")
         return None
 
 
@@ -103,23 +103,23 @@ def _tell(ours: Sequence[Turn], beside: Sequence[Beside], size: Size) -> None:
     rows = [
         row("steady: jobs/s", lambda seen: seen.steady.jobs_per_s, 0, "at least 2 x"),
         row(f"{size.burst:,} due at once: jobs/s", lambda seen: seen.burst_per_s, 0, "at least 3 x"),
-        row("steady: CPU ms a job, all processes", lambda seen: seen.steady.whole_cpu_ms, 2, "at most 1.3 ms"),
+        row("steady: CPU ms per job, all processes", lambda seen: seen.steady.whole_cpu_ms, 2, "at most 1.3 ms"),
     ]
-    table(["what", "fencepost", "procrastinate", "ours to theirs", "wanted of ours"], rows)
+    table(["metric", "fencepost", "procrastinate", "ratio", "target"], rows)
     say("")
     table(
-        ["due each second: late by ms, p50 / p99 / most", "fencepost", "procrastinate", "wanted of ours"],
+        ["jobs per second: start latency in ms, p50 / p99 / max", "fencepost", "procrastinate", "target"],
         [[str(n), _late(ours, n), _late(theirs, n), LATE_WANTED[n]] for n in AT_ONCE],
     )
     say("")
     done_s, started_s = [seen.many_s for seen in ours if seen.many_s], [each.started_s for each in beside]
     table(
-        ["due at once", "fencepost: s until all were done", "APScheduler: s until all had started", "ratio", "wanted"],
+        ["due at once", "fencepost: s until all were done", "APScheduler: s until all had started", "ratio", "target"],
         [[f"{size.many:,}", spread(done_s, 1), spread(started_s, 1), ratio(done_s, started_s), "below 1 x"]],
     )
     say("")
     table(
-        ["steady: CPU ms a job", "median (least-largest)"],
+        ["steady: CPU ms per job", "median (min-max)"],
         [
             [f"{who}: {name}", spread([seen.steady.cpu_ms[name] for seen in turns], 2)]
             for who, turns in (("fencepost", ours), ("procrastinate", theirs))
@@ -129,7 +129,7 @@ def _tell(ours: Sequence[Turn], beside: Sequence[Beside], size: Size) -> None:
 
 
 def _late(turns: Sequence[Turn], at_once: int) -> str:
-    """Return the lateness of all rounds together."""
+    """Format the start latency percentiles over all rounds."""
     late_ms = [late for seen in turns for late in seen.late_ms[at_once]]
     if not late_ms:
         return "none"

@@ -1,4 +1,4 @@
-"""The peers' Python packages, pinned in `peers.txt`, in an environment of their own: the product needs none of them."""
+"""Installs the peers' pinned Python packages in a separate virtual environment."""
 
 import os
 import subprocess
@@ -12,22 +12,20 @@ INSTALL_S: Final = 300
 
 
 class Missing(Exception):
-    """The peers cannot be run here; the text says what is missing, in one line."""
+    """A prerequisite of the peers is missing."""
 
 
 def python() -> str:
-    """Return the interpreter that has the peers' packages; the first time it is made, in the user's cache.
-
-    Blocks: for some seconds while pip installs them, `INSTALL_S` at most.
+    """Return the peers' interpreter, creating its environment in the user's cache on first use.
 
     Raises:
-        Missing: they cannot be installed.
+        Missing: installation failed or exceeded `INSTALL_S`.
     """
     cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
     key = sha256(PINS.read_bytes() + sys.version.encode()).hexdigest()[:12]
     folder = cache / "fencepost-bench" / key
     found, ready = folder / "bin" / "python", folder / ".ready"
-    if not (ready.exists() and found.exists()):  # the Python that it was made of may be gone
+    if not (ready.exists() and found.exists()):  # its base interpreter may have been removed
         _told([sys.executable, "-m", "venv", "--clear", str(folder)])
         _told([str(found), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", str(PINS)])
         ready.touch()

@@ -1,4 +1,4 @@
-"""The turns of those who are measured beside the product: procrastinate, then APScheduler, on one PostgreSQL."""
+"""Runs the end-to-end workload on Procrastinate and then APScheduler, sharing one PostgreSQL server."""
 
 import subprocess
 from collections.abc import Mapping
@@ -19,10 +19,10 @@ STARTED_WITHIN_S: Final = 1_800
 
 
 class Beside(msgspec.Struct, frozen=True):
-    """What the peers did in one round.
+    """The peers' results in one round.
 
     Attributes:
-        started_s: when APScheduler had started the last of the many jobs that were due at one instant.
+        started_s: seconds until APScheduler had started the whole large burst.
     """
 
     procrastinate: Turn
@@ -30,14 +30,10 @@ class Beside(msgspec.Struct, frozen=True):
 
 
 class Peers:
-    """Whoever is there to be measured; the crew that suits this machine is found in the first turn."""
+    """Measures the peers. The first round selects Procrastinate's fastest worker configuration."""
 
     def __init__(self) -> None:
-        """Look for what they need.
-
-        Raises:
-            Missing: it is not there.
-        """
+        """Locate PostgreSQL and install the packages, or raise `Missing`."""
         if postgres.programs() is None:
             raise Missing(postgres.MISSING)
         self._python = peer_packages.python()
@@ -45,7 +41,7 @@ class Peers:
         self._about = ""
 
     def turn(self, folder: Path, size: Size) -> Beside:
-        """Measure both on a database of their own, in a new folder."""
+        """Measure both peers on a new database in `folder`."""
         with postgres.running(folder) as database:
             queue = Procrastinate(database, self._python)
             try:
@@ -58,7 +54,7 @@ class Peers:
             return Beside(seen, self._started_s(database, size.many))
 
     def tell(self) -> None:
-        """Print in which versions and with which settings they ran."""
+        """Print the peers' versions and settings."""
         versions = peer_packages.versions()
         tried = ", ".join(f"{crew}: {per_s:,.0f}/s" for crew, per_s in self._tried.items())
         rows = [

@@ -1,4 +1,4 @@
-"""What the processes of one bench cluster agree on, as a file that only their user may read."""
+"""The shared configuration of a benchmark Raft cluster, stored in a private file."""
 
 import os
 import secrets
@@ -17,9 +17,8 @@ class Plan(msgspec.Struct, frozen=True):
     """A cluster on loopback.
 
     Attributes:
-        folder: one folder for each voter lies in it.
-        ports: each voter's listener by name.
-        token: the bearer of voters and clients.
+        folder: the parent of the voters' data directories.
+        token: the bearer token of voters and clients.
     """
 
     cluster_id: str
@@ -29,7 +28,7 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 def create(folder: Path, ports: list[int]) -> tuple[Plan, Path]:
-    """Write a new plan and the genesis of its voters."""
+    """Create the voters' data directories; return the configuration and its file."""
     cluster_id = str(uuid.UUID(bytes=secrets.token_bytes(16), version=4))
     plan = Plan(cluster_id, str(folder), dict(zip(NAMES, ports, strict=True)), secrets.token_hex(32))
     members = {name: secrets.token_hex(16) for name in NAMES}

@@ -1,4 +1,4 @@
-"""One PostgreSQL of the system's packages on a Unix socket: fsync on, its data in a folder of the bench."""
+"""A temporary PostgreSQL server from the system packages, on a Unix socket, with fsync on."""
 
 import os
 import subprocess
@@ -11,23 +11,23 @@ from bench.processes import Failed, Processes
 
 MISSING: Final = "no PostgreSQL in /usr/lib/postgresql: apt-get install postgresql"
 SETTINGS: Final = {"listen_addresses": "", "shared_buffers": "1GB", "max_wal_size": "4GB"}
-"""What its own documentation advises for a machine of this size; all else is its default, synchronous commits included."""
+"""Sized as PostgreSQL's documentation advises. Other settings, including synchronous commit, are defaults."""
 USER: Final = "postgres"
 
 
 def programs() -> Path | None:
-    """Return the folder of the newest version's programs, or None where there is none."""
+    """Return the newest installed version's bin directory, or None."""
     found = Path("/usr/lib/postgresql").glob("*/bin/postgres")
     return max((path.parent for path in found), key=lambda path: float(path.parent.name), default=None)
 
 
 class Postgres:
-    """A server that trusts whoever reaches its socket."""
+    """A server with trust authentication."""
 
     def __init__(self, folder: Path) -> None:
-        """Make its data in an empty folder; started by root, it belongs to `USER`, since no server runs as root."""
+        """Run initdb in an empty directory. Under root it runs as `USER`, because PostgreSQL refuses root."""
         found = programs()
-        assert found is not None  # whoever asks for it looked first
+        assert found is not None  # callers check first
         self._programs = found
         self._user = USER if os.geteuid() == 0 else None
         if self._user is not None:
@@ -70,15 +70,11 @@ class Postgres:
         return [str(self._programs / "psql"), *words, "--set", "ON_ERROR_STOP=1"]
 
     def ask(self, sql: str) -> str:
-        """Return what one statement answers, a row a line and `|` between columns.
-
-        Raises:
-            Failed: it was refused.
-        """
+        """Run SQL and return one line per row, with `|` between columns. Raises `Failed` on error."""
         return _call([*self.client(), "--command", sql], None)
 
     def about(self) -> str:
-        """Return its version and the settings that matter, as it tells them itself."""
+        """Query the server's version and relevant settings."""
         names = ", ".join(f"'{name}'" for name in (*SETTINGS, "fsync", "synchronous_commit", "full_page_writes"))
         shown = f"SELECT name || '=' || current_setting(name) FROM pg_settings WHERE name IN ({names})"  # noqa: S608 -- our names
         settings = self.ask(shown)
@@ -87,7 +83,7 @@ class Postgres:
 
 @contextmanager
 def running(folder: Path) -> Iterator[Postgres]:
-    """Start a new one; leave none behind, whatever happens."""
+    """Start a new server, and always stop it on exit."""
     folder.mkdir()
     database = Postgres(folder)
     try:

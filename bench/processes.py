@@ -1,4 +1,4 @@
-"""Processes by name: started in sessions of their own, ended by their own pid, their logs kept in one folder."""
+"""Starts, measures and stops named child processes, each with its own session and log file."""
 
 import os
 import signal
@@ -19,7 +19,7 @@ LOOK_S: Final = 0.02
 
 
 class Failed(Exception):
-    """A part of the bench cannot go on; the text says what was waited for, and what a process said last."""
+    """A benchmark cannot continue."""
 
 
 class Processes:
@@ -31,7 +31,7 @@ class Processes:
         self._running: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self, name: str, argv: Sequence[str], user: str | None = None) -> None:
-        """Start one, as another user if one is named (only root can); it must not be running."""
+        """Start a process under an unused name. Only root can set `user`."""
         assert name not in self._running
         with (self._folder / f"{name}.log").open("ab") as log:
             self._running[name] = subprocess.Popen(
@@ -48,18 +48,17 @@ class Processes:
             )
 
     def kill(self, *names: str) -> None:
-        """End some at once (kill -9)."""
+        """Kill processes with SIGKILL and reap them."""
         for name in names:
             self._running[name].kill()
         for name in names:
             self._running.pop(name).wait()
 
     def signal(self, name: str, signum: signal.Signals) -> None:
-        """Send one a signal."""
         self._running[name].send_signal(signum)
 
     def stop(self) -> None:
-        """End all, gently first; a stopped one is woken for it. Idempotent."""
+        """Stop all processes, including suspended ones, with SIGTERM and then SIGKILL. Idempotent."""
         for process in self._running.values():
             process.send_signal(signal.SIGCONT)
             process.terminate()
@@ -73,26 +72,21 @@ class Processes:
         self._running.clear()
 
     def rss_mib(self, name: str) -> float:
-        """Return the memory that one has in RAM now."""
         status = Path(f"/proc/{self._running[name].pid}/status").read_text(encoding="ascii")
         return int(status.partition("VmRSS:")[2].split()[0]) / 1024
 
     def cpu_s(self, name: str) -> float:
-        """Return the CPU time that one has used until now, with all that it started."""
+        """Return the cumulative CPU time of a process and its descendants."""
         return _cpu_s(self._running[name].pid)
 
     def wait_for(self, what: str, look: Callable[[], T | None], within_s: float = 60.0, every_s: float = LOOK_S) -> T:
-        """Return the first true answer of `look`.
-
-        Raises:
-            Failed: none came in time, or a process has ended meanwhile.
-        """
+        """Poll `look` and return its first truthy result. Raises `Failed` on timeout or if a process exits."""
         deadline_s = time.monotonic() + within_s
         while not (found := look()):
             ended = [name for name, process in self._running.items() if process.poll() is not None]
             if ended or time.monotonic() > deadline_s:
                 told = "".join(f"\n{name}: {self._last_words(name)}" for name in ended or self._running)
-                raise Failed(f"waited in vain for {what}{told}")
+                raise Failed(f"gave up waiting for {what}{told}")
             time.sleep(every_s)
         return found
 
@@ -101,10 +95,10 @@ class Processes:
 
 
 def _cpu_s(pid: int) -> float:
-    """Return the CPU time of a process, of those that it started, and of those that it has seen end."""
+    """Return the CPU time of a process and its live and reaped descendants."""
     below = 0.0
     for child in Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split():
-        with suppress(OSError):  # it has ended since, so that its time is in its parent's
+        with suppress(OSError):  # it has exited, so its parent accounts for it
             below += _cpu_s(int(child))
     fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
     return below + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")

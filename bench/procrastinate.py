@@ -1,4 +1,4 @@
-"""procrastinate on PostgreSQL, from outside: its own workers, and jobs that its own SQL function inserts."""
+"""Drives Procrastinate with its own workers, inserting jobs through its SQL function."""
 
 import math
 import subprocess
@@ -31,10 +31,10 @@ LATE: Final = (
 
 
 class Crew(msgspec.Struct, frozen=True):
-    """How many worker processes, and how many jobs each of them runs at once.
+    """The number of worker processes and the concurrency of each.
 
     Attributes:
-        listens: each is notified of every new job; else it polls while it has nothing to do.
+        listens: use LISTEN/NOTIFY instead of polling.
     """
 
     workers: int
@@ -42,28 +42,23 @@ class Crew(msgspec.Struct, frozen=True):
     listens: bool = False
 
     def __str__(self) -> str:
-        """Return it as tables show it."""
         return f"{self.workers} x {self.concurrency}"
 
 
 CREWS: Final = (Crew(1, 10), Crew(2, 10), Crew(2, 30), Crew(4, 10), Crew(6, 5))
 PROMPT: Final = Crew(1, 10, listens=True)
-"""For lateness: whoever listens starts a job sooner than whoever polls; where much is due, notes only cost time."""
+"""For latency. Listening starts jobs sooner than polling, but only adds overhead under heavy load."""
 
 
 class Procrastinate:
-    """A database with a crew; jobs are rows that are inserted in advance: implements `jobs.System`.
+    """Procrastinate as a `jobs.System`.
 
     Attributes:
-        crew: who works where throughput is measured; may be changed between measurements.
+        crew: the worker configuration for throughput; may change between measurements.
     """
 
     def __init__(self, database: Postgres, python: str) -> None:
-        """Make its tables in a running, empty database.
-
-        Args:
-            python: the interpreter that has the package.
-        """
+        """Create the schema in an empty database. `python` is the interpreter that has the package."""
         self._database = database
         self._python = python
         told = "from procrastinate.schema import SchemaManager; print(SchemaManager.get_schema())"
@@ -74,7 +69,7 @@ class Procrastinate:
         self.crew = CREWS[0]
 
     def suit(self) -> Mapping[Crew, float]:
-        """Try every crew; return the jobs a second of each."""
+        """Return the burst rate of each candidate worker configuration."""
         seen = {}
         for crew in CREWS:
             self.crew = crew
@@ -104,14 +99,14 @@ class Procrastinate:
         self._call_in(self.crew)
         due_s = math.ceil(time.time() + 1 + jobs / 2_000)
         self._database.ask(_insert(jobs, due_s, 1))
-        began_s = max(due_s, time.time())  # what was inserted too late is not counted against it
+        began_s = max(due_s, time.time())  # slow insertion does not count against it
         time.sleep(max(0.0, began_s - time.time()))
         self._wait_for_idle()
         last = "SELECT extract(epoch FROM max(at)) FROM procrastinate_events WHERE type = 'succeeded'"
         return float(self._database.ask(last)) - began_s
 
     def steady(self, each_second: int, counted_s: float) -> Steady:
-        """See `jobs.System`: what is due in the time to come is inserted before it."""
+        """See `jobs.System`: all jobs for the window are inserted in advance."""
         self._call_in(self.crew)
         first_s = math.ceil(time.time() + each_second / 500)
         self._database.ask(_insert(each_second, first_s, math.ceil(SETTLE_S + counted_s) + 1))
@@ -121,7 +116,7 @@ class Procrastinate:
         return before.until(self._reading())
 
     def stop(self) -> None:
-        """Send the crew home. Idempotent."""
+        """Stop the workers. Idempotent."""
         self._processes.stop()
         self._present = None
 
@@ -129,7 +124,7 @@ class Procrastinate:
         if crew == self._present:
             return
         self.stop()
-        self._database.ask("DELETE FROM procrastinate_workers")  # one that had to be killed is still in it
+        self._database.ask("DELETE FROM procrastinate_workers")  # killed workers leave their rows
         way = "LISTEN" if crew.listens else "POLL"
         conninfo = f"host={self._database.folder} user=postgres"
         argv = [self._python, "-m", "bench.procrastinate_worker", conninfo, str(crew.concurrency), way]
@@ -154,6 +149,6 @@ class Procrastinate:
 
 
 def _insert(jobs: int, first_s: int, seconds: int) -> str:
-    """Return the statement that makes so many jobs due at each of so many whole seconds."""
+    """Return SQL that schedules `jobs` in each of `seconds` seconds from `first_s`."""
     instants = f"generate_series({first_s}, {first_s + seconds - 1}) due"
     return f"{INSERT} FROM {instants}, generate_series(1, {jobs})"

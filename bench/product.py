@@ -1,4 +1,4 @@
-"""The whole product from outside: three voters, a worker whose engine does nothing, schedules applied in advance."""
+"""Drives a complete Fencepost installation, three voters and a worker, through its CLI and API."""
 
 import math
 import re
@@ -19,11 +19,11 @@ from bench.jobs import Reading, Steady
 from bench.member import leader_of
 from bench.processes import Failed
 
-IN_A_FILE: Final = 500  # a file may hold twice as many, but a busy owner may lose its lead over so large a command
+IN_A_FILE: Final = 500  # half the limit, since a larger command could depose a busy owner
 LOOK_S: Final = 0.25
-"""How often the owner is asked how far it is, as often as the peers' database; each answer costs it some work."""
+"""Progress polling interval. It equals the peers', because each query costs some work."""
 SETTLE_S: Final = 2.0
-CALM_S: Final = 5.0  # after it nothing is left of starting and of the first look at all schedules
+CALM_S: Final = 5.0  # enough for startup and the first scan of all schedules
 HALF_AN_HOUR_S: Final = 1_800
 LONGEST_S: Final = 1_800.0
 CALLS: Final = 20
@@ -32,21 +32,22 @@ COMMAND: Final = 'command = { argv = ["true"] }'
 
 
 class Product:
-    """A cluster with one worker; jobs are runs of schedules: implements `jobs.System`."""
+    """A cluster with one worker, as a `jobs.System`."""
 
     def __init__(
         self, voters: runners.Runners, slots: int, worker: Sequence[str], more: str = "", target: str = COMMAND
     ) -> None:
-        """Give a running cluster its worker, which runs so many jobs at once: Python with these words and its file.
+        """Start a worker for a running cluster.
 
         Args:
-            more: further lines of that file.
-            target: of each schedule.
+            worker: Python arguments, to which the configuration path is appended.
+            more: extra lines for worker.toml.
+            target: each schedule's target, as TOML.
         """
         self._voters = voters
         self._target = target
         self._names = (f"s{n}" for n in count())
-        self._apply_s = 0.002  # for each schedule, as seen last; a guess before that
+        self._apply_s = 0.002  # per schedule; an estimate until measured
         self._offered = 0
         config = voters.cluster / "worker.toml"
         config.write_text(re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{more}", config.read_text(encoding="utf-8")))
@@ -54,7 +55,7 @@ class Product:
         self.apply([f'[[pool]]\nname = "default"\nlimit = {slots}\n'])
         self._owner = leader_of(voters)
         self._epoch = self._status()["epoch"]
-        voters.processes.wait_for("the worker to be heard", lambda: self._status()["workers"])
+        voters.processes.wait_for("the worker to connect", lambda: self._status()["workers"])
 
     def late_ms(self, at_once: int, seconds: int) -> list[float]:
         """See `jobs.System`: each job is an occurrence of a schedule of one second."""
@@ -67,7 +68,7 @@ class Product:
         return [late for runs in found for run in runs for late in late_ms(run)]
 
     def burst_s(self, jobs: int) -> float:
-        """See `jobs.System`: each job is a schedule of its own with one instant."""
+        """See `jobs.System`: each job is a one-off schedule."""
         due_s, goal = self._soon_s(jobs), self._done() + jobs
         self._schedules(jobs, f'at = "{_instant(due_s)}"')
         early_s = due_s - time.time()
@@ -75,10 +76,10 @@ class Product:
         self._wait_until(lambda runs: runs["Succeeded"] >= goal)
         last: str = self._asked("/v1/events?limit=1")[0]["at"]
         took_s = datetime.fromisoformat(last).timestamp() - due_s
-        return took_s if early_s > 0 else self.burst_s(jobs)  # now it is known how long it takes to apply them
+        return took_s if early_s > 0 else self.burst_s(jobs)  # applied too late; retry with a better estimate
 
     def burst(self, jobs: int) -> Steady:
-        """Return what `burst_s` came to, the CPU of defining the schedules included."""
+        """Return a burst's throughput and CPU cost, including the cost of applying its schedules."""
         before = self._reading()
         took_s = self.burst_s(jobs)
         return replace(before.until(self._reading()), jobs_per_s=jobs / took_s)
@@ -93,7 +94,7 @@ class Product:
         return before.until(self._reading())
 
     def idle_ms(self, schedules: int, seconds: float) -> dict[str, float]:
-        """Apply so many hourly schedules, due in half an hour; return the ms of CPU a second of each process until then."""
+        """Apply hourly schedules due in half an hour, then return each process's CPU ms per second."""
         self._schedules(
             schedules, f'cron = "{datetime.fromtimestamp(time.time() + HALF_AN_HOUR_S, UTC).minute} * * * *"'
         )
@@ -124,24 +125,24 @@ class Product:
         return self._voters.processes.wait_for(f"{path} of the owner", lambda: self._voters.told(self._owner, path))
 
     def _wait_until(self, wanted: Callable[[Mapping[str, int]], bool]) -> None:
-        """Wait until the numbers of runs by state are what is wanted."""
+        """Wait until the run counts by state satisfy `wanted`."""
         self._voters.processes.wait_for("the runs to end", lambda: wanted(self._status()["runs"]), LONGEST_S, LOOK_S)
 
     def _soon_s(self, schedules: int) -> int:
-        """Return a whole second by which so many schedules should have been applied."""
+        """Estimate the Unix second by which this many schedules can be applied."""
         return math.ceil(time.time() + 2 + 1.5 * self._apply_s * schedules)
 
     def _schedules(self, number: int, when: str) -> list[str]:
-        """Apply so many schedules that differ in their names alone; return these."""
+        """Apply `number` identical schedules and return their names."""
         names = [next(self._names) for _ in range(number)]
         began_s = time.time()
         self.apply([schedule(name, when, self._target) for name in names])
-        if number >= IN_A_FILE:  # else it is the start of the program that counts
+        if number >= IN_A_FILE:  # otherwise CLI startup dominates
             self._apply_s = (time.time() - began_s) / number
         return names
 
     def apply(self, tables: Sequence[str]) -> None:
-        """Apply tables of a schedule file, as many at a time as one takes."""
+        """Apply TOML tables in batches of `IN_A_FILE`."""
         file, operator = self._voters.cluster / "bench.toml", str(self._voters.cluster / "operator.toml")
         for first in range(0, len(tables), IN_A_FILE):
             file.write_text("\n".join(tables[first : first + IN_A_FILE]), encoding="utf-8")
@@ -149,7 +150,7 @@ class Product:
 
     @staticmethod
     def _call(*words: str) -> None:
-        """Call a command under a key, again until it is known to be done: a busy machine may cost the owner its lead."""
+        """Run a command that has an idempotency key, retrying in case load causes a failover."""
         for _ in range(CALLS - 1):
             with suppress(Failed):
                 return runners.call(*words)
@@ -157,7 +158,7 @@ class Product:
 
 
 def schedule(name: str, when: str, target: str = COMMAND) -> str:
-    """Return a schedule as its file holds it."""
+    """Return a schedule as TOML."""
     return f'[[schedule]]\nnamespace = "bench"\nname = "{name}"\n{when}\n{target}\n'
 
 
@@ -180,7 +181,7 @@ def running(
     *,
     tls: bool = False,
 ) -> Iterator[Product]:
-    """Start three voters and their worker (see `Product`); leave none behind, whatever happens."""
+    """Start three voters and a worker, and always stop them on exit."""
     with runners.running(folder, tls=tls) as voters:
         yield Product(voters, slots, worker, more, target)
 

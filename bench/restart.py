@@ -1,4 +1,4 @@
-"""Part 3: a state that is not empty: throughput with it, memory of each voter, and a start from it."""
+"""Throughput, memory use and startup time with a large state."""
 
 import asyncio
 import time
@@ -18,7 +18,7 @@ SHAPE = Shape(64, 1)
 
 
 def run(folder: Path, rows: int, times: int, warm_s: float, counted_s: float) -> None:
-    """Fill a cluster through its log, start it anew so many times, and print the table."""
+    """Fill a cluster through its log, restart it `times` times, and print the table."""
     load = Load(SHAPE, warm_s, counted_s)
     with voters.running(folder / "filled") as cluster:
         empty_rss, empty = _rss(cluster), [cluster.load_inside(load).ops_per_s for _ in range(times)]
@@ -29,14 +29,14 @@ def run(folder: Path, rows: int, times: int, warm_s: float, counted_s: float) ->
         one_ms = [_one_restarted(cluster) * MS for _ in range(times)]
     say(f"\n### {rows:,} rows, made through the log in {took_s:.1f} s ({rows / took_s:,.0f} rows/s, 8 clients x 100)\n")
     table(
-        ["what", "median (least-largest)", "n"],
+        ["metric", "median (min-max)", "n"],
         [
             [f"ops/s, {SHAPE} inside, before filling", spread(empty), str(times)],
             [f"ops/s, {SHAPE} inside, filled", spread(filled), str(times)],
             ["filled / before", f"{median(filled) / median(empty):.2f} x", ""],
             ["RSS of a voter, new, MiB", spread(empty_rss), "3 voters"],
             ["RSS of a voter, filled and after load, MiB", spread(filled_rss), "3 voters"],
-            ["RSS of a voter, filled and started anew, MiB", spread(fresh_rss), "3 voters"],
+            ["RSS of a voter, filled and restarted, MiB", spread(fresh_rss), "3 voters"],
             ["all three kill -9 and started: ms to the first accepted change", spread(all_ms), str(times)],
             ["a follower kill -9 and started: ms until it has caught up", spread(one_ms), str(times)],
         ],
@@ -49,7 +49,7 @@ def _rss(cluster: Voters) -> list[float]:
 
 
 def _all_restarted(cluster: Voters) -> float:
-    """Return the seconds from the start of three killed voters' processes, interpreter included, to a change."""
+    """Kill all voters; return the seconds from restarting their processes to the first accepted change."""
     leader_of(cluster)
     cluster.processes.kill(*cluster.ports)
     began_s = time.perf_counter()
@@ -59,7 +59,7 @@ def _all_restarted(cluster: Voters) -> float:
 
 
 def _one_restarted(cluster: Voters) -> float:
-    """Return the seconds from the start of a killed follower's process until it has applied what its leader had."""
+    """Kill a follower; return the seconds from restarting it until it has caught up."""
     leader = leader_of(cluster)
     follower = next(name for name in cluster.ports if name != leader)
     cluster.processes.kill(follower)

@@ -1,7 +1,7 @@
-"""What an admission costs with few and with many retained runs: the real checkpoint, two files, taking turns.
+"""Admission cost with few and with many retained runs, alternating between two real checkpoints.
 
-No cluster is around it: whatever consensus and disk cost, they cost it for the one as for the other. What could grow
-with the retained rows is the state machine's SQL, and what the owner reads in each turn.
+There is no cluster, because consensus and fsync cost the same for both. Only the state machine's SQL and the owner's
+reads could grow with the number of rows.
 """
 
 import sqlite3
@@ -33,7 +33,7 @@ START_MS: Final = 1_767_225_600_000
 GAP_MS: Final = 1_000
 US: Final = 1e6
 WORKER: Final = "w1"
-STEPS: Final = ("claim", "admit", "finish", "the owner's reads", "all of it")
+STEPS: Final = ("claim", "admit", "finish", "the owner's reads", "total")
 
 
 @dataclass
@@ -46,14 +46,14 @@ class Filled:
     keys: "count[int]" = field(default_factory=lambda: count(1))
 
     def own(self) -> None:
-        """Make the tables, and own them."""
+        """Create the tables and acquire ownership."""
         with self.db:
             self.db.execute("BEGIN")
             self.machine.create(self.db)
         self.commit(ops.Acquire("node1"))
 
     def begin(self) -> None:
-        """Own the tables, and apply the schedules; each target differs, as people's do."""
+        """Acquire ownership and apply schedules with distinct targets."""
         self.own()
         self.commit(ops.Apply(self.operation(), (), tuple(_spec(n) for n in range(SCHEDULES))))
 
@@ -74,7 +74,7 @@ class Filled:
         return ops.Operation("bench", f"key-{next(self.keys)}", "d")
 
     def look(self) -> None:
-        """Read what the owner reads in each turn, with a worker that has room."""
+        """Run one turn's reads, for a worker with a free slot."""
         nothing = frozenset[tuple[str, str]]()
         wants = Wants(
             self.now_ms,
@@ -138,7 +138,7 @@ def run(folder: Path, many: int, rounds: int, admissions: int) -> None:
     with closing(small), closing(large):
         pair = (Filled(small), Filled(large))
         took_s = [_fill(each, rows) for each, rows in zip(pair, (FEW, many), strict=True)]
-        figures = [_round(pair, admissions) for _ in range(rounds + 1)][1:]  # the first one warms
+        figures = [_round(pair, admissions) for _ in range(rounds + 1)][1:]  # the first is a warm-up
     say(f"\n### {FEW:,} and {many:,} retained runs, {SCHEDULES} schedules ({took_s[1]:.0f} s to fill)\n")
     rows = []
     for at, step in enumerate(STEPS):
@@ -149,9 +149,9 @@ def run(folder: Path, many: int, rounds: int, admissions: int) -> None:
 
 
 def _round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
-    """Return the median seconds of each step and their sum, for each of the two; they take turns at every admission.
+    """Return each checkpoint's median step times and their sum, alternating at every admission.
 
-    The sum is of the medians: on a busy machine hardly any whole admission goes by without an interruption.
+    Medians are summed because, on a busy machine, few whole admissions run uninterrupted.
     """
     took: tuple[list[list[float]], list[list[float]]] = ([], [])
     for _ in range(admissions):
@@ -164,7 +164,7 @@ def _round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
 
 
 def _fill(filled: Filled, rows: int) -> float:
-    """Multiply one run that was really admitted, its attempt and its events; return the seconds that it took."""
+    """Replicate one real run, with its attempt and events, `rows` times; return the elapsed seconds."""
     began_s = time.perf_counter()
     filled.begin()
     model = filled.make_due()
@@ -183,7 +183,7 @@ def _fill(filled: Filled, rows: int) -> float:
         columns = [row[1] for row in db.execute(f"PRAGMA table_info({table_name})")]
         chosen = ", ".join(changed.get(column, f"model.{column}") for column in columns)
         db.execute(f"CREATE TEMP TABLE model AS SELECT * FROM {table_name} WHERE run_id = ?", (model,))  # noqa: S608 -- our names
-        # Copy by copy, so that keys come in the order in which they come in life.
+        # Insert copy by copy, so that keys arrive in a realistic order.
         db.execute(f"INSERT INTO {table_name} SELECT {chosen} FROM copies CROSS JOIN model")  # noqa: S608 -- our names
         db.execute("DROP TABLE model")
     filled.now_ms = first + rows * GAP_MS

@@ -1,4 +1,4 @@
-"""Three real `fencepost runner` processes, made by `fencepost init`, from outside."""
+"""Starts three real `fencepost runner` processes configured by `fencepost init`."""
 
 import json
 import subprocess
@@ -22,16 +22,16 @@ OFFSETS: Final = [offset + i for offset in PORTS for i in range(1, VOTERS + 1)]
 
 
 class Runners:
-    """A cluster as an operator has it; the change is the limit of a pool, set anew each time.
+    """A real cluster. Its test write changes a pool's limit.
 
     Attributes:
-        cluster: the folder that `fencepost init` made.
+        cluster: the directory that `fencepost init` created.
     """
 
     title = "fencepost"
 
     def __init__(self, folder: Path, *, tls: bool = False) -> None:
-        """Make the cluster's folder in an empty one; with `tls` its processes speak TLS on loopback, as hosts do."""
+        """Run `fencepost init` in an empty directory, optionally with TLS."""
         base = free_base_port(OFFSETS)
         self.cluster = folder / "cluster"
         hosts = [f"--host=node{i}=127.0.0.1" for i in range(1, VOTERS + 1)] if tls else []
@@ -44,12 +44,11 @@ class Runners:
         self.processes = Processes(folder)
 
     def start(self, name: str) -> None:
-        """Start one voter."""
         config = str(self.cluster / f"{name}.toml")
         self.processes.start(name, [sys.executable, "-m", "fencepost", "runner", "--config", config])
 
     def settled(self) -> str | None:
-        """Return the owner, or None unless every voter is up, linked to all, has applied the same and names the same."""
+        """Return the owner if all voters are up, fully connected and agree on it; otherwise None."""
         views: list[Any] = [self.told(name, "/v1/status") for name in self.ports]
         if not all(views) or not all(peer["connected"] for view in views for peer in view["voters"]):
             return None
@@ -57,17 +56,16 @@ class Runners:
         return owners.pop() if len(owners) == 1 else None
 
     def told(self, name: str, path: str) -> Any:  # noqa: ANN401 - JSON
-        """Return what a voter answers to a question, or None while it does not answer with success."""
+        """GET JSON from a voter; None on any failure."""
         return asked(self.ports[name], wire.request(path, b"", self._headers, method="GET"))
 
     def change(self) -> bytes:
-        """Return the request of a fresh change, under a key of its own."""
+        """Return a request for a new write, with a unique idempotency key."""
         body = {"pools": [{"name": "default", "limit": next(self._limits)}]}
         key = operation_key(next(self._stamps))
         return wire.request("/v1/apply", json.dumps(body).encode(), {**self._headers, "Idempotency-Key": key})
 
     def accepted(self, answer: wire.Answer) -> bool:
-        """Return whether the change was carried out."""
         return answer.status == 200  # noqa: PLR2004 - OK
 
 
@@ -84,13 +82,13 @@ def call(*words: str) -> None:
 
 
 def operation_key(stamp_ns: int) -> str:
-    """Return a UUIDv7 whose instant and whose other bits both come from a stamp that is used once."""
+    """Derive a UUIDv7 from a unique nanosecond timestamp."""
     return str(UUID(int=((stamp_ns // 1_000_000) << 80) | (7 << 76) | (0b10 << 62) | stamp_ns & (1 << 62) - 1))
 
 
 @contextmanager
 def running(folder: Path, *, tls: bool = False) -> Iterator[Runners]:
-    """Start three voters (see `Runners`); leave none behind, whatever happens."""
+    """Start three voters, and always stop them on exit."""
     folder.mkdir()
     runners = Runners(folder, tls=tls)
     try:

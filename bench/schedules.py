@@ -1,7 +1,6 @@
-"""What many schedules cost the owner: one pulse with ten of them due, and the first look at all of them at a takeover.
+"""Scaling with the number of schedules: a turn with ten due, and the initial scan at takeover.
 
-No cluster is around it, as with `retained`: what could grow with the number of schedules is what the owner reads and
-reckons. The ratio to the smallest size is what to look at.
+There is no cluster, because only the owner's reads and planning could grow. Compare the ratios to the smallest size.
 """
 
 import time
@@ -32,7 +31,7 @@ LIMIT: Final = 500
 
 
 def run(folder: Path, pulses: int) -> None:
-    """Print both for each size."""
+    """Print takeover time, turn time and memory use for each size."""
     rows: list[tuple[str, ...]] = []
     least = (0.0, 0.0)
     for size in SIZES:
@@ -51,7 +50,7 @@ def run(folder: Path, pulses: int) -> None:
         ("schedules", "takeover s", "per schedule, ratio", f"pulse with {DUE} due, ms", "ratio", "memory KiB each"),
         rows,
     )
-    say("\nThe takeover is the work of all its turns; the loop answers callers between them.")
+    say("\nTakeover time is summed over many turns; requests are served between them.")
 
 
 def _fill(filled: Filled, size: int) -> None:
@@ -80,7 +79,7 @@ def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
 
 
 def _takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
-    """Return how long the work took, how much memory each aim holds, and the aims."""
+    """Compute all fire times; return the elapsed seconds, KiB per schedule and the index."""
     tracemalloc.start()
     before, _ = tracemalloc.get_traced_memory()
     fire_times = _aimed(filled)
@@ -100,7 +99,7 @@ def _aimed(filled: Filled) -> NextFireTimes:
 
 
 def _pulse_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
-    """Return how long the owner thinks in one pulse, a minute after the one before; the commit does not count."""
+    """Return the planning time of the turn in minute `n`, excluding its commit."""
     now_ms = filled.now_ms + (n + 1) * MINUTE_MS
     began_s = time.perf_counter()
     rows = _rows(filled, fire_times.wanted(now_ms))
@@ -112,7 +111,7 @@ def _pulse_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
         filled.db.execute("UPDATE schedules SET watermark_ms = ? WHERE schedule_id = ?", until)
     began_s = time.perf_counter()
     for op, aim in found:
-        assert aim is not None, "none of them counts its runs"
+        assert aim is not None, "no schedule has max_runs"
         fire_times.reach(op.schedule_id, aim)
     fire_times.take(_rows(filled, fire_times.wanted(now_ms)))
     assert fire_times.complete

@@ -1,4 +1,4 @@
-"""Part 4, on request: full load on cores that others keep busy too, for long; leadership must stay where it is."""
+"""Checks that leadership is stable under sustained full load and CPU contention."""
 
 import sys
 import time
@@ -18,7 +18,7 @@ BURNING: Final = "while True: pass"
 
 
 def run(folder: Path, minutes: float) -> None:
-    """Load the leader for so long beside processes that only burn CPU, and print what became of its term."""
+    """Load the leader alongside CPU-bound processes, and print the number of elections."""
     burners = Processes(folder)
     with voters.running(folder / "soak") as cluster:
         leader_of(cluster)
@@ -33,12 +33,12 @@ def run(folder: Path, minutes: float) -> None:
             burners.stop()
         leader_of(cluster)
         last = _term(cluster)
-    say(f"\n### {SLICE.shape} inside for {minutes:g} minutes, beside {BURNERS} processes that burn CPU\n")
+    say(f"\n### {SLICE.shape} inside the leader for {minutes:g} minutes, with {BURNERS} CPU-bound processes\n")
     table(
-        ["what", "seen"],
+        ["metric", "value"],
         [
             ["elections", str(last - first)],
-            ["answers that were no success", str(sum(each.refused for each in slices))],
+            ["failed requests", str(sum(each.refused for each in slices))],
             ["ops/s", spread([each.ops_per_s for each in slices])],
             ["p50, ms", spread([each.p50_ms for each in slices], 2)],
             ["p99, ms", spread([each.p99_ms for each in slices], 2)],

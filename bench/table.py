@@ -1,10 +1,10 @@
-"""What the bench prints: Markdown, so that it can be pasted as it is."""
+"""Markdown output."""
 
 from collections.abc import Sequence
 
 
 def say(line: str) -> None:
-    """Print one line at once."""
+    """Print and flush a line."""
     print(line, flush=True)
 
 

@@ -1,4 +1,4 @@
-"""Part 1: compare-and-set throughput and latency, both systems in one run, taking turns."""
+"""Compare-and-set throughput and latency, alternating between Fencepost and etcd."""
 
 import subprocess
 import sys
@@ -18,7 +18,7 @@ from bench.table import say, table
 
 SHAPES: Final = (Shape(64, 1), Shape(8, 100), Shape(1, 1))
 BUSY: Final = 0.85
-"""Share of a core from which on a client process may be what limits a figure."""
+"""Above this share of a core, the client may be the bottleneck."""
 
 INSIDE: Final = "fencepost, clients inside the leader"
 HTTP: Final = "fencepost, over one HTTP hop"
@@ -28,7 +28,7 @@ Way = Callable[[Load], Measured]
 
 
 def run(folder: Path, repeats: int, warm_s: float, counted_s: float, *, with_etcd: bool) -> None:
-    """Measure every shape in every way, so many times, in the order A B C A B C, and print the tables."""
+    """Measure each load shape `repeats` times per system, interleaved, and print the tables."""
     with ExitStack() as stack:
         ours = stack.enter_context(voters.running(folder / "voters"))
         ways: dict[str, Way] = {
@@ -70,18 +70,16 @@ def _print(shape: Shape, seen: Mapping[str, list[Measured]]) -> None:
         for name, found in seen.items()
     ]
     say(f"\n### {shape}: {shape.clients} closed-loop clients, {shape.ops} compare-and-set in a command\n")
-    table(["who", "ops/s", "p50 ms", "p99 ms", "client CPU % of a core", "refused"], rows)
+    table(["system", "ops/s", "p50 ms", "p99 ms", "client CPU % of a core", "refused"], rows)
     if ETCD in seen:
         say("")
         table(
-            ["median of the ratios within a round, to etcd", "ops/s", "p50", "p99"],
+            ["median per-round ratio to etcd", "ops/s", "p50", "p99"],
             [_ratios(name, seen[name], seen[ETCD]) for name in (INSIDE, HTTP)],
         )
     for name in (HTTP, ETCD):
         if any(each.client_cpu > BUSY for each in seen.get(name, [])):
-            say(
-                f"\nNote: the client process of `{name}` used over {BUSY:.0%} of a core: it may be what limits this figure."
-            )
+            say(f"\nNote: the client of `{name}` used over {BUSY:.0%} of a core and may be the bottleneck.")
 
 
 def _ratios(name: str, ours: list[Measured], theirs: list[Measured]) -> list[str]:

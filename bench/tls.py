@@ -1,6 +1,6 @@
-"""What TLS costs: the same runs due at once over plain HTTP and over TLS, by two clusters on loopback that take turns.
+"""TLS overhead: identical bursts on one cluster with TLS and one without.
 
-Both live all the time, and a turn takes some seconds: so a slow minute of the machine hits both.
+Both run throughout and alternate every few seconds, so that noise affects both.
 """
 
 from contextlib import ExitStack
@@ -17,7 +17,7 @@ WANTED: Final = "at least 0.9 x"
 
 
 def run(folder: Path, most: int, size: Size) -> None:
-    """Measure as many turns of each as there is time for, `most` at most, and print the table."""
+    """Run up to `most` rounds within the time budget, and print the table."""
     turns: dict[bool, list[Steady]] = {False: [], True: []}
     with ExitStack() as clusters:
         by_tls = {
@@ -32,12 +32,12 @@ def run(folder: Path, most: int, size: Size) -> None:
         repeat(once, most, left_s)
     plain, encrypted = turns[False], turns[True]
     rates, costs = ([[figure(each) for each in turn] for turn in (plain, encrypted)] for figure in (_rate, _cost))
-    say(f"\n{len(encrypted)} turns of each, of {size.burst:,} jobs due at once.\n")
+    say(f"\n{len(encrypted)} rounds of {size.burst:,} jobs due at once.\n")
     table(
-        ["what", "plain", "TLS", "TLS to plain", "wanted"],
+        ["metric", "plain", "TLS", "TLS to plain", "target"],
         [
             ["jobs/s", *(spread(each, 0) for each in rates), ratio(rates[1], rates[0]), WANTED],
-            ["CPU ms a job, all processes", *(spread(each, 2) for each in costs), ratio(costs[1], costs[0]), ""],
+            ["CPU ms per job, all processes", *(spread(each, 2) for each in costs), ratio(costs[1], costs[0]), ""],
         ],
     )
 

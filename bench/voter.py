@@ -1,7 +1,7 @@
-"""One voter with a compare-and-set machine, as a process: `python -m bench.voter PLAN NAME`, until SIGTERM.
+"""A voter process with the compare-and-set state machine: `python -m bench.voter PLAN NAME`.
 
-It is wired from the product's own parts as `fencepost runner` is: Node, Peers and one Listener. The load may come over
-that listener, one HTTP hop, or from clients in this process, which is what the runner is to its voter.
+It uses the same node, links and listener as `fencepost runner`. Load comes over HTTP or, like the runner's, from within
+the process.
 """
 
 import asyncio
@@ -34,7 +34,7 @@ MAX_BODY_BYTES = 1 << 20
 
 
 def routes(node: Node, peers: PeerLinks) -> list[Route | SocketRoute]:
-    """Return what a voter of the bench serves."""
+    """Return the Raft and benchmark routes."""
 
     async def cells(request: Request) -> Reply:
         try:

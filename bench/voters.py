@@ -1,4 +1,4 @@
-"""Three `bench.voter` processes, from outside."""
+"""Starts and drives three `bench.voter` processes."""
 
 import http.client
 import sys
@@ -25,7 +25,7 @@ class Voters:
     title = "fencepost"
 
     def __init__(self, folder: Path) -> None:
-        """Write the genesis of a new cluster into an empty folder."""
+        """Initialize a cluster in an empty directory."""
         self._plan, self._path = plan.create(folder, free_ports(len(plan.NAMES)))
         self._dialect = Fencepost(self._plan.token)
         self._fresh = ops.fresh()
@@ -34,16 +34,15 @@ class Voters:
         self.processes = Processes(folder)
 
     def start(self, name: str) -> None:
-        """Start one voter."""
         self.processes.start(name, [sys.executable, "-m", "bench.voter", str(self._path), name])
 
     def status(self, name: str) -> Any:  # noqa: ANN401 - JSON
-        """Return a voter's own view, or None while it is away."""
+        """Return a voter's status, or None if it is unreachable."""
         headers = {"Authorization": f"Bearer {self.token}"}
         return asked(self.ports[name], wire.request("/bench/status", b"", headers, method="GET"))
 
     def settled(self) -> str | None:
-        """Return who leads, or None unless every voter is up, linked to all and has applied the same."""
+        """Return the leader if all voters are up, fully connected and at the same index; otherwise None."""
         views = [self.status(name) for name in self.ports]
         if not all(views) or not all(peer["connected"] for view in views for peer in view["voters"]):
             return None
@@ -52,11 +51,9 @@ class Voters:
         return leaders.pop() if len(same) == 1 else None
 
     def change(self) -> bytes:
-        """Return the request of a fresh change."""
         return self._dialect.request(list(islice(self._fresh, 1)))
 
     def accepted(self, answer: wire.Answer) -> bool:
-        """Return whether the change was carried out."""
         return self._dialect.accepted(answer, 1)
 
     def load_inside(self, load: Load) -> Measured:
@@ -83,7 +80,7 @@ class Voters:
 
 @contextmanager
 def running(folder: Path) -> Iterator[Voters]:
-    """Start three voters; leave none behind, whatever happens."""
+    """Start three voters, and always stop them on exit."""
     folder.mkdir()
     voters = Voters(folder)
     try:

@@ -1,4 +1,4 @@
-"""What thousands of attempts cost a worker that only waits for them: tasks on its event loop, and jobs of a remote engine."""
+"""A worker's CPU and memory use with thousands of idle async tasks or remote jobs."""
 
 import sys
 import time
@@ -8,11 +8,11 @@ from bench.processes import Processes, free_ports
 from bench.table import table
 
 MODULE = "bench.waiting_worker"
-SETTLED_S = 60.0  # young jobs are asked after more often
+SETTLED_S = 60.0  # new remote jobs are polled more often
 
 
 def run(folder: Path, count: int, seconds: float) -> None:
-    """Print CPU and memory of a worker with so many attempts of each kind, seen for so many seconds."""
+    """Print CPU and memory use with `count` attempts of each kind, over `seconds`."""
     rows = [(f"{count:,} of kind {kind}", *_cost(folder / kind, kind, count, seconds)) for kind in ("task", "remote")]
     table(("waiting attempts", "s of CPU to start all", "% of a core while they wait", "MiB for all"), rows)
 

@@ -1,7 +1,9 @@
-"""A worker with many attempts that do not end; a stand-in for the owner gives them, within its process.
+"""A worker with many attempts that never finish, assigned by an in-process stub owner.
 
-Usage: python -m bench.waiting_worker task|remote COUNT URL, in a folder for its ledger. Once all are accepted, it leaves a
-file `accepted` there, with the CPU time and the memory that it had used before the first one. Or: python -m bench.waiting_worker engine PORT, the remote engine at that URL.
+`python -m bench.waiting_worker task|remote COUNT URL` keeps its ledger in the current directory. Once all attempts are
+accepted, it writes its baseline CPU time and memory use to the file `accepted`.
+
+`python -m bench.waiting_worker engine PORT` runs the remote engine.
 """
 
 import asyncio
@@ -46,7 +48,7 @@ from fencepost.worker.task import Run, registered, task
 from fencepost.worker.timing import Timing
 from fencepost.worker.worker import Worker
 
-A_REPLY: Final = 500  # so many claims an owner makes in a turn
+A_REPLY: Final = 500  # the real owner's limit per turn
 
 
 @task("wait")
@@ -56,7 +58,7 @@ async def wait(_: Run) -> None:
 
 
 class Owner:
-    """Gives so many claims, permits each, and takes every report: implements `client.Admission`."""
+    """A stub `client.Admission` that issues `count` claims and accepts every request."""
 
     def __init__(self, count: int, engine: str | None) -> None:
         self._left, self._engine = count, engine
@@ -64,7 +66,7 @@ class Owner:
         self.all_accepted = asyncio.Event()
 
     async def poll(self, message: Poll) -> PollReply:
-        """Answer at once with claims, or in the poll's own time without."""
+        """Return remaining claims immediately, or hold the poll if there are none."""
         many = min(A_REPLY, message.slots, self._left)
         claims = [self._claim(message, self._left - n) for n in range(many)]
         self._left -= many
@@ -83,22 +85,19 @@ class Owner:
         return Claim(binding, "waits", at, "k" * 64, RemoteTarget("e"), 0, Endpoint(self._engine, 30_000))
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
-        """Grant each."""
         return [Answer("granted", token=n) for n, _ in enumerate(message.items, 1)]
 
     async def fences(self, message: Fences) -> Sequence[Answer]:
-        """Fence each."""
         return [Answer("fenced") for _ in message.items]
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
-        """Record each, and count what was accepted."""
+        """Count accepted attempts."""
         self._open -= sum(isinstance(each, Accept) for each in message.items)
         if self._open == 0:
             self.all_accepted.set()
         return [Answer("recorded") for _ in message.items]
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
-        """Take each."""
         return [Answer("recorded") for _ in message.items]
 
 
@@ -140,7 +139,7 @@ async def _work(kind: str, count: int, url: str) -> None:
 
 
 def main() -> None:
-    """Work, or be the engine, until told to end."""
+    """Run the worker or the remote engine until terminated."""
     kind, *rest = sys.argv[1:]
     if kind == "engine":
         app = web.Application()

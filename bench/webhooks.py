@@ -1,4 +1,4 @@
-"""What it costs to send a webhook: the engine alone beside plain aiohttp, the whole path, and one dead endpoint of many."""
+"""Webhook throughput against plain aiohttp and end to end, and the effect of one dead endpoint."""
 
 import asyncio
 import json
@@ -36,7 +36,7 @@ CALM_S: Final = 5.0
 
 
 def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> None:
-    """Print deliveries a second, and how late those of healthy endpoints come beside a dead one."""
+    """Print deliveries per second, and healthy endpoints' latency while another is dead."""
     with _hook(folder) as url:
         theirs, ours = asyncio.run(_turns(url, rounds, deliveries))
         with product.running(folder / "webhooks", slots, WORKER, MORE, TARGET) as system:
@@ -44,16 +44,23 @@ def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> 
             whole = [deliveries / system.burst_s(deliveries) for _ in range(rounds)]
         well, beside = _late(folder / "late", url, slots, late_s)
     table(
-        ["webhooks", "a second", "to aiohttp"],
+        ["webhooks", "per second", "ratio to aiohttp"],
         [
-            [f"aiohttp, {AT_ONCE} at once: connections used again, not signed", spread(theirs), ""],
+            [f"aiohttp, {AT_ONCE} at once: reused connections, unsigned", spread(theirs), ""],
             [f"the engine alone, {AT_ONCE} at once: a connection each", spread(ours), ratio(ours, theirs)],
-            [f"the whole path, {deliveries:,} due at once, {slots} slots", spread(whole), ratio(whole, theirs)],
+            [f"end to end, {deliveries:,} due at once, {slots} slots", spread(whole), ratio(whole, theirs)],
         ],
     )
     say("")
     table(
-        [f"{ENDPOINTS} endpoints, each due every {PERIOD_S} s", "late by ms, p50", "p99", "mean", "webhooks", "wanted"],
+        [
+            f"{ENDPOINTS} endpoints, each due every {PERIOD_S} s",
+            "latency in ms, p50",
+            "p99",
+            "mean",
+            "webhooks",
+            "target",
+        ],
         [
             [name, f"{at(late, 0.5):,.0f}", f"{at(late, 0.99):,.0f}", f"{fmean(late):,.0f}", f"{len(late):,}", wanted]
             for name, late, wanted in (
@@ -65,13 +72,13 @@ def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> 
 
 
 def endpoint(name: str, url: str, places: int) -> str:
-    """Return an endpoint as its file holds it."""
+    """Return an endpoint as TOML."""
     words = f'sign_with = []\ntimeout = "10s"\nplaces = {places}'
     return f'[[endpoint]]\nnamespace = "bench"\nname = "{name}"\nurl = "{url}"\n{words}\n'
 
 
 def _late(folder: Path, url: str, slots: int, late_s: int) -> tuple[list[float], list[float]]:
-    """Return by how many ms webhooks came late while every endpoint is well, and from the moment on at which one dies."""
+    """Return delivery latencies in ms before and after one endpoint dies."""
     with product.running(folder, slots, WORKER, MORE) as system:
         names = [f"e{n}" for n in range(ENDPOINTS)]
         system.apply([endpoint(name, f"{url}/{name}", 10) for name in names])
@@ -114,7 +121,7 @@ def _listens(url: str) -> bool:
 
 
 async def _turns(url: str, rounds: int, deliveries: int) -> tuple[list[float], list[float]]:
-    """Let both send so many in turn; return the rate of each turn."""
+    """Alternate between aiohttp and the engine; return their rates per round, in that order."""
     ours, theirs = [], []
     async with (
         aiohttp.ClientSession() as session,

@@ -1,4 +1,4 @@
-"""Just enough HTTP/1.1 for a client that is not the bottleneck: requests as bytes, answers from a buffer."""
+"""A minimal HTTP/1.1 client, fast enough not to be the bottleneck."""
 
 import asyncio
 from collections.abc import Mapping
@@ -9,7 +9,7 @@ _CHUNK_BYTES: Final = 64 << 10
 
 
 class Answer(NamedTuple):
-    """One whole answer, and what came behind it."""
+    """A complete response, and the bytes after it."""
 
     status: int
     body: bytes
@@ -17,7 +17,7 @@ class Answer(NamedTuple):
 
 
 class Torn(Exception):
-    """The connection ended before the answer did."""
+    """The connection closed mid-response."""
 
 
 def request(path: str, body: bytes, headers: Mapping[str, str], method: str = "POST") -> bytes:
@@ -28,7 +28,7 @@ def request(path: str, body: bytes, headers: Mapping[str, str], method: str = "P
 
 
 def answer(buffer: bytes) -> Answer | None:
-    """Return the first answer in a buffer, or None while it is not whole."""
+    """Parse the first response in a buffer; None if it is incomplete."""
     head, blank, rest = buffer.partition(_BLANK)
     if not blank:
         return None
@@ -41,12 +41,7 @@ def answer(buffer: bytes) -> Answer | None:
 
 
 async def ask(port: int, raw: bytes) -> Answer:
-    """Send one request over a connection of its own to a port on loopback.
-
-    Raises:
-        OSError: no connection.
-        Torn: no whole answer.
-    """
+    """Send one request on a new loopback connection. Raises `OSError`, or `Torn` for a truncated response."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(raw)
