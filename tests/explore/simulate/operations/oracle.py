@@ -178,24 +178,24 @@ class Oracle:
         provable = self._provable(name, span_s[0] - 1, span_s[1])
         if not options.get("include_skipped") or not self.is_idle(name):
             provable -= history.allowed  # these fell due, so they were skipped or are still queued
-        created = {self._identify(name, at_s) for at_s in created}
-        for each in provable - created:
+        created = {self._identify(name, at_s): at_s for at_s in created}
+        for each in provable - created.keys():
             self._violation("rule 1: backfill left out an occurrence that never launched", name, each)
-        for each in created:
+        for each, at_s in created.items():
             self.counts["skips backfilled" if each in history.allowed else "unplanned occurrences backfilled"] += 1
             history.owed[each] = "rule 1: a backfilled occurrence did not launch"
             if options.get("force"):
                 history.overrides[each] += 1
-            elif each not in history.allowed and self._served_otherwise(history, each):
+            elif each not in history.allowed and self._served_otherwise(history, at_s):
                 self._violation("rule 2: backfill repeats a period served by an earlier trigger", name, each)
-        history.backfilled |= created
-        history.allowed |= created & intent.timetable.possibly_in(span_s[0] - 1, span_s[1])
+        history.backfilled |= created.keys()
+        history.allowed |= created.keys() & intent.timetable.possibly_in(span_s[0] - 1, span_s[1])
 
-    def _served_otherwise(self, history, occurrence):
+    def _served_otherwise(self, history, at_s):
         """Return whether another timetable was active at that time, and launched something near it."""
         for after_s, until_s, timetable in history.served:
-            if after_s < occurrence <= until_s and timetable.occurrence_at(occurrence) is None:
-                near = timetable.possibly_in(occurrence - 300, occurrence + 300)
+            if after_s < at_s <= until_s and timetable.occurrence_at(at_s) is None:
+                near = timetable.possibly_in(at_s - 300, at_s + 300)
                 return any(each.occurrence in near and not each.backfilled for each in history.launches)
         return False
 
