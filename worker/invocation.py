@@ -73,6 +73,10 @@ class Invocation:
         self._stopping = False
 
     @property
+    def claim(self) -> Claim:
+        return self._claim
+
+    @property
     def reservation(self) -> tuple[Key, Reserve]:
         """The ledger command that reserves the attempt. It must be durable before `run` is called."""
         claim = self._claim

@@ -24,6 +24,7 @@ from fencepost.worker.ledger.lineage import Host, Lineage
 from fencepost.worker.ledger.row import Denied, LedgerRow, NoteStop, RowState
 from fencepost.worker.lost_work import LostWorkMonitor
 from fencepost.worker.observation import ActiveAttempt, ResumedAttempt
+from fencepost.worker.output_log import OutputLog
 from fencepost.worker.ports import Clock, Randomness
 from fencepost.worker.protocol import Claim, OutputWanted, Stop
 from fencepost.worker.protocol.slots import MAX_PLACES, Kind, Occupancy, Places
@@ -59,6 +60,7 @@ class Worker:
         isolated_tasks: Collection[str] = (),
         hands_over: bool = False,
         host: Host | None = None,
+        output_log: OutputLog | None = None,
     ) -> None:
         """Create the worker for an open ledger, which the caller closes after `run`.
 
@@ -73,7 +75,7 @@ class Worker:
         self._live, self._occupied = dict[Key, ActiveAttempt](), Occupancy(places)
         self._ended, self._drain_asked = asyncio.Event(), asyncio.Event()
         self._drain_s: float | None = timing.drain_s
-        self._hands_over, self._host = hands_over, host
+        self._hands_over, self._host, self._output_log = hands_over, host, output_log
         self._group: asyncio.TaskGroup | None = None
         self._tasks: set[asyncio.Task[object]] = set()
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
@@ -120,6 +122,8 @@ class Worker:
         for row, work in observed:
             resumed = ResumedAttempt(row, work, self._ledger, self._reporter.wake)
             self._occupy_slot(resumed)  # before the first poll, which lists it as observable
+        if self._output_log is not None:
+            self._output_log.start(self.live)
         try:
             async with asyncio.TaskGroup() as group:
                 self._group = group
@@ -137,6 +141,9 @@ class Worker:
             if broken is None:
                 raise
             raise broken from None
+        finally:
+            if self._output_log is not None:
+                await self._output_log.close()
 
     def drain(self) -> None:
         """Begin graceful shutdown: stop accepting claims, fence unlaunched attempts, and wait for running work."""
@@ -159,6 +166,8 @@ class Worker:
             return False
         for each in fresh:
             self._occupy_slot(each)
+            if self._output_log is not None:
+                self._output_log.follow(each.claim)
             self._track_task(self._group.create_task(self._run_and_free_slot(each)))
         return bool(fresh)
 
@@ -220,6 +229,8 @@ class Worker:
     async def _run_and_free_slot(self, watched: ActiveAttempt) -> None:
         try:
             await watched.run()
+            if self._output_log is not None:
+                self._output_log.finish(watched.key)
         finally:
             del self._live[watched.key]
             self._occupied.add(watched.kind, watched.pool, -1)

@@ -36,6 +36,7 @@ from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.config.worker_places import SlotsForm, places_of
 from fencepost.runner.ids import NAME
+from fencepost.runner.management.forms.log_url import check_log_url
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
@@ -90,6 +91,7 @@ class NodeConfig:
     raft: RaftTiming
     timing: RunnerTiming
     tls: NodeTls | None = None
+    log_url: str | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,6 +119,7 @@ class WorkerConfig:
     users: frozenset[str] = frozenset()
     serves: tuple[Kind, ...] | None = None
     copies: bool = False
+    log_output: bool = False
     networks: tuple[Network, ...] = ()
     proxy: Proxy | None = None
     tls: WorkerTls | None = None
@@ -174,6 +177,7 @@ class _NodeForm(Struct, forbid_unknown_fields=True):
     timing: dict[str, float | str] = {}
     tls: NodeTlsForm | None = None
     insecure_network: InsecureNetwork | None = None
+    log_url: str | None = None
 
 
 class _WorkerForm(Struct, forbid_unknown_fields=True):
@@ -186,6 +190,7 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     users: list[str] = []
     serves: list[Kind] | None = None
     copies: bool = False
+    log_output: bool = False
     secrets: str = "secrets"
     networks: list[str] = []
     proxy: ProxyForm | None = None
@@ -224,6 +229,11 @@ def load_node(path: Path) -> NodeConfig:
     listen = _listen(file, form.listen)
     voters = {name: _url(file, ("voters", name), url) for name, url in form.voters.items()}
     admission_urls = urls_of(file, ("admission", "urls"), form.admission.urls)
+    if form.log_url is not None:
+        try:
+            check_log_url(form.log_url)
+        except ValueError as fault:
+            raise file.mistake(("log_url",), f"invalid log_url: {fault}") from None
     return NodeConfig(
         name=form.name,
         cluster_id=form.cluster_id,
@@ -236,6 +246,7 @@ def load_node(path: Path) -> NodeConfig:
         raft=raft,
         timing=seconds_of(file, form.timing, RunnerTiming, RaftTiming),
         tls=_node_tls(file, form, listen, voters, admission_urls),
+        log_url=form.log_url,
     )
 
 
@@ -275,6 +286,7 @@ def load_worker(path: Path) -> WorkerConfig:
         users=frozenset(form.users),
         serves=None if form.serves is None else tuple(form.serves),
         copies=form.copies,
+        log_output=form.log_output,
         secrets=beside(file, ("secrets",), form.secrets),
         networks=tuple(_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
         proxy=None if form.proxy is None else load_proxy(file, form.proxy),

@@ -23,6 +23,7 @@ from fencepost.worker.engine.signature import signatures
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_copy
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol.slots import Kind
 from fencepost.worker.task import registered
 from fencepost.worker.worker import Worker
@@ -72,6 +73,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
                 tasks=[each.form for each in tasks.values()],
                 isolated_tasks=isolated_names(tasks),
                 host=Host(host.machine(), host.boot_id()),
+                output_log=OutputLog(folder, ledger, clock) if settings.log_output else None,
             )
             _log.info(
                 "offers tasks", worker=ledger.worker, tasks=sorted(tasks), cluster=" ".join(settings.admission_urls)

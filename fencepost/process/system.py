@@ -1,6 +1,7 @@
 """This host's clocks and logs, and the interpreter's settings, for the two composition roots."""
 
 import gc
+import select
 import sys
 import time
 from typing import Final
@@ -26,10 +27,11 @@ class SystemClock:
         return time.time_ns() // 1_000_000
 
 
-def log_to_stderr(**same: str) -> None:
+def log_to_stderr(*, never_block: bool = False, **same: str) -> None:
     """Write every log event as one JSON line to stderr, with the words that are the same on each."""
     structlog.configure(
         processors=[
+            *([_drop_if_stderr_is_full] if never_block else []),
             structlog.contextvars.merge_contextvars,
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True, key="at"),
@@ -39,6 +41,15 @@ def log_to_stderr(**same: str) -> None:
         cache_logger_on_first_use=True,
     )
     structlog.contextvars.bind_contextvars(**same)
+
+
+def _drop_if_stderr_is_full(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+    """Discard a log event if writing it would block or fail, because the reader has stalled or exited."""
+    poll = select.poll()
+    poll.register(sys.stderr, select.POLLOUT)
+    if [flags for _fd, flags in poll.poll(0)] != [select.POLLOUT]:
+        raise structlog.DropEvent
+    return event
 
 
 def collect_rarely() -> None:

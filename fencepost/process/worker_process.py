@@ -31,6 +31,7 @@ from fencepost.worker.ledger.copies import open_copy
 from fencepost.worker.ledger.file import LOCK, legacy_lineage
 from fencepost.worker.ledger.ledger import Ledger
 from fencepost.worker.ledger.lineage import Host
+from fencepost.worker.output_log import OutputLog
 from fencepost.worker.protocol.slots import KINDS
 from fencepost.worker.worker import Worker
 
@@ -54,7 +55,7 @@ def run(
             divide; nothing on disk was changed.
     """
     if not structlog.is_configured():  # under manage.py, the project may have configured it
-        log_to_stderr(worker=config.name)
+        log_to_stderr(worker=config.name, never_block=config.log_output)
     make_room(config.places, KINDS if config.serves is None else config.serves)
     may_run_as(config.users)
     here = Host(host.machine(), host.boot_id(), _own_cgroup() if own_cgroup else None)
@@ -135,6 +136,7 @@ async def _work(
                 isolated_tasks=isolated.names,
                 hands_over=hands_over,
                 host=here,
+                output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
             on_signal(worker.drain)
             _log.info("working", incarnation=worker.incarnation, slots=config.places.in_all)

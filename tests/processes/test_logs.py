@@ -26,4 +26,4 @@ def test_output_is_read_while_the_command_runs_after_it_and_not_without_its_work
         away = cluster.call("logs", run_id)
         assert (away.returncode, away.stdout) == (1, "")
         assert "did not respond" in away.stderr or "out of contact" in away.stderr
-        assert f"DATA_DIR/output/DAY/{run_id}.1/" in away.stderr
+        assert f"output/*/{run_id}.1/" in away.stderr

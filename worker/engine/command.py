@@ -23,7 +23,7 @@ from fencepost.worker.engine.record import MAX_JOB_BYTES, Job, Limits, Record
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.outcome import Outcome, Receipt, refusal
 from fencepost.worker.ports import Clock
-from fencepost.worker.protocol import Claim, CommandTarget, StreamName
+from fencepost.worker.protocol import Claim, CommandTarget, SecretName, StreamName
 
 INHERITED_VARIABLES: Final = ("PATH", "HOME", "LANG", "TZ")
 _CRON_DEFAULTS: Final = {"PATH": "/usr/bin:/bin", "SHELL": "/bin/sh"}
@@ -98,11 +98,12 @@ class CommandEngine:
         if target.user is not None and target.user not in self._users:
             raise Refused(f"user {target.user} is not allowed on this worker; add it to `users` in worker.toml")
         own = {name: self._secrets.resolve(binding.namespace, value) for name, value in target.env.items()}
+        identity = environment(claim, token)
         job = Job(
             run_id=binding.run_id,
             attempt=binding.attempt,
             argv=list(target.argv),
-            env={**_merge_environment(self._host_env, own, target.user), **environment(claim, token)},
+            env={**_merge_environment(self._host_env, own, target.user), **identity},
             cwd=target.cwd,
             timeout_s=target.timeout_ms / 1000 if target.timeout_ms is not None else None,
             output=str(self._output.directory(binding.run_id, binding.attempt)),
@@ -113,6 +114,7 @@ class CommandEngine:
             nofile=target.nofile,
             memory_bytes=None if target.memory_mib is None else target.memory_mib << 20,
             cpu_s=target.cpu_s,
+            secret_variables=[name for name in own.keys() - identity if isinstance(target.env[name], SecretName)],
         ).encoded()
         if len(job) > MAX_JOB_BYTES:
             raise Refused(f"argv and environment are too long: {len(job)} bytes, limit {MAX_JOB_BYTES}")

@@ -26,6 +26,7 @@ from typing import Final
 from fencepost.worker.engine import host
 from fencepost.worker.engine.command_tree import CommandTree
 from fencepost.worker.engine.deadline import Deadline
+from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.engine.output import Stream
 from fencepost.worker.engine.record import MAX_JOB_BYTES, MAX_MESSAGE_CHARS, STOP, Job, Limits, Record
 from fencepost.worker.engine.script_hints import script_hint
@@ -102,14 +103,14 @@ class Keeper:
             os.pwrite(self._file, record.encoded(), 0)
             self._check_may_start(job)
             self._begin_by.set(job.begin_by_s)  # a keeper that stalls here must not start the job late
-            streams += [Stream(f"{job.output}/out"), Stream(f"{job.output}/err")]
+            streams += [Stream(f"{job.output}/out", job.secrets), Stream(f"{job.output}/err", job.secrets)]
             pid = spawn(job, streams[0].write_end, streams[1].write_end, self._reset_signals)
             self._begin_by.clear()
         except (NotStarted, OSError) as fault:
             self._begin_by.clear()
             refusal = NotStarted.from_os_error(fault) if isinstance(fault, OSError) else fault
             hint = "" if refusal.not_now else script_hint(job)
-            why = f"{refusal}; {hint}" if hint else str(refusal)
+            why = "; ".join(mask_text(part, job.secrets) for part in (str(refusal), hint) if part)
             record.state, record.why, record.not_now = "refused", why[:MAX_MESSAGE_CHARS], refusal.not_now
             for stream in streams:
                 stream.close_write_end()

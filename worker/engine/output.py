@@ -6,8 +6,11 @@ kept. Files are append-only, so they can be read while the command runs.
 
 import os
 from collections import deque
+from collections.abc import Collection
 from contextlib import suppress
 from typing import Final
+
+from fencepost.worker.engine.masking import Masker, mask_text
 
 PART_BYTES: Final = 256 * 1024
 KEPT_PARTS: Final = 3
@@ -75,17 +78,19 @@ class BoundedOutput:
 
 
 class Stream:
-    """A pipe that carries a command's stdout or stderr into bounded files.
+    """A pipe that carries a command's stdout or stderr into bounded files, masking secrets on the way.
 
     Attributes:
         source: the read end.
         write_end: the command's end.
     """
 
-    def __init__(self, path: str) -> None:
+    def __init__(self, path: str, secrets: Collection[str]) -> None:
         """Create the pipe. Raises OSError."""
         self.source, self.write_end = os.pipe2(os.O_CLOEXEC)
         self._files = BoundedOutput(path)
+        self._secrets = secrets
+        self._masker = Masker(secrets)
 
     def close_write_end(self) -> None:
         """Close the keeper's copy of the write end, so that the command's exit causes EOF. Call once."""
@@ -99,13 +104,13 @@ class Stream:
     def drain(self) -> bool:
         """Read and store one chunk; return False at EOF. Blocks if the pipe is empty."""
         chunk = os.read(self.source, _CHUNK_BYTES)
-        self._files.take(chunk)
+        self._files.take(self._masker.feed(chunk) if chunk else self._masker.flush())
         return bool(chunk)
 
     def annotate(self, message: str) -> None:
         """Append a line from Fencepost to the command's output."""
         separator = "" if self.last[-1:] in {b"", b"\n"} else "\n"
-        self._files.take(f"{separator}fencepost: {message}\n".encode(errors="replace"))
+        self._files.take(f"{separator}fencepost: {mask_text(message, self._secrets)}\n".encode(errors="replace"))
 
     def close(self) -> None:
         """Stop reading. Called once."""

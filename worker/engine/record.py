@@ -6,7 +6,7 @@ identified by its PID and its start time in clock ticks since boot.
 
 import json
 import signal
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, Literal
 from zlib import crc32
 
@@ -45,6 +45,7 @@ class Job:
         output: the output directory, created on the first write.
         started_ms: when the job was submitted to the engine.
         begin_by_s: the latest allowed start, on `CLOCK_BOOTTIME`.
+        secret_variables: the names in `env` whose values must be masked.
     """
 
     run_id: str
@@ -61,6 +62,11 @@ class Job:
     nofile: int | None = None
     memory_bytes: int | None = None
     cpu_s: int | None = None
+    secret_variables: list[str] = field(default_factory=list)
+
+    @property
+    def secrets(self) -> list[str]:
+        return [self.env[name] for name in self.secret_variables]
 
     def encoded(self) -> bytes:
         """Encode the job as JSON, preserving bytes in paths that are not valid UTF-8."""

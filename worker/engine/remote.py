@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final, Literal, Self
-from urllib.parse import quote
+from urllib.parse import quote, unquote
 
 import aiohttp
 
@@ -236,6 +236,8 @@ class RemoteEngine:
             raise kind(f"{request.host}: {describe_error(fault)}") from None
         is_secret = isinstance(claim.endpoint.url, SecretName)  # then no part of the URL may be stored or shown
         location = None if is_secret else parse_location(response.headers.get("Location"), request.url)
+        if location is not None and any(each in location or each in unquote(location) for each in request.secrets):
+            location = None  # it would be stored as the execution ID; the submission key works instead
         wait_ms = retry_after_ms(
             response.headers.get("Retry-After"), response.headers.get("Date"), now_ms=self.clock.wall_ms()
         )

@@ -15,7 +15,7 @@ from yarl import URL
 
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.protocol import Claim, Endpoint, RemoteTarget, WebhookTarget
+from fencepost.worker.protocol import Claim, RemoteTarget, SecretName, WebhookTarget
 from fencepost.worker.protocol.http_rules import Unsendable, check_header, split_url
 from fencepost.worker.protocol.targets import method_of
 
@@ -39,7 +39,8 @@ class Request:
 
     Attributes:
         host: the destination, safe to display.
-        hidden: the secrets to redact if the response echoes them.
+        hidden: the strings to redact if the response echoes them: `secrets`, and anything else that may be secret.
+        secrets: the values read from secret files, and their parts.
     """
 
     method: str
@@ -48,6 +49,7 @@ class Request:
     headers: CIMultiDict[str] = field(repr=False)
     body: bytes = field(repr=False)
     hidden: frozenset[str] = field(repr=False)
+    secrets: frozenset[str] = field(repr=False)
 
 
 def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_path: str = "") -> Request:
@@ -65,7 +67,8 @@ def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_path: 
     namespace = claim.binding.namespace
     method = method_of(target) if isinstance(target, WebhookTarget) else "POST"
     try:
-        url, credentials = _build_url(secrets.resolve(namespace, endpoint.url), status_path)
+        url_text = secrets.resolve(namespace, endpoint.url)
+        url, credentials = _build_url(url_text, status_path)
         own = {name: secrets.resolve(namespace, value) for name, value in endpoint.headers.items()}
         if credentials is not None and "authorization" not in {name.lower() for name in own}:
             own["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
@@ -74,13 +77,18 @@ def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_path: 
         raise Refused(f"endpoint {target.endpoint}: {fault}") from None
     body = b"" if method == "GET" else target.body.encode(errors="surrogatepass")
     headers.update(_contract_headers(claim, now_ms))
-    if endpoint.sign_with:
-        signature = _signature(claim.idempotency_key, body, endpoint, secrets, namespace, now_ms)
+    signing = {name: secrets.read(namespace, name) for name in endpoint.sign_with}
+    if signing:
+        signature = _signature(claim.idempotency_key, body, signing, now_ms)
         headers.update(dict.fromkeys(SIGNATURES, signature))
     secret = [credentials or "", *(value for name, value in own.items() if name.lower() not in _HARMLESS)]
-    return Request(
-        method, url.host_port_subcomponent or "", url, headers, body, _strings_to_redact(secret, url.raw_path)
+    values = [own[name] for name, value in endpoint.headers.items() if isinstance(value, SecretName)]
+    values += [form for each in signing.values() for form in (each, each.removeprefix("whsec_"))]
+    from_files = _strings_to_redact(values, "").union(
+        values, [url_text] if isinstance(endpoint.url, SecretName) else []
     )
+    hidden = from_files | _strings_to_redact(secret, url.raw_path)
+    return Request(method, url.host_port_subcomponent or "", url, headers, body, hidden, from_files)
 
 
 def _build_url(text: str, status_path: str) -> tuple[URL, str | None]:
@@ -126,10 +134,10 @@ def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
     }
 
 
-def _signature(key: str, body: bytes, endpoint: Endpoint, secrets: SecretFiles, namespace: str, now_ms: int) -> str:
+def _signature(key: str, body: bytes, signing: Mapping[str, str], now_ms: int) -> str:
     """Return one signature per signing secret, space-separated, newest first."""
     signed_at = datetime.fromtimestamp(now_ms // 1000, UTC)
-    signers = [Webhook(_decode_signing_key(secrets.read(namespace, name), name)) for name in endpoint.sign_with]
+    signers = [Webhook(_decode_signing_key(value, name)) for name, value in signing.items()]
     return " ".join(each.sign(key, signed_at, body) for each in signers)
 
 

@@ -7,10 +7,10 @@ from email.utils import parsedate_to_datetime
 from math import ceil
 from typing import Final
 
+from fencepost.worker.engine.masking import mask_text
 from fencepost.worker.outcome import Outcome
 from fencepost.worker.protocol import MAX_RETRY_AFTER_MS, MAX_TAIL_BYTES, FailureReason
 
-HIDDEN: Final = "[hidden]"
 _SECONDS: Final = re.compile(r"[0-9]+(\.[0-9]*)?")
 
 
@@ -62,10 +62,7 @@ def failure_outcome(
 
 def redacted_excerpt(text: str, hidden: Collection[str] = ()) -> str:
     """Redact secrets from response text, then truncate it to `MAX_TAIL_BYTES`."""
-    text = text.replace("\0", "")
-    for word in sorted(hidden, key=len, reverse=True):
-        text = text.replace(word, HIDDEN)
-    return text.encode(errors="replace")[:MAX_TAIL_BYTES].decode(errors="ignore")
+    return mask_text(text.replace("\0", ""), hidden).encode()[:MAX_TAIL_BYTES].decode(errors="ignore")
 
 
 def retry_after_ms(text: str | None, date: str | None, *, now_ms: int) -> int | None:

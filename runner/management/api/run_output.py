@@ -53,12 +53,10 @@ async def output(node: Member, owner: Owner, wanted: ReadOutput, principal: Prin
     try:
         piece = await owner.read_output(attempt.worker, of, wanted.stream, wanted.offset, back=wanted.back)
     except NotRead as fault:
-        place = f"its files are in DATA_DIR/output/DAY/{wanted.run_id}.{attempt.n}/ on that worker's host"
+        place = f"the files are in output/*/{wanted.run_id}.{attempt.n}/ under that worker's data_dir"
         raise unavailable(f"The output of attempt {attempt.n} cannot be read now: {fault}; {place}") from fault
     if not piece.is_known:
-        detail = (
-            f"Worker {attempt.worker} keeps nothing of attempt {attempt.n} any more: its data folder is another one."
-        )
+        detail = f"Logs of attempt {attempt.n} are lost: the data directory of {attempt.worker} was replaced."
         raise Problem(410, "Gone", detail, "not_done")
     form = OutputForm(
         run_id=wanted.run_id,

@@ -1,0 +1,33 @@
+"""Links from a run to an external log system, built from the `log_url` template of a voter's configuration."""
+
+import re
+from datetime import datetime
+from typing import Final
+from urllib.parse import quote
+
+from fencepost.models.runs import ShowForm
+
+PLACEHOLDERS: Final = ("namespace", "schedule", "run_id", "from_ms", "to_ms")
+_PLACEHOLDER: Final = re.compile(r"\{(\w*)\}")
+_MARGIN_MS: Final = 3_600_000  # for clock skew, and for lines that reach the log system late
+
+
+def check_log_url(template: str) -> None:
+    """Raise ValueError unless a template is usable. The message does not quote the URL."""
+    if not template.isprintable() or re.fullmatch(r"https?://[^/?#@\s]+([/?#]\S*)?", template) is None:
+        raise ValueError("expected an http:// or https:// URL without spaces or credentials")
+    for name in _PLACEHOLDER.findall(template):
+        if name not in PLACEHOLDERS:
+            raise ValueError(f"unknown placeholder {{{name}}}; use {', '.join(f'{{{each}}}' for each in PLACEHOLDERS)}")
+
+
+def render_log_url(template: str, run: ShowForm, now_ms: int) -> str:
+    """Fill in a template that has passed `check_log_url`."""
+    from_ms = _unix_ms(run.created_at) - _MARGIN_MS
+    to_ms = (now_ms if run.ended_at is None else _unix_ms(run.ended_at)) + _MARGIN_MS
+    values = dict(zip(PLACEHOLDERS, (run.namespace, run.schedule, run.run_id, from_ms, to_ms), strict=True))
+    return _PLACEHOLDER.sub(lambda match: quote(str(values[match[1]]), safe=""), template)
+
+
+def _unix_ms(timestamp: str) -> int:
+    return round(datetime.fromisoformat(timestamp).timestamp() * 1000)

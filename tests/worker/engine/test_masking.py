@@ -1,0 +1,74 @@
+"""Secret values never reach stored output, failure tails or execution IDs."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from fencepost.worker.engine.base import Refused
+from fencepost.worker.engine.masking import Masker, mask_text
+from fencepost.worker.protocol import SecretName
+from tests.rigs.commands import output, shell
+from tests.rigs.receiver import delivery, keep_secret, receiver, sent, submitted, webhooks
+from tests.rigs.remote_engines import TOKEN, job, remote
+
+
+@pytest.mark.parametrize(
+    ("secrets", "text", "expected"),
+    [
+        (["hunter2"], "a hunter2 hunter2hunter2 hunt", "a [hidden] [hidden][hidden] hunt"),
+        (["abcd", "cdef"], "<abcdef>", "<[hidden]>"),
+        (["ab", "abcd"], "abcd abc", "[hidden] [hidden]c"),
+        (["pä.*\nß"], "pä.*\nß päx", "[hidden] päx"),
+        (["token \n"], "token!", "[hidden]!"),
+        (["correct horse battery"], "killed at correct hor", "killed at [hidden]"),
+    ],
+)
+def test_masking_byte_by_byte(secrets, text, expected):
+    masker = Masker(secrets)
+    assert b"".join(masker.feed(bytes([each])) for each in text.encode()) + masker.flush() == expected.encode()
+    assert mask_text(text, secrets) == expected
+
+
+@settings(derandomize=True, deadline=None, max_examples=150)
+@given(st.lists(st.text("ab", min_size=1, max_size=5), max_size=3), st.lists(st.text("abc", max_size=6)))
+def test_exactly_the_bytes_of_secrets_are_removed_however_output_is_split(secrets, chunks):
+    text, masker = "".join(chunks), Masker(secrets)
+    covered = {
+        at + n for each in secrets for at in range(len(text)) if text.startswith(each, at) for n in range(len(each))
+    }
+    masked = (b"".join(masker.feed(each.encode()) for each in chunks) + masker.flush()).decode()
+    assert masked.replace("[hidden]", "") == "".join(each for at, each in enumerate(text) if at not in covered)
+    assert masked == mask_text(text, secrets)
+
+
+def test_ordinary_output_is_not_delayed():
+    assert Masker(["a-long-password"]).feed(b"50% done") == b"50% done"
+
+
+@pytest.mark.processes
+@pytest.mark.usefixtures("nothing_left")
+async def test_a_secret_printed_in_two_writes_reaches_no_file(folder):
+    keep_secret(folder, "db", "hunter2")
+    script = 'printf "is hun"; until [ -s "$OUT" ]; do sleep 0.01; done; printf "ter2 h"; echo "$PW $PLAIN" >&2; exit 2'
+    outcome = await shell(folder, script, env={"PW": SecretName("db"), "PLAIN": "shown", "OUT": str(output(folder))})
+    assert (output(folder).read_text(), outcome.tail) == ("is [hidden] h", "[hidden] shown")
+    assert [each.name for each in folder.rglob("*") if each.is_file() and b"hunter2" in each.read_bytes()] == ["db"]
+    with pytest.raises(Refused, match=r"^/\[hidden\]: No such file"):
+        await shell(folder, "true", env={"PW": SecretName("db")}, cwd="/hunter2")
+
+
+async def test_a_response_cannot_echo_short_or_signing_secrets(folder):
+    key = "QUJD" * 8
+    keep_secret(folder, "pin", "4711")
+    keep_secret(folder, "signing", f"whsec_{key}")
+    response = f"HTTP/1.1 401 No\r\nContent-Length: 45\r\n\r\npin 4711 key {key}".encode()
+    async with receiver(response) as endpoint, webhooks(folder) as engine:
+        outcome = await sent(engine, delivery(endpoint.url, headers={"Pin": SecretName("pin")}, sign_with=("signing",)))
+    assert outcome.tail == "pin [hidden] key [hidden]"
+
+
+async def test_a_status_url_with_a_secret_is_not_stored(folder):
+    response = f"HTTP/1.1 202 Accepted\r\nLocation: /jobs/1?token={TOKEN}\r\nContent-Length: 0\r\n\r\n".encode()
+    async with receiver(response) as endpoint, remote(folder) as engine:
+        work = await submitted(engine, job(endpoint.url))
+    assert work.receipt.execution_id.startswith("?submission=")

@@ -1,0 +1,68 @@
+"""Replaces secret values in job output. The keeper imports this, so it may use only the standard library."""
+
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+MASK: Final = b"[hidden]"
+MIN_TRUNCATED_BYTES: Final = 8
+"""If output ends with at least this much of a secret's beginning, it was probably cut off, and is masked too."""
+
+
+class Masker:
+    """Masks a byte stream. The result does not depend on how the stream is split into chunks.
+
+    Overlapping secrets become one mask, so that replacing one never leaves part of another.
+    """
+
+    def __init__(self, secrets: Iterable[str]) -> None:
+        self._secrets = {(each.strip() or each).encode(errors="replace") for each in secrets if each}
+        self._held = b""
+        self._masked_to = 0  # the bytes of `_held` that an emitted mask already covers
+
+    def feed(self, chunk: bytes) -> bytes:
+        """Return the masked output so far, holding back only a suffix that could be the start of a secret."""
+        if not self._secrets:
+            return chunk
+        data = self._held + chunk
+        return self._release(data, min(_partial_match_start(data, each) for each in self._secrets))
+
+    def flush(self) -> bytes:
+        """Return the bytes still held at the end of the stream, masked."""
+        if len(self._held) < MIN_TRUNCATED_BYTES:
+            return self._release(self._held, len(self._held))
+        rest = b"" if self._masked_to else MASK
+        self._held, self._masked_to = b"", 0
+        return rest
+
+    def _release(self, data: bytes, limit: int) -> bytes:
+        """Return `data[:limit]` with every secret that starts there masked, and hold the rest."""
+        parts, position = [], self._masked_to
+        for start, end in sorted(span for each in self._secrets for span in _matches(data, each, limit)):
+            if start >= position:
+                parts += [data[position:start], MASK]
+            position = max(position, end)
+        parts.append(data[position:limit])
+        self._held, self._masked_to = data[limit:], max(0, position - limit)
+        return b"".join(parts)
+
+
+def mask_text(text: str, secrets: Iterable[str]) -> str:
+    """Mask a complete message. Do this before truncating it."""
+    masker = Masker(secrets)
+    return (masker.feed(text.encode(errors="replace")) + masker.flush()).decode(errors="replace")
+
+
+def _matches(data: bytes, secret: bytes, limit: int) -> Iterator[tuple[int, int]]:
+    """Yield the span of each occurrence that starts before `limit`, including overlapping ones."""
+    start = -1
+    while 0 <= (start := data.find(secret, start + 1)) < limit:
+        yield start, start + len(secret)
+
+
+def _partial_match_start(data: bytes, secret: bytes) -> int:
+    """Return where the longest suffix begins that is a proper prefix of the secret; `len(data)` if there is none."""
+    view, start = memoryview(data), max(-1, len(data) - len(secret))
+    while (start := data.find(secret[0], start + 1)) >= 0:
+        if secret.startswith(view[start:]):
+            return start
+    return len(data)
