@@ -1,1 +1,1 @@
-"""From a schedule file to the body of `apply`."""
+"""Reading, validating, writing and importing schedule files."""

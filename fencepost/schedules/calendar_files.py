@@ -1,4 +1,4 @@
-"""The named calendars of a schedule file, with the dates that other files hold, and where each of them stands."""
+"""Loads the `[[calendar]]` tables of a schedule file and the date files that they include."""
 
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -22,7 +22,7 @@ MAX_INCLUDED_CHARS: Final = 2 << 20  # of all date files together; twice the siz
 
 
 class CalendarForm(Struct, forbid_unknown_fields=True):
-    """One table of `[[calendar]]`: dates that stand in it, in another file, or both."""
+    """A named list of dates, given inline, in a separate file, or both."""
 
     name: str
     dates: list[str] | None = None
@@ -30,14 +30,14 @@ class CalendarForm(Struct, forbid_unknown_fields=True):
 
 
 class _DatesForm(Struct, forbid_unknown_fields=True):
-    """A file of dates that a `[[calendar]]` names."""
+    """The content of a date file."""
 
     dates: list[str]
 
 
 @dataclass(frozen=True, slots=True)
 class _Source:
-    """Where the dates of one calendar stand: so many in the schedule file, the rest in a file of their own."""
+    """The origin of a calendar's dates: the number given inline, and the file that holds the rest."""
 
     own: int
     other: TomlFile | None
@@ -98,10 +98,10 @@ def _dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody
 
 
 def _beside(path: Path, name: str) -> Path:
-    """Return the path of a file that is in the folder of another one, or below it.
+    """Resolve a name to a regular file in or below the directory of `path`.
 
     Raises:
-        Mistake: it leads elsewhere, by its name or by a link, or is no plain file.
+        Mistake: there is no such file, or the name or a symbolic link escapes the directory.
     """
     parts = PurePosixPath(name).parts
     if not parts or "\0" in name or "\\" in name or name.startswith("/") or ".." in parts:

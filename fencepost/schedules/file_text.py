@@ -1,4 +1,4 @@
-"""The body of an `apply` as the schedule file that a person would write for it; `schedule_file` reads it back."""
+"""Formats an apply request as a schedule file that `schedule_file` can load."""
 
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
@@ -13,11 +13,7 @@ LINE_CHARS: Final = 100
 
 
 def file_text(answer: object) -> str:
-    """Return a body that a voter answered with as a schedule file, whose every policy is written out.
-
-    Raises:
-        TypeError: it has another form.
-    """
+    """Format stored definitions as a schedule file, including default values; raises TypeError if malformed."""
     try:
         body = msgspec.convert(answer, ApplyBody)
     except msgspec.ValidationError as fault:
@@ -33,12 +29,12 @@ def file_text(answer: object) -> str:
 
 
 def entry_text(kind: str, entry: msgspec.Struct) -> str:
-    """Return one entry of a schedule file, a `[[kind]]`, as a person writes it: without what goes without saying."""
+    """Format one `[[kind]]` entry, omitting default values."""
     return _entry(kind, _stated(entry))
 
 
 def _stated(struct: msgspec.Struct) -> msgspec.Struct:
-    """Return a struct in which every member that is its default is null, in structs below it too."""
+    """Return a copy in which fields at their default are None, recursively."""
     changed: dict[str, msgspec.Struct | None] = {}
     for field in msgspec.structs.fields(struct):
         value = getattr(struct, field.name)
@@ -54,7 +50,7 @@ def _entry(kind: str, entry: object) -> str:
 
 
 def _members(struct: object) -> dict[str, Any]:
-    """Return the members of a struct as a file has them: lengths of time as texts, nothing that is null or empty."""
+    """Return a struct's fields under their file keys, with durations as strings, omitting None and empty tables."""
     found: dict[str, Any] = {}
     for name, value in msgspec.structs.asdict(struct).items():  # type: ignore[arg-type]  # only structs come here
         if value is not None and value != {}:
@@ -64,7 +60,7 @@ def _members(struct: object) -> dict[str, Any]:
 
 
 def _lines(within: str, members: Mapping[str, Any]) -> Iterator[str]:
-    """Yield the lines of an entry. None opens a table: what a person adds at the end is a key of the entry."""
+    """Yield dotted keys rather than sub-table headers, so that a key appended later still belongs to the entry."""
     for name, value in members.items():
         path = within + _key(name)
         match value:
@@ -100,7 +96,7 @@ def _key(name: str) -> str:
 
 
 def toml_text(text: str) -> str:
-    """Return a text in quotes, with nothing in it that a terminal would obey."""
+    """Quote a TOML string, escaping all unprintable characters."""
     return f'"{"".join(map(_letter, text))}"'
 
 

@@ -1,4 +1,4 @@
-"""A list of dates for a named calendar, of public holidays as the `holidays` package knows them (extra `holidays`)."""
+"""Generates calendar date files with the optional `holidays` package."""
 
 import re
 from importlib import import_module
@@ -14,11 +14,7 @@ _FORM: Final = re.compile(r"([0-9]{4})(?:\.\.([0-9]{4}))?")
 
 
 def years_of(text: str) -> range:
-    """Return the years that a text names.
-
-    Raises:
-        Mistake: it names none, too many, or such as no schedule can name.
-    """
+    """Parse `2026` or `2026..2028`; raises Mistake if it is invalid or out of range."""
     match = _FORM.fullmatch(text)
     if match is None:
         raise Mistake(f"--years {quoted(text)} is invalid; write 2026 or 2026..2028")
@@ -30,14 +26,14 @@ def years_of(text: str) -> range:
 
 
 def dates_file(country: str, subdivision: str | None, years: range) -> str:
-    """Return a file that a `[[calendar]]` may name: the public holidays of a country, or of a part of it.
+    """Return a date file of public holidays.
 
     Args:
         country: ISO 3166 code, such as `DE`.
-        subdivision: code of a part of it, such as `BY`; None for what holds in all of it.
+        subdivision: a code such as `BY`; None for national holidays only.
 
     Raises:
-        Mistake: the package is not installed, or knows no such country or part.
+        Mistake: the package is not installed, or does not support the country or subdivision.
     """
     package, country = _package(), country.upper()
     known: dict[str, list[str]] = package.list_supported_countries()

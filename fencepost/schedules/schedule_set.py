@@ -1,4 +1,4 @@
-"""Several schedule files as one set, with an error if two of them claim the same thing."""
+"""Merges several schedule files into one apply request."""
 
 import sys
 from collections.abc import Iterator, Sequence
@@ -11,13 +11,10 @@ from fencepost.schedules.schedule_file import load_schedules
 
 
 def load_set(paths: Sequence[Path]) -> ApplyBody:
-    """Read schedule files whole; nothing of any is taken unless all of them are right, and fit together.
-
-    Args:
-        paths: `STDIN` is standard input.
+    """Load and merge schedule files; the path `STDIN` reads standard input.
 
     Raises:
-        Mistake: for each thing that is wrong one line.
+        Mistake: a file is invalid, or two files define the same name. It has one line per error.
     """
     bodies, wrong, holds = list[ApplyBody](), list[Mistake](), dict[str, tuple[Path, object]]()
     for path in paths:
@@ -43,7 +40,7 @@ def load_set(paths: Sequence[Path]) -> ApplyBody:
 
 
 def _names(body: ApplyBody) -> Iterator[tuple[str, object]]:
-    """Yield what each part of a body is called, and the part."""
+    """Yield each definition with the name that must be unique across files."""
     yield from ((f"pool {each.name}", each) for each in body.pools)
     yield from ((f"{each.namespace}/{each.name}", each) for each in body.schedules)
     yield from ((f"{each.home}/{each.name}", each) for each in body.notify)

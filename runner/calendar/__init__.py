@@ -1,4 +1,7 @@
-"""When a schedule is due: pure functions of a trigger, a time zone and instants that are handed in."""
+"""Computes when schedules are due. All functions are pure: callers pass in the current time.
+
+Times named `_ms` or `_s` are Unix time, unless they are described as wall times (see `wall`).
+"""
 
 from fencepost.runner.calendar.definition import starts_ms, timing_of
 from fencepost.runner.calendar.faults import BadExpression

@@ -1,9 +1,9 @@
-"""The two date fields of a cron expression, and which days of a month they name together.
+"""Parses the day-of-month and day-of-week fields and computes the days that they match.
 
-A month is known by its length and the weekday on which it begins: 28 kinds. What an expression means in each is worked
-out once, so `L`, `5#5` or `15W` cost no more to search for than a number.
+There are 28 kinds of month, by length and first weekday. Matching days are precomputed for each kind, so searching for
+`L`, `5#5` or `15W` costs no more than for a number.
 
-Source for `L`, `L-3`, `LW`, `15W`, `5L` and `1#2`: Quartz' CronTrigger tutorial (there Sunday is 1; here, as in cron, 0).
+`L`, `L-3`, `LW`, `15W`, `5L` and `1#2` follow Quartz's CronTrigger tutorial, except that Sunday is 0, as in cron.
 """
 
 import re
@@ -27,18 +27,18 @@ _SPECIAL_DAY: Final = re.compile(
     r"(?:(?P<last>l)(?:-(?P<before>\d{1,3}))?|(?P<day>\d{1,3})(?=w))(?P<near>w)?", re.ASCII
 )
 
-# Given a month's length and the weekday of its first day: the day that is meant, or None if this month has none.
+# Maps a month's length and first weekday to a day of that month, or to None if it has no such day.
 Pick = Callable[[int, int], int | None]
 
 
 @dataclass(frozen=True, slots=True)
 class DateField:
-    """One of the two date fields, read.
+    """A parsed day field.
 
     Attributes:
-        plain: numbers as written.
-        picks: what depends on the month.
-        starred: it begins with `*`.
+        plain: literal day numbers.
+        picks: items that depend on the month.
+        starred: whether the field starts with `*`.
     """
 
     plain: frozenset[int]
@@ -47,27 +47,19 @@ class DateField:
 
 
 def days_of_month(text: str) -> DateField:
-    """Return what a day-of-month field means.
-
-    Raises:
-        BadExpression: an item is malformed or out of range.
-    """
+    """Parse a day-of-month field; raises BadExpression if it is invalid."""
     return _read(text, DAY.name, _day_item)
 
 
 def days_of_week(text: str) -> DateField:
-    """Return what a day-of-week field means; Sunday is 0.
-
-    Raises:
-        BadExpression: an item is malformed or out of range.
-    """
+    """Parse a day-of-week field, with Sunday as 0; raises BadExpression if it is invalid."""
     return _read(text, WEEKDAY.name, _weekday_item)
 
 
 def matching_days(days: DateField, weekdays: DateField) -> tuple[tuple[int, ...], ...]:
-    """Return the days that both fields name together, ascending, for each of `KINDS`.
+    """Return the sorted matching days for each of `KINDS`.
 
-    A day needs to match only one of the fields if both are restricted, both of them if either begins with `*`.
+    A day must match both fields if either starts with `*`, and otherwise only one.
     """
     found = []
     for length, first in KINDS:
@@ -80,17 +72,17 @@ def matching_days(days: DateField, weekdays: DateField) -> tuple[tuple[int, ...]
 
 
 def kind_index(length: int, first: int) -> int:
-    """Return where a kind of month stands in `KINDS`, given its length and the weekday on which it begins."""
+    """Return the index in `KINDS` of a month with this length and first weekday."""
     return (length - SHORTEST) * 7 + first
 
 
 def lengths(month: int) -> Iterable[int]:
-    """Return how many days a month, 1 to 12, can have."""
+    """Return the possible lengths in days of a month (1 to 12)."""
     return (SHORTEST, SHORTEST + 1) if month == FEBRUARY else (MONTH_DAYS[month - 1],)
 
 
 def weekday_of(day: int, first: int) -> int:
-    """Return the weekday of a day of the month, Sunday = 0, given that of the first."""
+    """Return the weekday of a day (Sunday is 0), given the weekday of the month's first day."""
     return (first + day - 1) % 7
 
 
@@ -111,7 +103,7 @@ def _picked(picks: Iterable[Pick], length: int, first: int) -> set[int]:
 
 
 def _day_item(item: str) -> Iterable[int] | Pick:
-    """Return what `L`, `L-3`, `LW`, `L-3W`, `15W` or a span of numbers means."""
+    """Parse `L`, `L-3`, `LW`, `L-3W`, `15W` or a numeric range."""
     special = _SPECIAL_DAY.fullmatch(item.lower())
     if special is None:
         if any(mark in item.lower() for mark in "lw#"):
@@ -136,7 +128,7 @@ def _day_item(item: str) -> Iterable[int] | Pick:
 
 
 def _nearest(named: Callable[[int], int]) -> Pick:
-    """Return Monday to Friday nearest to a day, never outside its month."""
+    """Select the Monday to Friday closest to a day, within the same month."""
 
     def pick(length: int, first: int) -> int | None:
         day = named(length)
@@ -153,7 +145,7 @@ def _nearest(named: Callable[[int], int]) -> Pick:
 
 
 def _weekday_item(item: str) -> Iterable[int] | Pick:
-    """Return what `5L`, `1#2` or a span of weekdays means."""
+    """Parse `5L`, `1#2` or a range of weekdays."""
     text = item.lower()
     named, hash_mark, nth_text = text.partition("#")
     if hash_mark:

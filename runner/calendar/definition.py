@@ -1,4 +1,4 @@
-"""From a schedule's stored definition to the calendar's own words."""
+"""Builds a `Timing` from a stored schedule definition."""
 
 from functools import lru_cache
 
@@ -14,15 +14,15 @@ from fencepost.runner.schedule_spec import NamedDates, ScheduleSpec
 def timing_of(
     spec: ScheduleSpec, anchor_ms: int, defined_ms: int | None = None, *, offsets: str | None = None
 ) -> Timing:
-    """Return when a schedule is due.
+    """Return a schedule's timing.
 
     Args:
-        anchor_ms: what its `every` counts from, milliseconds since the epoch, UTC.
-        defined_ms: when this definition took effect; None where nothing before it is asked for.
+        anchor_ms: the time from which `every` counts.
+        defined_ms: when this definition took effect; may be None if no earlier time will be queried.
         offsets: `Schedule.zone_offsets`. Always pass it for a stored schedule.
 
     Raises:
-        BadExpression: an exclusion is not valid.
+        BadExpression: an exclusion is invalid.
     """
     return Timing(
         spec.trigger,
@@ -40,13 +40,13 @@ def timing_of(
 def starts_ms(
     spec: ScheduleSpec, schedule_id: str, timing: Timing, window_ms: int, due: tuple[int, ...]
 ) -> tuple[int, ...]:
-    """Return when each of some planned instants starts, or nothing where the schedule has no jitter.
+    """Return the jittered start time of each due occurrence; empty if the schedule has no jitter.
 
     Args:
-        window_ms: how late it may start at most, milliseconds.
+        window_ms: the catch-up window, which caps the delay.
 
     Raises:
-        BadExpression: as `fencepost.runner.calendar.occurrences`.
+        BadExpression: see `occurrences`.
     """
     if spec.jitter_ms == 0:
         return ()

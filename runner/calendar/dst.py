@@ -1,4 +1,4 @@
-"""What a schedule wants done when its clock jumps forward over a reading or shows one twice."""
+"""Policies for local times that a daylight saving time (DST) change skips or repeats."""
 
 from dataclasses import dataclass
 from typing import Final, get_args
@@ -9,11 +9,11 @@ from fencepost.runner.calendar.faults import BadExpression
 
 @dataclass(frozen=True, slots=True)
 class DstPolicy:
-    """For fixed-time cron jobs; wildcard jobs, `every` and `at` follow elapsed time whatever it says.
+    """Applies to fixed-time cron jobs only, not to wildcard jobs, `every` or `at`.
 
     Attributes:
-        gap: a reading that is jumped over runs at the first instant after the gap, or is skipped and recorded there.
-        fold: which passes of a reading that comes twice run.
+        gap: whether a nonexistent time runs right after the gap, or is recorded there as skipped.
+        fold: which passes of a repeated time run.
     """
 
     gap: Gap = "next"
@@ -24,11 +24,7 @@ DEFAULT: Final = DstPolicy()
 
 
 def dst_policy(gap: str, fold: str) -> DstPolicy:
-    """Return the policy of two words.
-
-    Raises:
-        BadExpression: a word is none of those that mean something.
-    """
+    """Parse the two policy names; raises BadExpression if either is unknown."""
     for each in get_args(Gap):
         for other in get_args(Fold):
             if (each, other) == (gap, fold):

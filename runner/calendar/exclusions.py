@@ -1,7 +1,6 @@
-"""When a schedule does not run although its trigger says so: dates, ranges of dates, weekly windows, named calendars.
+"""Excluded dates, date ranges, weekly windows and named calendars.
 
-All of it is read on the schedule's own clock. A reading is seconds since 1970-01-01T00:00 on that clock, a day the days
-since then; windows hold their first minute and not their last.
+All are matched against the schedule's wall time (see `wall`). A window includes its start and excludes its end.
 """
 
 import re
@@ -31,7 +30,7 @@ _RIGHT: Final = "write 2026-12-25, 2026-12-24..2027-01-01, sat,sun, mon-fri 22:0
 
 @dataclass(frozen=True, slots=True)
 class Dates:
-    """Whole days, both ends included, as days since 1970-01-01."""
+    """An inclusive range of dates, in days since 1970-01-01."""
 
     first: int
     last: int
@@ -54,7 +53,7 @@ class Window:
 
 @dataclass(frozen=True, slots=True)
 class Named:
-    """A calendar that several schedules share, by its name."""
+    """A reference to a named calendar."""
 
     name: str
 
@@ -64,18 +63,18 @@ Entry = Dates | Window | Named
 
 @dataclass(frozen=True, slots=True)
 class Exclusions:
-    """Entries made ready for asking; made by `exclusions`.
+    """Exclusions compiled into sorted, disjoint, half-open intervals.
 
     Attributes:
-        dates: stretches of excluded days as readings `[from_s, to_s)`, ascending, apart from each other.
-        week: stretches of an excluded week as seconds since Sunday 00:00, ascending, apart from each other.
+        dates: intervals of wall time.
+        week: intervals in seconds since Sunday 00:00.
     """
 
     dates: tuple[tuple[int, int], ...] = ()
     week: tuple[tuple[int, int], ...] = ()
 
     def covering(self, reading_s: int) -> tuple[int, int] | None:
-        """Return the excluded stretch of readings `[from_s, to_s)` that holds one, or None."""
+        """Return the excluded interval that contains a wall time, if any."""
         found = _holding(self.dates, reading_s)
         if found is None and self.week:
             sunday_s = reading_s - (reading_s + EPOCH_WEEKDAY * DAY_S) % WEEK_S
@@ -84,7 +83,7 @@ class Exclusions:
         return found
 
     def free_until(self, reading_s: int) -> int | None:
-        """Return the reading at which the next excluded stretch begins, given one that none covers; None if none does."""
+        """Return the start of the next excluded interval, if any. The given wall time must not be excluded."""
         begins = [from_s for from_s, _ in self.dates[bisect_right(self.dates, reading_s, key=_begin) :][:1]]
         if self.week:
             sunday_s = reading_s - (reading_s + EPOCH_WEEKDAY * DAY_S) % WEEK_S
@@ -98,11 +97,7 @@ NONE: Final = Exclusions()
 
 
 def entry(text: str) -> Entry:
-    """Return what one line of a list of exclusions means.
-
-    Raises:
-        BadExpression: it is none of the forms, or names a date or time of day that does not exist.
-    """
+    """Parse one item of `exclude`; raises BadExpression if it is invalid."""
     if len(text) > MAX_CHARS:
         raise _refused(text, f"has {len(text)} characters; {_RIGHT}")
     if match := _NAMED.fullmatch(text):
@@ -124,13 +119,10 @@ def entry(text: str) -> Entry:
 
 
 def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]]) -> Exclusions:
-    """Return entries made ready for asking.
-
-    Args:
-        calendars: what each named calendar holds; others than those that are named may be in it.
+    """Compile parsed entries, resolving calendar references in `calendars`.
 
     Raises:
-        BadExpression: a calendar is not there, there is too much of it, or all of every week is excluded.
+        BadExpression: a calendar is undefined, a limit is exceeded, or the whole week is excluded.
     """
     dates: list[tuple[int, int]] = []
     week: list[tuple[int, int]] = []
@@ -154,11 +146,7 @@ def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]
 
 @lru_cache(maxsize=1024)
 def exclusions_of(texts: tuple[str, ...], calendars: tuple[tuple[str, tuple[Dates, ...]], ...] = ()) -> Exclusions:
-    """Return what a list of texts excludes; remembered, so that asking again costs nothing.
-
-    Raises:
-        BadExpression: as `entry` and `exclusions`.
-    """
+    """Parse and compile exclusions, with caching; raises BadExpression if they are invalid."""
     return exclusions((entry(text) for text in texts), dict(calendars)) if texts else NONE
 
 
@@ -186,7 +174,7 @@ def _readings(days: Dates) -> tuple[int, int]:
 
 
 def _of_week(window: Window) -> list[tuple[int, int]]:
-    """Return a window as parts of a week; what begins on Saturday and ends on Sunday is cut at the week's end."""
+    """Return a window's intervals within a week, split where one crosses from Saturday into Sunday."""
     crosses = window.to_minute <= window.from_minute
     length_s = (window.to_minute - window.from_minute) * 60 + (DAY_S if crosses else 0)
     found: list[tuple[int, int]] = []

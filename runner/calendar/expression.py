@@ -1,6 +1,6 @@
-"""Five cron fields as Debian's cron reads them, or six with the second in front: text in, matching times and days out.
+"""Parses cron expressions: five fields as in Debian's crontab(5), or six with leading seconds.
 
-Source: Debian's crontab(5); the vectors in tests/runner/calendar/vectors.json name what differs elsewhere.
+tests/runner/calendar/vectors.json records where other implementations differ.
 """
 
 import unicodedata
@@ -32,15 +32,15 @@ ALIASES: Final = MappingProxyType(
 
 @dataclass(frozen=True, slots=True)
 class Expression:
-    """A parsed cron expression.
+    """A parsed cron expression. All tuples are sorted.
 
     Attributes:
-        seconds: matching seconds of a minute, ascending; 0 alone where five fields are written.
-        minutes_of_day: matching minutes since local midnight, ascending.
-        months: matching months, 1 to 12, ascending.
-        days: matching days of the month, ascending, for each kind of month (`dates.kind_index`).
-        wildcard: the minute or hour field begins with `*`: the job follows the clock hand and is neither made up nor
-            held back when the clock is changed. The seconds do not decide it.
+        seconds: matching seconds of a minute; only 0 for a five-field expression.
+        minutes_of_day: matching minutes since local midnight.
+        months: matching months, 1 to 12.
+        days: matching days for each kind of month (`dates.kind_index`).
+        wildcard: the minute or hour field starts with `*`, so the job runs whenever local time matches, regardless of
+            DST policy.
     """
 
     seconds: tuple[int, ...]
@@ -52,10 +52,10 @@ class Expression:
 
 @lru_cache(maxsize=4096)
 def parse(text: str) -> Expression:
-    """Return the meaning of five or six cron fields, or of a name such as `@daily`.
+    """Parse five or six cron fields, or a macro such as `@daily`.
 
     Raises:
-        BadExpression: a field is malformed or out of range, or no date can ever match.
+        BadExpression: a field is invalid, or no date can ever match.
     """
     if len(text) > MAX_CHARS:
         raise BadExpression("cron", f"cron has {len(text)} characters; the maximum is {MAX_CHARS}")
@@ -113,7 +113,7 @@ def _parse_fields(text: str) -> Expression:
 
 
 def _split(text: str) -> list[str]:
-    """Return six fields; second 0 where five are written."""
+    """Split into six fields, expanding a macro and defaulting the seconds to 0."""
     parts = text.split()
     if parts and parts[0].startswith("@"):
         parts = _named(text, parts).split()

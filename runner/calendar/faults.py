@@ -1,4 +1,4 @@
-"""What the calendar says to a person whose words it cannot mean."""
+"""The calendar's validation error."""
 
 from typing import Final, Literal
 
@@ -21,14 +21,13 @@ Key = Literal[
 
 
 class BadExpression(ValueError):
-    """A schedule's timing is not valid; the text names the field, the value and what is right.
+    """Invalid schedule timing. The message is one line with the field, the value and the fix.
 
     Attributes:
-        key: the key of the schedule file that is wrong.
+        key: the offending schedule file key, from which callers find the line.
     """
 
     def __init__(self, key: Key, text: str) -> None:
-        """Keep the key apart, so that a caller can point at the line."""
         super().__init__(text)
         self.key = key
 

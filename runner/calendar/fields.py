@@ -1,6 +1,6 @@
-"""The fields of a cron expression that are numbers or names: lists, ranges and steps.
+"""Parses the numbers, names, lists, ranges and steps of cron fields, as in Debian's crontab(5).
 
-Source: Debian's crontab(5).
+The parsers raise BadExpression for malformed or out-of-range input.
 """
 
 from dataclasses import dataclass
@@ -12,11 +12,11 @@ from fencepost.runner.calendar.faults import BadExpression
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One of the fields: what it is called and which numbers and words it takes.
+    """The name and allowed values of a cron field.
 
     Attributes:
-        size: how many different values it has (weekday 7 is 0 again), the longest step that means anything.
-        more: what it takes beside numbers and words, for the text of an error.
+        size: the number of distinct values (weekday 7 equals 0), which is also the largest step.
+        more: additional syntax to list in error messages.
     """
 
     name: str
@@ -39,20 +39,12 @@ FIELDS: Final = (MINUTE, HOUR, DAY, MONTH, WEEKDAY)
 
 
 def values(field: Field, text: str) -> frozenset[int]:
-    """Return the numbers that a field without special days names.
-
-    Raises:
-        BadExpression: an item is malformed or out of range.
-    """
+    """Expand a field that has no `L`, `W` or `#` into the values that it matches."""
     return frozenset(value for item in items(field, text) for value in span(field, item))
 
 
 def items(field: Field, text: str) -> list[str]:
-    """Return the items of a list.
-
-    Raises:
-        BadExpression: one is empty.
-    """
+    """Split a comma-separated list, rejecting empty items."""
     found = text.split(",")
     if not all(found):
         raise BadExpression("cron", f"{field.name}: empty item in {text!r}; remove the extra comma")
@@ -60,11 +52,7 @@ def items(field: Field, text: str) -> list[str]:
 
 
 def span(field: Field, item: str) -> range:
-    """Return the values of `*`, `5`, `1-5`, and each with `/step`; a single number with a step runs to the end.
-
-    Raises:
-        BadExpression: the item is malformed or out of range.
-    """
+    """Expand `*`, `5` or `1-5`, with an optional `/step`. A single number with a step runs to the field's maximum."""
     text, slash, step_text = item.partition("/")
     step = _step(field, item, step_text) if slash else 1
     if text == "*":
@@ -108,11 +96,7 @@ def _range_end(field: Field, first: int, text: str) -> int:
 
 
 def number(field: Field, text: str) -> int:
-    """Return what one number or word of a field means.
-
-    Raises:
-        BadExpression: it is neither, or out of range.
-    """
+    """Parse one number, or a name such as `mon`."""
     if text.lower() in field.words:
         return field.low + field.words.index(text.lower())
     value = decimal(text)
@@ -124,7 +108,7 @@ def number(field: Field, text: str) -> int:
 
 
 def decimal(text: str) -> int | None:
-    """Return a number of plain digits, else None."""
+    """Parse ASCII digits; None for any other text."""
     return int(text) if text.isascii() and text.isdigit() else None
 
 

@@ -1,8 +1,7 @@
-"""From readings of a local clock to real instants, across every change of that clock, by Debian cron's rules.
+"""Converts matching wall times to UTC across clock changes, following Debian cron's rules.
 
-Real time is cut into stretches in which the zone's offset stays the same. Within one a reading *is* an instant.
-Between two, readings are lost (the clock went forward) or come again (it went back), and all that daylight saving
-time asks of a schedule is decided by comparing a stretch's first reading with the highest one reached before it.
+Time is split into periods of constant UTC offset. Comparing a period's first wall time with the highest wall time
+reached before it reveals a gap (the clock moved forward) or a fold (it moved back).
 """
 
 from collections.abc import Iterator
@@ -14,16 +13,16 @@ from fencepost.runner.calendar.dst import DEFAULT, DstPolicy
 from fencepost.runner.calendar.expression import Expression
 from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS, matching_day, readings
 
-# A jump of three hours or more is a correction of the clock, not daylight saving time: nothing is made up for it.
+# A jump of three hours or more is a clock correction rather than DST, and its skipped times never run.
 CORRECTION_S: Final = 3 * 3600
-REACH_S: Final = (SEARCH_DAYS + 3) * DAY_S  # a day before the question to two days after the last date in reach
-FIRST_S: Final = -62_000_000_000  # in the year 5: room for a day and an offset before it
+REACH_S: Final = (SEARCH_DAYS + 3) * DAY_S  # the search horizon, with a margin of one day before and two after
+FIRST_S: Final = -62_000_000_000  # in the year 5: a day and an offset can be subtracted safely
 LAST_S: Final = 253_300_000_000  # in the year 9996
 
 
 @dataclass(frozen=True, slots=True)
 class Stretch:
-    """Real time `[from_s, to_s)` (UTC seconds since the epoch) in which local = UTC + `offset_s`."""
+    """A UTC interval `[from_s, to_s)` in which local time is UTC + `offset_s`."""
 
     from_s: int
     to_s: int
@@ -32,12 +31,11 @@ class Stretch:
 
 @dataclass(frozen=True, slots=True)
 class Instant:
-    """One planned instant, UTC seconds since the epoch.
+    """A time at which a cron expression fires.
 
     Attributes:
-        made_up: it stands in for readings that the clock jumped over.
-        skipped: it does not run: its readings were jumped over, and the schedule's policy leaves them out. The instant
-            is then the first one after the gap, where it would have run.
+        made_up: it replaces wall times that fell in a DST gap.
+        skipped: the policy skips those wall times; `at_s` is then the end of the gap.
     """
 
     at_s: int
@@ -46,13 +44,12 @@ class Instant:
 
 
 def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPolicy = DEFAULT) -> Iterator[Instant]:
-    """Yield the planned instants strictly after `after_s`, ascending, each once.
+    """Yield the fire times after `after_s`, strictly ascending.
 
-    Ends where none comes within 48 years of the last one, or near the year 9996. The work per instant is bounded: days
-    that match nothing are skipped over by calendar arithmetic, and readings that the clock jumps over each time they
-    match (`* 2 31 3 */7` in Berlin) are not searched for to the end of time.
+    Stops near the year 9996, or after 48 years without a match. That bounds the work per result, even for an expression
+    that always falls in a DST gap (`* 2 31 3 */7` in Berlin).
     """
-    # One day earlier: whatever the clock lost or repeats around `after_s` began within a day of it.
+    # Start a day early: any gap or fold that affects `after_s` began within a day of it.
     cursor_s = max(after_s, FIRST_S) - DAY_S
     reached_s: int | None = None
     until_s = cursor_s + REACH_S
@@ -64,7 +61,7 @@ def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPoli
         if day * DAY_S - 2 * DAY_S > cursor_s:
             cursor_s, reached_s = day * DAY_S - 2 * DAY_S, None
         today = stretches(zone, cursor_s)
-        # What the clock repeats it repeats within a day.
+        # A repeated wall time recurs within a day.
         ahead = today + stretches(zone, cursor_s + DAY_S) if last_pass else ()
         for place, stretch in enumerate(today, start=1):
             found = _within(expression, policy, stretch, reached_s, max(after_s + 1, stretch.from_s))
@@ -79,14 +76,14 @@ def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPoli
 
 
 def offset_s(zone: tzinfo, at_s: int) -> int:
-    """Return local minus UTC at an instant, seconds."""
+    """Return the zone's UTC offset at a time."""
     offset = datetime.fromtimestamp(at_s, zone).utcoffset()
     assert offset is not None, "a zone with rules always has an offset"
     return offset.days * DAY_S + offset.seconds
 
 
 def stretches(zone: tzinfo, from_s: int) -> tuple[Stretch, ...]:
-    """Cut the day that begins at an instant where the zone's offset changes, if it does; no zone changes it twice in one."""
+    """Split the 24 hours from `from_s` at an offset change, if any. No zone has two changes within a day."""
     to_s = from_s + DAY_S
     before_s, after_s = offset_s(zone, from_s), offset_s(zone, to_s)
     if before_s == after_s:
@@ -104,7 +101,7 @@ def stretches(zone: tzinfo, from_s: int) -> tuple[Stretch, ...]:
 def _within(
     expression: Expression, policy: DstPolicy, stretch: Stretch, reached_s: int | None, since_s: int
 ) -> Iterator[Instant]:
-    """Yield a stretch's instants from `since_s` on, given the highest reading reached before it (None: nothing odd)."""
+    """Yield a period's fire times from `since_s`. `reached_s` is the highest earlier wall time, if relevant."""
     start_s, end_s = stretch.from_s + stretch.offset_s, stretch.to_s + stretch.offset_s
     stand_in: Instant | None = None
     if not expression.wildcard and reached_s is not None:
@@ -112,7 +109,7 @@ def _within(
         if stand_in is not None and stretch.from_s >= since_s:
             yield stand_in
         if policy.fold == "first":
-            start_s = max(start_s, reached_s)  # readings that come again were had on their first pass
+            start_s = max(start_s, reached_s)  # repeated wall times ran on their first pass
     for reading in readings(expression, max(start_s, since_s + stretch.offset_s), end_s):
         at_s = reading - stretch.offset_s
         if stand_in is None or at_s != stand_in.at_s:
@@ -120,13 +117,13 @@ def _within(
 
 
 def _after_gap(expression: Expression, policy: DstPolicy, stretch: Stretch, reached_s: int) -> Instant | None:
-    """Return what becomes of the readings that were lost before a stretch; None if none were that matter."""
+    """Return the replacement for matching wall times in a gap just before the period, if there are any."""
     start_s = stretch.from_s + stretch.offset_s
     if not 0 < start_s - reached_s < CORRECTION_S or next(readings(expression, reached_s, start_s), None) is None:
         return None
     if policy.gap == "next":
         return Instant(stretch.from_s, made_up=True)
-    # A reading of its own on that very instant runs: one instant is one occurrence.
+    # If the time right after the gap matches too, it runs: there is only one occurrence per UTC time.
     planned_anyway = next(readings(expression, start_s, start_s + 1), None) is not None
     return None if planned_anyway else Instant(stretch.from_s, skipped="dst_gap")
 

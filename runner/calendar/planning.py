@@ -1,4 +1,7 @@
-"""What is due of one schedule between its watermark and now: what runs, what is skipped, and how far that reaches."""
+"""Decides which occurrences between a schedule's watermark and now run, and which are skipped.
+
+Each call does bounded work and reports its progress in `Plan.until_ms`. All raise BadExpression as `occurrences` does.
+"""
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
@@ -10,28 +13,27 @@ from fencepost.runner.calendar.tally import Tally, pieces, tallies
 from fencepost.runner.calendar.timing import Occurrence, Timing, next_occurrence, next_run, occurrences
 from fencepost.runner.schedule_spec import LATENESS_MS, CatchUp, Missed
 
-# What one call may do stays within a tenth of a second, mostly far below: instants that are walked over, ranges, days
-# that are counted.
+# These limits keep each call under about 0.1 s.
 MAX_COUNTED: Final = 5_000
 MAX_RANGES: Final = 500
 MAX_ALL: Final = 200
 LONGEST_LOOK_MS: Final = 100 * 86_400_000
 
 Unrun = Literal["restored", "frozen"]
-"""Why instants become no run, whatever policy says."""
+"""Reasons to skip occurrences regardless of the catch-up policy."""
 
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """One look at the clock for one schedule; instants in milliseconds since the epoch, UTC.
+    """The result of one planning step for one schedule.
 
     Attributes:
-        until_ms: the new watermark: every planned instant up to here is in `missed` or `due`. Earlier than now if
-            there was more to count than one call may; plan again from there.
-        missed: instants that are skipped, as ranges, oldest first; none of `due` lies within one.
-        due: one batch, oldest first.
-        caught_up: how many of the first of `due` are later than lateness allows.
-        next_ms: the first instant planned after `until_ms`; where that is not known, `until_ms`; None if there is none.
+        until_ms: the new watermark; every occurrence up to it is in `missed` or `due`. If a work limit left it earlier
+            than now, plan again from there.
+        missed: skipped ranges, oldest first; none contains a time in `due`.
+        due: the scheduled times to run, oldest first.
+        caught_up: how many leading items of `due` are misfires.
+        next_ms: the first occurrence after `until_ms`; `until_ms` itself if unknown, and None if there is none.
     """
 
     until_ms: int
@@ -42,14 +44,10 @@ class Plan:
 
 
 def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> Plan:
-    """Return what is due in `(watermark_ms, now_ms]`.
+    """Plan `(watermark_ms, now_ms]` under a catch-up policy.
 
-    Instants at most 60 s late all run. Of older ones, those within the window run as the policy says, and the rest is
-    missed; what is excluded or falls into a gap is skipped for that reason. The work of one call is bounded: long
-    stretches are counted, not walked over, except those of a union; `until_ms` says how far it came.
-
-    Raises:
-        BadExpression: as `occurrences`.
+    Occurrences at most 60 s late all run. Older ones within the window follow the policy, and the rest are missed.
+    Exclusions and DST gaps keep their own skip reasons.
     """
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
@@ -78,15 +76,10 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> P
 
 
 def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, counts_from_ms: int | None = None) -> Plan:
-    """Return what is due in `(watermark_ms, now_ms]` where nothing may be left out but what is later than a window.
-
-    At most `MAX_ALL` instants at once, the oldest first; bounded as `plan` is.
+    """Plan `(watermark_ms, now_ms]`, running every occurrence within the window: oldest first, up to `MAX_ALL`.
 
     Args:
-        counts_from_ms: the window of earlier instants counts from here; None for from each instant itself.
-
-    Raises:
-        BadExpression: as `occurrences`.
+        counts_from_ms: if set, the window of earlier occurrences starts here instead of at their scheduled time.
     """
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
@@ -109,11 +102,7 @@ def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, cou
 
 
 def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: Unrun) -> Plan:
-    """Return every instant in `(watermark_ms, until_ms]` as skipped for one reason; bounded as `plan` is.
-
-    Raises:
-        BadExpression: as `occurrences`.
-    """
+    """Skip every occurrence in `(watermark_ms, until_ms]`."""
     if until_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
     found, reached_ms = _counted(timing, watermark_ms, until_ms)
@@ -126,13 +115,7 @@ def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: Unrun) -> Pla
 
 
 def shadowed(timing: Timing, watermark_ms: int, now_ms: int) -> Plan:
-    """Return every instant in `(watermark_ms, now_ms]` as skipped: by the calendar, or since another scheduler runs it.
-
-    Bounded as `plan` is.
-
-    Raises:
-        BadExpression: as `occurrences`.
-    """
+    """Plan `(watermark_ms, now_ms]` in shadow mode, which records every occurrence as skipped."""
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
     found, until_ms = _counted(timing, watermark_ms, now_ms)
@@ -142,7 +125,7 @@ def shadowed(timing: Timing, watermark_ms: int, now_ms: int) -> Plan:
 
 
 def _counted(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Tally], int]:
-    """Return what is planned in `(after_ms, until_ms]`, a day or less at a time, and how far one call came with it."""
+    """Count the occurrences in `(after_ms, until_ms]` up to the work limits; also return the time reached."""
     if after_ms >= until_ms:
         return [], until_ms
     until_ms = min(until_ms, after_ms + LONGEST_LOOK_MS)
@@ -173,9 +156,9 @@ def _allowed(catch_up: CatchUp) -> int:
 def _newer(
     timing: Timing, catch_up: CatchUp, recent: Sequence[Occurrence], until_ms: int, late_ms: int, now_ms: int
 ) -> int:
-    """Return how many instants that run come after those counted and take their places, no more than there are places.
+    """Count the runnable occurrences after `until_ms` that use up the catch-up limit, up to that limit.
 
-    For `latest` whatever is newer does; for `all` only what is caught up too.
+    Under `latest`, any newer occurrence counts. Under `all`, only misfires do.
     """
     places = _allowed(catch_up)
     if catch_up.policy == "latest":
@@ -196,7 +179,7 @@ def _newer(
 
 
 def _newest(timing: Timing, late: Sequence[Tally], keep: int) -> tuple[list[Tally], tuple[int, ...]]:
-    """Part off the newest instants that run, at most `keep`: what is left as ranges, and those, oldest first."""
+    """Split off the newest `keep` runnable occurrences. Return the remaining ranges and those times, oldest first."""
     left: deque[Tally] = deque()
     run: deque[int] = deque()
     for each in reversed(late):
@@ -212,12 +195,12 @@ def _newest(timing: Timing, late: Sequence[Tally], keep: int) -> tuple[list[Tall
 
 
 def _last(timing: Timing, within: Tally, count: int) -> list[int]:
-    """Return the last instants of a range that run."""
+    """Return the last `count` scheduled times of a runnable range."""
     if within.count == 1:
         return [within.last_ms]
     after_ms = within.first_ms - 1
     if count < within.count:
-        # The nearest whole second after which there are still enough.
+        # Binary search for the latest whole second that still leaves `count` occurrences.
         low_s, high_s = after_ms // 1000, within.last_ms // 1000
         while low_s < high_s:
             middle_s = (low_s + high_s + 1) // 2
@@ -232,10 +215,10 @@ def _missed(
     due: Sequence[int] = (),
     runs: Literal["missed_window", "shadow", "frozen"] = "missed_window",
 ) -> tuple[Missed, ...]:
-    """Return ranges with their reasons, neighbours joined unless something between them runs.
+    """Convert ranges to skip records, merging neighbours with the same reason unless a due run separates them.
 
     Args:
-        runs: the reason for what the calendar would have run.
+        runs: the reason for occurrences that would otherwise have run.
     """
     found: list[Missed] = []
     for each in ranges:

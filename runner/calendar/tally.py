@@ -1,4 +1,4 @@
-"""What a schedule planned in a long time, counted and not walked over: one range for each change of fate."""
+"""Counts occurrences over long intervals without enumerating them."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
@@ -15,7 +15,7 @@ from fencepost.runner.schedule_spec import Cron, Every
 
 @dataclass(frozen=True, slots=True)
 class Tally:
-    """Neighbouring occurrences with the same fate; instants in milliseconds since the epoch, UTC, both included."""
+    """An inclusive range of consecutive occurrences with the same skip reason."""
 
     first_ms: int
     last_ms: int
@@ -24,12 +24,10 @@ class Tally:
 
 
 def tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
-    """Yield what is planned in `(after_ms, until_ms]` as ranges, ascending; two neighbours never share their fate.
-
-    The same as counting `occurrences`, without walking over most of them (`pieces`).
+    """Yield the occurrences in `(after_ms, until_ms]` as maximal ranges, ascending.
 
     Raises:
-        BadExpression: as `occurrences`.
+        BadExpression: see `occurrences`.
     """
     last: Tally | None = None
     for each in pieces(timing, after_ms, until_ms):
@@ -44,13 +42,10 @@ def tallies(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
 
 
 def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
-    """Yield the same before neighbours are joined; a caller bounds the work by the number of pieces that it takes.
+    """Like `tallies`, but unmerged, so that a caller can bound the work by the number of ranges that it takes.
 
-    One holds at most a day (of an interval without exclusions: all of it). Those of a union are walked over, one by
-    one, and so are those of a fixed-time job that a change of the clock may decide.
-
-    Raises:
-        BadExpression: as `occurrences`.
+    A range covers at most a day, except for `every` without exclusions. Occurrences of multiple triggers, and of
+    fixed-time jobs near a clock change, are yielded one by one.
     """
     where, trigger = timing.zone, timing.trigger
     after_ms = after_ms if timing.start_ms is None else max(after_ms, timing.start_ms - 1)
@@ -77,7 +72,7 @@ def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
 
 
 def _days(where: tzinfo, after_ms: int, until_ms: int) -> Iterator[Stretch]:
-    """Cut `(after_ms, until_ms]` into parts of at most a day in which the clock is not changed."""
+    """Split `(after_ms, until_ms]` into periods of constant offset, each at most a day long."""
     from_s, to_s = max(after_ms // 1000 + 1, FIRST_S), min(until_ms // 1000 + 1, LAST_S)
     while from_s < to_s:
         for each in stretches(where, from_s):
@@ -87,10 +82,9 @@ def _days(where: tzinfo, after_ms: int, until_ms: int) -> Iterator[Stretch]:
 
 
 def _about_changes(where: tzinfo, stretch: Stretch) -> Iterator[tuple[Stretch, bool]]:
-    """Cut a stretch of at most a day, and say of each part whether a change of the clock is near enough to decide there.
+    """Split a period of at most a day, flagging the parts that a clock change can affect.
 
-    It decides what is read again after it or was read before it, and what stands in for lost readings at its instant:
-    nothing that is farther away than the clock is moved.
+    A change affects only times that are no further from it than the size of the shift.
     """
     if is_quiet(where, stretch.from_s):
         yield stretch, False
@@ -108,7 +102,7 @@ def _about_changes(where: tzinfo, stretch: Stretch) -> Iterator[tuple[Stretch, b
 
 
 def _parts(exclusions: Exclusions, stretch: Stretch) -> Iterator[tuple[int, int, Skip | None]]:
-    """Cut a stretch (UTC seconds, `[from_s, to_s)`) where exclusions begin and end."""
+    """Split a period at exclusion boundaries into half-open UTC intervals with their skip reasons."""
     from_s = stretch.from_s
     while from_s < stretch.to_s:
         reading_s = from_s + stretch.offset_s
@@ -128,7 +122,7 @@ def _cron(expression: Expression, exclusions: Exclusions, stretch: Stretch) -> I
 
 
 def _every(interval_ms: int, anchor_ms: int, from_ms: int, to_ms: int) -> Iterator[Tally]:
-    """Yield the instants in `[from_ms, to_ms)` as one range, if there are any; the first is an interval after the anchor."""
+    """Yield the occurrences in `[from_ms, to_ms)` as one range, if any. The anchor itself is not an occurrence."""
     first = max(1, -((anchor_ms - from_ms) // interval_ms))
     last = (to_ms - 1 - anchor_ms) // interval_ms
     if first <= last:

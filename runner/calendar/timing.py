@@ -1,4 +1,4 @@
-"""All that decides when a schedule is due, in one place: each occurrence, run or skipped, with the rule that decided."""
+"""Combines triggers, bounds, DST policy and exclusions into a schedule's occurrences."""
 
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator
@@ -22,7 +22,7 @@ from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, TriggerSpec
 
 MAX_SKIPS: Final = 150
-"""How many skips are looked past for an occurrence that runs; an excluded stretch, however full, is a few of them."""
+"""The number of skips after which `next_run` gives up. An excluded interval of any length counts as a few."""
 
 HOUR_S: Final = 3_600
 Rule = Literal["gap", "fold", "excluded"]
@@ -31,14 +31,14 @@ Skip = Literal["dst_gap", "excluded"]
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """When a schedule is due.
+    """The inputs that determine when a schedule is due.
 
     Attributes:
-        timezone: IANA zone of the schedule's clock.
-        anchor_ms: what `every` counts from, milliseconds since the epoch, UTC; of no meaning for the others.
-        start_ms: nothing is planned before this instant; None for no such bound.
-        end_ms: nothing is planned after this instant.
-        defined_ms: in a union only what `at` names is planned up to this instant; None for no such bound.
+        timezone: IANA name.
+        anchor_ms: the time from which `every` counts; other triggers ignore it.
+        start_ms: earliest scheduled time, inclusive.
+        end_ms: latest scheduled time, inclusive.
+        defined_ms: with multiple triggers, only `at` produces occurrences up to this time.
         pin: the UTC offsets stored with the schedule; None to use the installed tzdata.
     """
 
@@ -58,18 +58,17 @@ class Timing:
         return planning_zone(self.timezone, self.pin)
 
     def reaches(self, at_ms: int) -> bool:
-        """Return whether an instant is not after the end."""
+        """Return whether a time is at or before the schedule's end."""
         return self.end_ms is None or at_ms <= self.end_ms
 
 
 class Occurrence(Struct, frozen=True, gc=False):
-    """One planned instant and what the calendar decides of it.
+    """A scheduled time and whether it runs.
 
     Attributes:
-        at_ms: milliseconds since the epoch, UTC; its name, whether it runs or not.
-        rule: what decided: `gap` if it stands for readings that the clock jumped over, `fold` if its reading comes
-            twice, `excluded`; None if nothing odd did.
-        skipped: why it does not run, or None if it does.
+        at_ms: the scheduled time, which identifies the occurrence.
+        rule: the special case that applied, if any: a DST gap, a DST fold or an exclusion.
+        skipped: the skip reason; None if it runs.
     """
 
     at_ms: int
@@ -78,12 +77,12 @@ class Occurrence(Struct, frozen=True, gc=False):
 
 
 def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
-    """Yield every planned occurrence strictly after an instant, skipped ones too, ascending, each once.
+    """Yield the occurrences after a time, including skipped ones, strictly ascending.
 
-    Ends where none is within reach (48 years after the last one, the year 9996). The work for each is bounded.
+    Stops near the year 9996, or after 48 years without a match. The work per result is bounded.
 
     Raises:
-        BadExpression: as `check_timing`; for a stored schedule that means other time zone data than at its apply.
+        BadExpression: the timing is invalid. For a stored schedule, this means that tzdata changed since it was applied.
     """
     where = timing.zone
     excluding = timing.exclusions != NONE
@@ -97,29 +96,19 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
 
 
 def next_occurrence(timing: Timing, after_ms: int) -> Occurrence | None:
-    """Return the first planned occurrence strictly after an instant, whether it runs or not; None if none is in reach.
-
-    Raises:
-        BadExpression: as `occurrences`.
-    """
+    """Return the first of `occurrences`, even if it is skipped."""
     return next(occurrences(timing, after_ms), None)
 
 
 def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
-    """Return the first occurrence strictly after an instant that runs; None if none does within reach.
-
-    Looks past `MAX_SKIPS` skips, of which an excluded stretch of hours or years, however many fall into it, is a few.
-
-    Raises:
-        BadExpression: as `occurrences`.
-    """
+    """Return the first of `occurrences` that runs, giving up after `MAX_SKIPS` skips."""
     where, left, sure_ms = timing.zone, MAX_SKIPS, after_ms
     while left > 0:
         for found in occurrences(timing, max(after_ms, sure_ms)):
             if found.skipped is None:
                 return found
             if left == 0 or found.at_ms <= sure_ms:
-                break  # more than one in the same excluded stretch: jump to its end
+                break  # more than one in the same excluded interval: jump to its end
             after_ms, left = found.at_ms, left - 1
             if found.skipped == "excluded":
                 sure_ms = _end_ms(timing.exclusions, where, after_ms)
@@ -129,11 +118,7 @@ def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
 
 
 def check_timing(timing: Timing, now_ms: int) -> None:
-    """Return if a schedule's timing is valid and something of it is left to run after now.
-
-    Raises:
-        BadExpression: it cannot; the text is one line for a person.
-    """
+    """Raise BadExpression if the timing is invalid, or its bounds, exclusions or DST gaps prevent all future runs."""
     check_trigger(timing.trigger, timing.timezone)
     _check_bounds(timing)
     if next_run(timing, now_ms) is not None:
@@ -172,7 +157,7 @@ def _check_bounds(timing: Timing) -> None:
 
 
 def because(timing: Timing, occurrence: Occurrence) -> str | None:
-    """Return in words which rule decided and how; None if none did."""
+    """Describe the DST or exclusion rule that applied to an occurrence, if any."""
     where, at_ms = timing.zone, occurrence.at_ms
     match occurrence.rule:
         case "gap":
@@ -191,7 +176,7 @@ def because(timing: Timing, occurrence: Occurrence) -> str | None:
 
 
 def _planned(timing: Timing, trigger: TriggerSpec, where: tzinfo, after_ms: int) -> Iterator[Occurrence]:
-    """Yield what a trigger plans, before exclusions and without bounds."""
+    """Yield a trigger's occurrences, ignoring exclusions and bounds."""
     if isinstance(trigger, AnyOf):
         later_ms = after_ms if timing.defined_ms is None else max(after_ms, timing.defined_ms)
         froms = ((part, after_ms if isinstance(part, At) else later_ms) for part in trigger.triggers)
@@ -206,19 +191,19 @@ def _planned(timing: Timing, trigger: TriggerSpec, where: tzinfo, after_ms: int)
             if instant.made_up or instant.skipped is not None:
                 rule = "gap"
             elif instant.at_s >= quiet_until_s:
-                # Whatever the clock shows twice is less than a day away from a change of it.
+                # A repeated wall time is always within a day of a clock change.
                 if instant.at_s >= asked_until_s:
                     quiet_until_s = instant.at_s + (DAY_S if is_quiet(where, instant.at_s) else 0)
-                    asked_until_s = instant.at_s + HOUR_S  # near a change the question is dear: not for each instant
+                    asked_until_s = instant.at_s + HOUR_S  # the check is expensive near a change, so do it hourly
                 rule = "fold" if comes_twice(instant.at_s * 1000, where) else None
             yield Occurrence(instant.at_s * 1000, rule, instant.skipped)
         return
-    if not isinstance(trigger, After | OnNews):  # no calendar knows when other schedules succeed, or there will be news
+    if not isinstance(trigger, After | OnNews):  # these fire on events, not at times
         yield from map(Occurrence, _elapsed(trigger, timing.anchor_ms, after_ms))
 
 
 def _elapsed(trigger: Every | At, anchor_ms: int, after_ms: int) -> Iterable[int]:
-    """Return the instants of a trigger that knows no clock on a wall, strictly after one, ascending."""
+    """Return the ascending fire times after `after_ms` of a trigger that is independent of time zones."""
     if isinstance(trigger, At):
         return trigger.instants_ms[bisect_right(trigger.instants_ms, after_ms) :]
     interval_ms = trigger.interval_s * 1000
@@ -231,17 +216,17 @@ def _at_ms(occurrence: Occurrence) -> int:
 
 
 def is_quiet(where: tzinfo, at_s: int) -> bool:
-    """Return whether a clock does not change from a day before an instant (UTC seconds) to two days after it."""
+    """Return whether the offset is constant from one day before a time until two days after it."""
     return all(len(stretches(where, at_s + days * DAY_S)) == 1 for days in (-1, 0, 1))
 
 
 def _end_ms(exclusions: Exclusions, where: tzinfo, at_ms: int) -> int:
-    """Return an instant from an excluded one up to which all are surely excluded, as near to the last one as is cheap."""
+    """Given an excluded time, return a cheap lower bound on the last excluded time of its interval."""
     at_s = at_ms // 1000
     offset, piece = offset_s(where, at_s), exclusions.covering(_reading_s(at_ms, where))
     assert piece is not None, "an excluded instant is covered"
     from_s, to_s = piece
-    # No clock has ever been two days off: two days inside both ends, changes of the clock cannot lead out.
+    # No offset change reaches two days, so times that far from both ends are certainly excluded.
     inside_s = to_s - offset - 2 * DAY_S
     if inside_s > at_s and at_s + offset - 2 * DAY_S >= from_s:
         return inside_s * 1000

@@ -1,4 +1,4 @@
-"""Checks a trigger of any kind."""
+"""Trigger validation."""
 
 from itertools import pairwise
 from typing import Final, assert_never
@@ -11,17 +11,12 @@ from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews
 
 LONGEST_INTERVAL_S: Final = 3_650 * 86_400
 MAX_INSTANTS: Final = 1_000
-"""How many instants `at` may name, those of a union's parts together."""
+"""Maximum number of `at` timestamps across all triggers of a schedule."""
 MAX_TRIGGERS: Final = 16
-"""How many parts a union may have."""
 
 
 def check_trigger(trigger: TriggerSpec, timezone: str) -> None:
-    """Return if the trigger can fire and the zone is known.
-
-    Raises:
-        BadExpression: it is not valid; the text is one line for a person.
-    """
+    """Raise BadExpression if the trigger is invalid or the time zone is unknown."""
     zone(timezone)
     match trigger:
         case Cron(expression=text):

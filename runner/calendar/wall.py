@@ -1,6 +1,6 @@
-"""Which readings of a wall clock match a cron expression, as if every day had 24 hours.
+"""Matches cron expressions against wall time, as if every day had 24 hours.
 
-A reading is an integer: seconds since 1970-01-01T00:00 *on that clock*, no zone attached (`wall_s`).
+A wall time is a local date and time without a zone, in seconds since 1970-01-01T00:00.
 """
 
 from bisect import bisect_left
@@ -16,14 +16,14 @@ DAY_S: Final = 86_400
 EPOCH_ORDINAL: Final = date(1970, 1, 1).toordinal()
 EPOCH_WEEKDAY: Final = 4  # a Thursday, counted from Sunday
 LAST_DAY: Final = date(9998, 12, 31).toordinal() - EPOCH_ORDINAL
-# 29 February on one weekday can be 40 years away: the leap day that falls out in 2100 stretches the usual 28.
+# 29 February on one weekday can be 40 years away: 2100 is not a leap year, which extends the usual 28.
 SEARCH_DAYS: Final = 48 * 366
 
 
 def matching_day(expression: Expression, from_day: int) -> int | None:
-    """Return the first matching date at or after a day (both as days since 1970-01-01); None if none is in reach.
+    """Return the first matching date within `SEARCH_DAYS` from `from_day`, both in days since 1970-01-01.
 
-    Goes from month to month, some hundred at most: what matches in a month of its kind is known beforehand.
+    The search advances by months, so it takes at most a few hundred steps.
     """
     last_day = min(from_day + SEARCH_DAYS, LAST_DAY)
     if from_day > last_day:
@@ -41,7 +41,7 @@ def matching_day(expression: Expression, from_day: int) -> int | None:
 
 
 def readings(expression: Expression, from_s: int, to_s: int) -> Iterator[int]:
-    """Yield every matching reading in `[from_s, to_s)`, ascending."""
+    """Yield the matching wall times in `[from_s, to_s)`, ascending."""
     day = matching_day(expression, from_s // DAY_S)
     while day is not None and day * DAY_S < to_s:
         midnight_s = day * DAY_S
@@ -57,9 +57,9 @@ def readings(expression: Expression, from_s: int, to_s: int) -> Iterator[int]:
 
 
 def counted(expression: Expression, from_s: int, to_s: int) -> tuple[int, int, int] | None:
-    """Return how many readings match in `[from_s, to_s)`, the first and the last; None if none does.
+    """Return the count, first and last of the matching wall times in `[from_s, to_s)`; None if there are none.
 
-    Counts whole days by arithmetic: the work grows with the days, not with the readings.
+    The cost is linear in the number of days, not of matches.
     """
     count, first_s, last_s = 0, 0, 0
     day = matching_day(expression, from_s // DAY_S)
@@ -75,7 +75,7 @@ def counted(expression: Expression, from_s: int, to_s: int) -> tuple[int, int, i
 
 
 def _rank(expression: Expression, second_of_day: int) -> int:
-    """Return how many of a matching day's readings come before a second of it (of another day: none or all)."""
+    """Count a matching day's fire times before a second, which is clamped to the day."""
     minute, second = divmod(min(max(second_of_day, 0), DAY_S), 60)
     place = bisect_left(expression.minutes_of_day, minute)
     within = place < len(expression.minutes_of_day) and expression.minutes_of_day[place] == minute
@@ -83,13 +83,13 @@ def _rank(expression: Expression, second_of_day: int) -> int:
 
 
 def _at(expression: Expression, rank: int) -> int:
-    """Return the second of a matching day at which its reading of a rank comes."""
+    """Return the second of the day of a matching day's fire time number `rank`, counted from 0."""
     place, second = divmod(rank, len(expression.seconds))
     return expression.minutes_of_day[place] * 60 + expression.seconds[second]
 
 
 def _months(expression: Expression, since: date) -> Iterator[tuple[int, int]]:
-    """Yield each matching month from the one of `since` on."""
+    """Yield each matching (year, month), starting with the month of `since`."""
     yield from ((since.year, month) for month in expression.months if month >= since.month)
     for year in range(since.year + 1, MAXYEAR):
         yield from ((year, month) for month in expression.months)

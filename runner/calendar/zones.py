@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from fencepost.runner.calendar.faults import SHOWN_CHARS, BadExpression, abbreviate
 
-NOT_A_PLACE: Final = frozenset({"Factory"})  # the mark of an unset host: its clock would read UTC unnoticed
+NOT_A_PLACE: Final = frozenset({"Factory"})  # the zone of an unconfigured host; it would silently act as UTC
 
 
 @lru_cache(maxsize=1)
@@ -41,11 +41,7 @@ def _names_by_lower_case() -> dict[str, str]:
 
 @lru_cache(maxsize=1024)
 def zone(name: str) -> ZoneInfo:
-    """Return a zone's rules.
-
-    Raises:
-        BadExpression: no zone has this name; the nearest right one is in the text.
-    """
+    """Load a zone by its exact name; raises BadExpression, with a suggestion, if it is unknown."""
     if name not in names():
         raise BadExpression("timezone", _unknown(name))
     with files("tzdata").joinpath("zoneinfo", *name.split("/")).open("rb") as rules:
@@ -57,7 +53,7 @@ def _unknown(name: str) -> str:
     if not name:
         return f"timezone is empty; {right}"
     folded = _names_by_lower_case()
-    # Abbreviations are spelled alike and hours apart, and so are Etc/GMT+2 and GMT+2, whose signs differ in meaning.
+    # Suggest only places: similar abbreviations are hours apart, and Etc/GMT+2 has the opposite sign of GMT+2.
     places = [each for each, known in folded.items() if "/" in known and not known.startswith("Etc/")]
     wanted = name[:SHOWN_CHARS].casefold()
     near = [wanted] if wanted in folded else get_close_matches(wanted, places, n=1)
