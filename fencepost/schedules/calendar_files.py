@@ -39,8 +39,8 @@ class _DatesForm(Struct, forbid_unknown_fields=True):
 class _Source:
     """The origin of a calendar's dates: the number given inline, and the file that holds the rest."""
 
-    own: int
-    other: TomlFile | None
+    inline: int
+    date_file: TomlFile | None
 
 
 def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[CalendarBody, ...], Calendars]:
@@ -58,13 +58,13 @@ def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[
         form = file.convert(CalendarForm, label, value=value, context=TypeContext(CalendarForm, ("calendar", i)))
         if NAME.fullmatch(form.name) is None:
             raise file.mistake(("calendar", i, "name"), f"calendar: {quoted(form.name)} is not a name: {NAME_FORM}")
-        body, source = _dates(file, i, form)
+        body, source = _load_dates(file, i, form)
         try:
             calendars.add(i, body)
-        except BadCalendar as fault:
-            raise _placed(file, body, source, fault) from fault
+        except BadCalendar as error:
+            raise _locate_error(file, body, source, error) from error
         bodies.append(body)
-        included_chars += source.other.size if source.other else 0
+        included_chars += source.date_file.size if source.date_file else 0
         if included_chars > MAX_INCLUDED_CHARS:
             raise file.mistake(
                 ("calendar", i), f"date files exceed {MAX_INCLUDED_CHARS >> 20} MiB in total; split the file"
@@ -82,22 +82,22 @@ def referenced_files(path: Path) -> list[Path]:
     return [path.parent / name for name in names[:MAX_CALENDARS] if isinstance(name, str)]
 
 
-def _dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody, _Source]:
+def _load_dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody, _Source]:
     if form.dates is None and form.file is None:
-        words = f'calendar {form.name}: write dates = ["2026-12-25"], file = "holidays.toml", or both'
-        raise file.mistake(("calendar", index), words)
-    own = tuple(form.dates or ())
+        message = f'calendar {form.name}: write dates = ["2026-12-25"], file = "holidays.toml", or both'
+        raise file.mistake(("calendar", index), message)
+    inline = tuple(form.dates or ())
     if form.file is None:
-        return CalendarBody(form.name, own), _Source(len(own), None)
+        return CalendarBody(form.name, inline), _Source(len(inline), None)
     try:
-        other = TomlFile.read(_beside(file.path, form.file))
-    except Mistake as fault:
-        raise file.mistake(("calendar", index, "file"), f"calendar {form.name}: file: {fault}") from fault
-    included = other.convert(_DatesForm, value=Normalizer(other.literal).normalize(other.table, _DatesForm))
-    return CalendarBody(form.name, (*own, *included.dates)), _Source(len(own), other)
+        date_file = TomlFile.read(_resolve_date_file(file.path, form.file))
+    except Mistake as error:
+        raise file.mistake(("calendar", index, "file"), f"calendar {form.name}: file: {error}") from error
+    included = date_file.convert(_DatesForm, value=Normalizer(date_file.literal).normalize(date_file.table, _DatesForm))
+    return CalendarBody(form.name, (*inline, *included.dates)), _Source(len(inline), date_file)
 
 
-def _beside(path: Path, name: str) -> Path:
+def _resolve_date_file(path: Path, name: str) -> Path:
     """Resolve a name to a regular file in or below the directory of `path`.
 
     Raises:
@@ -113,21 +113,21 @@ def _beside(path: Path, name: str) -> Path:
             raise Mistake(f"{quoted(name)} links outside the schedule directory; copy the file there")
         if not found.is_file():
             raise Mistake(f"{quoted(name)} is not a file in {folder}")
-    except OSError as fault:  # such as a name that is too long
-        raise Mistake(f"{quoted(name)} cannot be accessed: {fault.strerror}") from fault
-    except RuntimeError as fault:
-        raise Mistake(f"{quoted(name)} is a symbolic link loop") from fault
+    except OSError as error:  # such as a name that is too long
+        raise Mistake(f"{quoted(name)} cannot be accessed: {error.strerror}") from error
+    except RuntimeError as error:
+        raise Mistake(f"{quoted(name)} is a symbolic link loop") from error
     return found
 
 
-def _placed(file: TomlFile, body: CalendarBody, source: _Source, fault: BadCalendar) -> Mistake:
-    words = f"calendar {body.name}: {_key(fault.keys)}{fault}"
-    match fault.keys:
-        case ("dates", int(place)) if source.other is not None and place >= source.own:
-            return source.other.mistake(("dates", place - source.own), words)
+def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: BadCalendar) -> Mistake:
+    message = f"calendar {body.name}: {_key_prefix(error.keys)}{error}"
+    match error.keys:
+        case ("dates", int(index)) if source.date_file is not None and index >= source.inline:
+            return source.date_file.mistake(("dates", index - source.inline), message)
         case _:
-            return file.mistake(("calendar", fault.index, *fault.keys), words)
+            return file.mistake(("calendar", error.index, *error.keys), message)
 
 
-def _key(keys: Keys) -> str:
+def _key_prefix(keys: Keys) -> str:
     return "dates: " if keys[:1] == ("dates",) else ""

@@ -16,8 +16,8 @@ def file_text(answer: object) -> str:
     """Format stored definitions as a schedule file, including default values; raises TypeError if malformed."""
     try:
         body = msgspec.convert(answer, ApplyBody)
-    except msgspec.ValidationError as fault:
-        raise TypeError(str(fault)) from fault
+    except msgspec.ValidationError as error:
+        raise TypeError(str(error)) from error
     tables = {
         "pool": body.pools,
         "endpoint": body.endpoints,
@@ -25,15 +25,15 @@ def file_text(answer: object) -> str:
         "notify": body.notify,
         "calendar": body.calendars,
     }
-    return "\n\n".join(_entry(name, each) for name, entries in tables.items() for each in entries)
+    return "\n\n".join(_format_entry(name, each) for name, entries in tables.items() for each in entries)
 
 
 def entry_text(kind: str, entry: msgspec.Struct) -> str:
     """Format one `[[kind]]` entry, omitting default values."""
-    return _entry(kind, _stated(entry))
+    return _format_entry(kind, _without_defaults(entry))
 
 
-def _stated(struct: msgspec.Struct) -> msgspec.Struct:
+def _without_defaults(struct: msgspec.Struct) -> msgspec.Struct:
     """Return a copy in which fields at their default are None, recursively."""
     changed: dict[str, msgspec.Struct | None] = {}
     for field in msgspec.structs.fields(struct):
@@ -41,66 +41,66 @@ def _stated(struct: msgspec.Struct) -> msgspec.Struct:
         if value == (field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()):
             changed[field.name] = None
         elif isinstance(value, msgspec.Struct):
-            changed[field.name] = _stated(value)
+            changed[field.name] = _without_defaults(value)
     return msgspec.structs.replace(struct, **changed)
 
 
-def _entry(kind: str, entry: object) -> str:
-    return "\n".join([f"[[{kind}]]", *_lines("", _members(entry))])
+def _format_entry(kind: str, entry: object) -> str:
+    return "\n".join([f"[[{kind}]]", *_lines("", _file_fields(entry))])
 
 
-def _members(struct: object) -> dict[str, Any]:
+def _file_fields(struct: object) -> dict[str, Any]:
     """Return a struct's fields under their file keys, with durations as strings, omitting None and empty tables."""
     found: dict[str, Any] = {}
     for name, value in msgspec.structs.asdict(struct).items():  # type: ignore[arg-type]  # only structs come here
         if value is not None and value != {}:
-            stated = format_duration(value * MS_PER[name.rpartition("_")[2]]) if name in DURATION_KEYS else value
-            found[FILE_KEYS.get(name, name)] = stated
+            formatted = format_duration(value * MS_PER[name.rpartition("_")[2]]) if name in DURATION_KEYS else value
+            found[FILE_KEYS.get(name, name)] = formatted
     return found
 
 
-def _lines(within: str, members: Mapping[str, Any]) -> Iterator[str]:
+def _lines(prefix: str, members: Mapping[str, Any]) -> Iterator[str]:
     """Yield dotted keys rather than sub-table headers, so that a key appended later still belongs to the entry."""
     for name, value in members.items():
-        path = within + _key(name)
+        path = prefix + _format_key(name)
         match value:
             case msgspec.Struct():
-                yield from _lines(f"{path}.", _members(value))
+                yield from _lines(f"{path}.", _file_fields(value))
             case dict() if value:
                 yield from _lines(f"{path}.", value)
             case _:
-                yield f"{path} = {_value(value)}"
+                yield f"{path} = {_format_value(value)}"
 
 
-def _value(value: object) -> str:
+def _format_value(value: object) -> str:
     match value:
         case str():
             return toml_text(value)
         case bool():
             return str(value).lower()
         case msgspec.Struct():
-            return _value(_members(value))
+            return _format_value(_file_fields(value))
         case dict():
-            return f"{{ {', '.join(f'{_key(name)} = {_value(each)}' for name, each in value.items())} }}"
+            return f"{{ {', '.join(f'{_format_key(name)} = {_format_value(each)}' for name, each in value.items())} }}"
         case tuple() | list():
-            parts = [_value(each) for each in value]
+            parts = [_format_value(each) for each in value]
             line = f"[{', '.join(parts)}]"
             return line if len(line) <= LINE_CHARS else "\n".join(["[", *(f"  {part}," for part in parts), "]"])
         case _:
             return str(value)
 
 
-def _key(name: str) -> str:
+def _format_key(name: str) -> str:
     is_bare = name.isascii() and name.replace("_", "").replace("-", "").isalnum()
     return name if is_bare else toml_text(name)
 
 
 def toml_text(text: str) -> str:
     """Quote a TOML string, escaping all unprintable characters."""
-    return f'"{"".join(map(_letter, text))}"'
+    return f'"{"".join(map(_escape, text))}"'
 
 
-def _letter(letter: str) -> str:
-    if letter in '"\\\n':
-        return "\\n" if letter == "\n" else "\\" + letter
-    return letter if letter.isprintable() else f"\\U{ord(letter):08x}"
+def _escape(character: str) -> str:
+    if character in '"\\\n':
+        return "\\n" if character == "\n" else "\\" + character
+    return character if character.isprintable() else f"\\U{ord(character):08x}"

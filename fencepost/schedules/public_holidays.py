@@ -7,20 +7,20 @@ from typing import Any, Final
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.errors import Mistake
 
-MOST_YEARS: Final = 100
+MAX_YEARS: Final = 100
 YEARS: Final = range(1970, 9996)
 
-_FORM: Final = re.compile(r"([0-9]{4})(?:\.\.([0-9]{4}))?")
+_YEAR_RANGE: Final = re.compile(r"([0-9]{4})(?:\.\.([0-9]{4}))?")
 
 
 def years_of(text: str) -> range:
     """Parse `2026` or `2026..2028`; raises Mistake if it is invalid or out of range."""
-    match = _FORM.fullmatch(text)
+    match = _YEAR_RANGE.fullmatch(text)
     if match is None:
         raise Mistake(f"--years {quoted(text)} is invalid; write 2026 or 2026..2028")
     years = range(int(match[1]), int(match[2] or match[1]) + 1)
-    if not 1 <= len(years) <= MOST_YEARS or years[0] not in YEARS or years[-1] not in YEARS:
-        bounds = f"1 to {MOST_YEARS} years between {YEARS[0]} and {YEARS[-1]}, earliest first"
+    if not 1 <= len(years) <= MAX_YEARS or years[0] not in YEARS or years[-1] not in YEARS:
+        bounds = f"1 to {MAX_YEARS} years between {YEARS[0]} and {YEARS[-1]}, earliest first"
         raise Mistake(f"--years {quoted(text)} is out of range; specify {bounds}")
     return years
 
@@ -35,7 +35,7 @@ def dates_file(country: str, subdivision: str | None, years: range) -> str:
     Raises:
         Mistake: the package is not installed, or does not support the country or subdivision.
     """
-    package, country = _package(), country.upper()
+    package, country = _import_holidays(), country.upper()
     known: dict[str, list[str]] = package.list_supported_countries()
     if country not in known:
         raise Mistake(f"{quoted(country)} is not a supported country; use an ISO 3166 code, such as DE")
@@ -43,19 +43,21 @@ def dates_file(country: str, subdivision: str | None, years: range) -> str:
         parts = suggestion(subdivision, known[country]) if known[country] else "omit --part"
         raise Mistake(f"--part {quoted(subdivision)} is not a subdivision of {country}; {parts}")
     found = sorted(package.country_holidays(country, subdiv=subdivision, years=years).items())
-    where = country if subdivision is None else f"{country}, {subdivision}"
-    lines = [f'  "{day.isoformat()}",  # {_plain(name)}' for day, name in found if day.year in years]
-    head = f"# Public holidays ({where}) from {years[0]} to {years[-1]}, generated with holidays {package.__version__}."
+    region = country if subdivision is None else f"{country}, {subdivision}"
+    lines = [f'  "{day.isoformat()}",  # {_printable(name)}' for day, name in found if day.year in years]
+    head = (
+        f"# Public holidays ({region}) from {years[0]} to {years[-1]}, generated with holidays {package.__version__}."
+    )
     return "\n".join([head, "dates = [", *lines, "]"])
 
 
-def _package() -> Any:  # noqa: ANN401 -- an optional dependency, absent during type checking
+def _import_holidays() -> Any:  # noqa: ANN401 -- an optional dependency, absent during type checking
     try:
         return import_module("holidays")
-    except ImportError as fault:
-        words = "the holidays package is not installed; install fencepost[holidays], or write the dates yourself"
-        raise Mistake(words) from fault
+    except ImportError as error:
+        message = "the holidays package is not installed; install fencepost[holidays], or write the dates yourself"
+        raise Mistake(message) from error
 
 
-def _plain(name: str) -> str:
+def _printable(name: str) -> str:
     return "".join(letter if letter.isprintable() else " " for letter in name)

@@ -16,20 +16,22 @@ def load_set(paths: Sequence[Path]) -> ApplyBody:
     Raises:
         Mistake: a file is invalid, or two files define the same name. It has one line per error.
     """
-    bodies, wrong, holds = list[ApplyBody](), list[Mistake](), dict[str, tuple[Path, object]]()
+    bodies, errors, defined = list[ApplyBody](), list[Mistake](), dict[str, tuple[Path, object]]()
     for path in paths:
         try:
             body = load_schedules(path, sys.stdin.buffer if path == STDIN and sys.stdin else None)
-        except Mistake as fault:
-            wrong.append(fault)
+        except Mistake as error:
+            errors.append(error)
             continue
         bodies.append(body)
-        for name, what in _names(body):
-            other, same = holds.setdefault(name, (path, what))
-            if other != path and not (name.startswith("calendar ") and same == what):  # files may repeat a calendar
-                wrong.append(Mistake(f"{path}: {name} is also defined in {other}; remove or rename one"))
-    if wrong:
-        raise Mistakes(wrong) if len(wrong) > 1 else wrong[0]
+        for name, definition in _names(body):
+            other, earlier = defined.setdefault(name, (path, definition))
+            if other != path and not (
+                name.startswith("calendar ") and earlier == definition
+            ):  # files may repeat a calendar
+                errors.append(Mistake(f"{path}: {name} is also defined in {other}; remove or rename one"))
+    if errors:
+        raise Mistakes(errors) if len(errors) > 1 else errors[0]
     return ApplyBody(
         pools=tuple(each for body in bodies for each in body.pools),
         schedules=tuple(each for body in bodies for each in body.schedules),

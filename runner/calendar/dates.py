@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.runner.calendar.faults import BadExpression
-from fencepost.runner.calendar.fields import DAY, WEEKDAY, items, number, span
+from fencepost.runner.calendar.fields import DAY, WEEKDAY, expand_item, items, parse_value
 
 SHORTEST: Final = 28
 LONGEST: Final = 31
@@ -48,12 +48,12 @@ class DateField:
 
 def days_of_month(text: str) -> DateField:
     """Parse a day-of-month field; raises BadExpression if it is invalid."""
-    return _read(text, DAY.name, _day_item)
+    return _parse_field(text, DAY.name, _parse_day_item)
 
 
 def days_of_week(text: str) -> DateField:
     """Parse a day-of-week field, with Sunday as 0; raises BadExpression if it is invalid."""
-    return _read(text, WEEKDAY.name, _weekday_item)
+    return _parse_field(text, WEEKDAY.name, _parse_weekday_item)
 
 
 def matching_days(days: DateField, weekdays: DateField) -> tuple[tuple[int, ...], ...]:
@@ -63,9 +63,9 @@ def matching_days(days: DateField, weekdays: DateField) -> tuple[tuple[int, ...]
     """
     found = []
     for length, first in KINDS:
-        by_day = {day for day in days.plain if day <= length} | _picked(days.picks, length, first)
+        by_day = {day for day in days.plain if day <= length} | _resolve_picks(days.picks, length, first)
         by_weekday = {day for day in range(1, length + 1) if weekday_of(day, first) in weekdays.plain}
-        by_weekday |= _picked(weekdays.picks, length, first)
+        by_weekday |= _resolve_picks(weekdays.picks, length, first)
         either = not days.starred and not weekdays.starred
         found.append(tuple(sorted(by_day | by_weekday if either else by_day & by_weekday)))
     return tuple(found)
@@ -86,11 +86,11 @@ def weekday_of(day: int, first: int) -> int:
     return (first + day - 1) % 7
 
 
-def _read(text: str, name: str, item_of: Callable[[str], Iterable[int] | Pick]) -> DateField:
+def _parse_field(text: str, name: str, parse_item: Callable[[str], Iterable[int] | Pick]) -> DateField:
     plain: set[int] = set()
     picks: list[Pick] = []
     for item in items(DAY if name == DAY.name else WEEKDAY, text):
-        meaning = item_of(item)
+        meaning = parse_item(item)
         if callable(meaning):
             picks.append(meaning)
         else:
@@ -98,36 +98,36 @@ def _read(text: str, name: str, item_of: Callable[[str], Iterable[int] | Pick]) 
     return DateField(frozenset(plain), tuple(picks), text.startswith("*"))
 
 
-def _picked(picks: Iterable[Pick], length: int, first: int) -> set[int]:
+def _resolve_picks(picks: Iterable[Pick], length: int, first: int) -> set[int]:
     return {day for pick in picks if (day := pick(length, first)) is not None}
 
 
-def _day_item(item: str) -> Iterable[int] | Pick:
+def _parse_day_item(item: str) -> Iterable[int] | Pick:
     """Parse `L`, `L-3`, `LW`, `L-3W`, `15W` or a numeric range."""
     special = _SPECIAL_DAY.fullmatch(item.lower())
     if special is None:
         if any(mark in item.lower() for mark in "lw#"):
-            right = f"write {DAY.low} to {DAY.high}{DAY.more}, each as a separate list item"
-            raise BadExpression("cron", f"{DAY.name}: {item!r} is invalid; {right}")
-        return span(DAY, item)
+            fix = f"write {DAY.low} to {DAY.high}{DAY.more}, each as a separate list item"
+            raise BadExpression("cron", f"{DAY.name}: {item!r} is invalid; {fix}")
+        return expand_item(DAY, item)
     if special["last"]:
         before = int(special["before"] or 0)
         if special["before"] and not 1 <= before < LONGEST:
-            right = f"write L for the last day, L-1 to L-{LONGEST - 1} for one before it"
-            raise BadExpression("cron", f"{DAY.name}: {item!r} is out of range; {right}")
+            fix = f"write L for the last day, L-1 to L-{LONGEST - 1} for one before it"
+            raise BadExpression("cron", f"{DAY.name}: {item!r} is out of range; {fix}")
 
         def named(length: int) -> int:
             return length - before
     else:
-        day = number(DAY, special["day"])
+        day = parse_value(DAY, special["day"])
 
         def named(length: int) -> int:
             return day if day <= length else 0
 
-    return _nearest(named) if special["near"] else lambda length, _first: max(0, named(length)) or None
+    return _nearest_weekday(named) if special["near"] else lambda length, _first: max(0, named(length)) or None
 
 
-def _nearest(named: Callable[[int], int]) -> Pick:
+def _nearest_weekday(named: Callable[[int], int]) -> Pick:
     """Select the Monday to Friday closest to a day, within the same month."""
 
     def pick(length: int, first: int) -> int | None:
@@ -144,25 +144,25 @@ def _nearest(named: Callable[[int], int]) -> Pick:
     return pick
 
 
-def _weekday_item(item: str) -> Iterable[int] | Pick:
+def _parse_weekday_item(item: str) -> Iterable[int] | Pick:
     """Parse `5L`, `1#2` or a range of weekdays."""
     text = item.lower()
     named, hash_mark, nth_text = text.partition("#")
     if hash_mark:
-        weekday = number(WEEKDAY, named) % 7
+        weekday = parse_value(WEEKDAY, named) % 7
         if nth_text not in {"1", "2", "3", "4", "5"}:
-            right = f"write {named}#1 to {named}#{LAST_NTH}, or {named}L for the last"
-            raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is invalid; {right}")
-        return _nth(weekday, int(nth_text))
+            fix = f"write {named}#1 to {named}#{LAST_NTH}, or {named}L for the last"
+            raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is invalid; {fix}")
+        return _nth_weekday(weekday, int(nth_text))
     if text.endswith("l") and text != "l":
-        return _last(number(WEEKDAY, item[:-1]) % 7)
+        return _last_weekday(parse_value(WEEKDAY, item[:-1]) % 7)
     if "l" in text or (text.endswith("w") and text[:-1].isdigit()):
-        right = "write 5L for the last Friday; L and W alone belong to the day of month"
-        raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is invalid; {right}")
-    return (day % 7 for day in span(WEEKDAY, item))
+        fix = "write 5L for the last Friday; L and W alone belong to the day of month"
+        raise BadExpression("cron", f"{WEEKDAY.name}: {item!r} is invalid; {fix}")
+    return (day % 7 for day in expand_item(WEEKDAY, item))
 
 
-def _nth(weekday: int, nth: int) -> Pick:
+def _nth_weekday(weekday: int, nth: int) -> Pick:
     def pick(length: int, first: int) -> int | None:
         day = (weekday - first) % 7 + 1 + 7 * (nth - 1)
         return day if day <= length else None
@@ -170,7 +170,7 @@ def _nth(weekday: int, nth: int) -> Pick:
     return pick
 
 
-def _last(weekday: int) -> Pick:
+def _last_weekday(weekday: int) -> Pick:
     def pick(length: int, first: int) -> int | None:
         return length - (weekday_of(length, first) - weekday) % 7
 

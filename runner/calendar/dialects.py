@@ -25,8 +25,8 @@ from fencepost.runner.calendar.fields import (
     SECOND,
     WEEKDAY,
     Field,
-    number,
-    span,
+    expand_item,
+    parse_value,
     unwrap,
 )
 
@@ -126,8 +126,8 @@ def _quartz_weekday(item: str) -> str:
         return "sat"
     if "/" in item:
         pieces = unwrap(_QUARTZ_WEEKDAY, item).split(",")
-        return ",".join(WEEKDAY.words[day - 1] for piece in pieces for day in span(_QUARTZ_WEEKDAY, piece))
-    return re.sub(r"(?<![#\d])\d+", lambda day: WEEKDAY.words[number(_QUARTZ_WEEKDAY, day[0]) - 1], item)
+        return ",".join(WEEKDAY.words[day - 1] for piece in pieces for day in expand_item(_QUARTZ_WEEKDAY, piece))
+    return re.sub(r"(?<![#\d])\d+", lambda day: WEEKDAY.words[parse_value(_QUARTZ_WEEKDAY, day[0]) - 1], item)
 
 
 def _from_hashed(parts: list[str], dialect: str) -> dict[str, str]:
@@ -156,7 +156,7 @@ def _lowest_choice(field: Field, item: str) -> tuple[str, int]:
     if match is None:
         return item, 0
     first, last = match["first"] or field.low, match["last"] or _HASH_MAXIMUM.get(field, field.high)
-    allowed, step = span(field, f"{first}-{last}"), int(match["step"] or 1)
+    allowed, step = expand_item(field, f"{first}-{last}"), int(match["step"] or 1)
     if step == 1:
         return str(first), len(allowed) - 1
     is_whole = field in {MINUTE, HOUR, MONTH} and len(allowed) == field.size

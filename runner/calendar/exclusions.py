@@ -25,7 +25,7 @@ YEARS: Final = range(1970, 9996)
 _RANGE: Final = re.compile(r"(\d{4}-\d\d-\d\d)(?:\.\.(\d{4}-\d\d-\d\d))?", re.ASCII)
 _WINDOW: Final = re.compile(r"([A-Za-z0-7,-]+)(?: +(\d\d):(\d\d)-(\d\d):(\d\d))?", re.ASCII)
 _NAMED: Final = re.compile(r"calendar:(\S+)")
-_RIGHT: Final = "write 2026-12-25, 2026-12-24..2027-01-01, sat,sun, mon-fri 22:00-06:00 or calendar:NAME"
+_EXAMPLES: Final = "write 2026-12-25, 2026-12-24..2027-01-01, sat,sun, mon-fri 22:00-06:00 or calendar:NAME"
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,22 +73,22 @@ class Exclusions:
     dates: tuple[tuple[int, int], ...] = ()
     week: tuple[tuple[int, int], ...] = ()
 
-    def covering(self, reading_s: int) -> tuple[int, int] | None:
+    def covering(self, wall_s: int) -> tuple[int, int] | None:
         """Return the excluded interval that contains a wall time, if any."""
-        found = _holding(self.dates, reading_s)
+        found = _find_interval(self.dates, wall_s)
         if found is None and self.week:
-            sunday_s = reading_s - (reading_s + EPOCH_WEEKDAY * DAY_S) % WEEK_S
-            piece = _holding(self.week, reading_s - sunday_s)
-            found = None if piece is None else (sunday_s + piece[0], sunday_s + piece[1])
+            sunday_s = wall_s - (wall_s + EPOCH_WEEKDAY * DAY_S) % WEEK_S
+            interval = _find_interval(self.week, wall_s - sunday_s)
+            found = None if interval is None else (sunday_s + interval[0], sunday_s + interval[1])
         return found
 
-    def free_until(self, reading_s: int) -> int | None:
+    def free_until(self, wall_s: int) -> int | None:
         """Return the start of the next excluded interval, if any. The given wall time must not be excluded."""
-        begins = [from_s for from_s, _ in self.dates[bisect_right(self.dates, reading_s, key=_begin) :][:1]]
+        begins = [from_s for from_s, _ in self.dates[bisect_right(self.dates, wall_s, key=_interval_start) :][:1]]
         if self.week:
-            sunday_s = reading_s - (reading_s + EPOCH_WEEKDAY * DAY_S) % WEEK_S
-            place = bisect_right(self.week, reading_s - sunday_s, key=_begin)
-            later_s = self.week[place][0] if place < len(self.week) else WEEK_S + self.week[0][0]
+            sunday_s = wall_s - (wall_s + EPOCH_WEEKDAY * DAY_S) % WEEK_S
+            index = bisect_right(self.week, wall_s - sunday_s, key=_interval_start)
+            later_s = self.week[index][0] if index < len(self.week) else WEEK_S + self.week[0][0]
             begins.append(sunday_s + later_s)
         return min(begins, default=None)
 
@@ -99,23 +99,23 @@ NONE: Final = Exclusions()
 def entry(text: str) -> Entry:
     """Parse one item of `exclude`; raises BadExpression if it is invalid."""
     if len(text) > MAX_CHARS:
-        raise _refused(text, f"has {len(text)} characters; {_RIGHT}")
+        raise _invalid(text, f"has {len(text)} characters; {_EXAMPLES}")
     if match := _NAMED.fullmatch(text):
         return Named(match[1])
     if match := _RANGE.fullmatch(text):
-        first, last = _day(text, match[1]), _day(text, match[2] or match[1])
+        first, last = _parse_date(text, match[1]), _parse_date(text, match[2] or match[1])
         if last < first:
-            raise _refused(text, "ends before it starts; check the years and the order of the dates")
+            raise _invalid(text, "ends before it starts; check the years and the order of the dates")
         return Dates(first, last)
     if match := _WINDOW.fullmatch(text):
-        weekdays = tuple(sorted({day % 7 for day in _weekdays(text, match[1])}))
+        weekdays = tuple(sorted({day % 7 for day in _parse_weekdays(text, match[1])}))
         if match[2] is None:
             return Window(weekdays, 0, DAY_S // 60)
-        from_minute, to_minute = _minute(text, match[2], match[3]), _minute(text, match[4], match[5])
+        from_minute, to_minute = _parse_minute(text, match[2], match[3]), _parse_minute(text, match[4], match[5])
         if from_minute == to_minute or from_minute == DAY_S // 60:
-            raise _refused(text, "is an empty window; write the days alone for whole days, or a different end time")
+            raise _invalid(text, "is an empty window; write the days alone for whole days, or a different end time")
         return Window(weekdays, from_minute, to_minute or DAY_S // 60)
-    raise _refused(text, f"is not an exclusion; {_RIGHT}")
+    raise _invalid(text, f"is not an exclusion; {_EXAMPLES}")
 
 
 def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]]) -> Exclusions:
@@ -131,17 +131,17 @@ def exclusions(entries: Iterable[Entry], calendars: Mapping[str, Iterable[Dates]
             raise BadExpression("exclude", f"exclude has more than {MAX_ENTRIES} entries; put dates into a calendar")
         match each:
             case Dates():
-                dates.append(_readings(each))
+                dates.append(_date_interval(each))
             case Window():
-                week += _of_week(each)
+                week += _weekly_intervals(each)
             case Named(name=name):
-                dates += [_readings(days) for days in _calendar(name, calendars)]
+                dates += [_date_interval(days) for days in _calendar(name, calendars)]
         if len(dates) > MAX_DATES:
             raise BadExpression("exclude", f"exclude has more than {MAX_DATES} dates and ranges; merge adjacent dates")
-    joined = _joined(week)
+    joined = _merge_intervals(week)
     if joined == ((0, WEEK_S),):
         raise BadExpression("exclude", "exclude covers the whole week, so nothing would run; remove an entry")
-    return Exclusions(_joined(dates), joined)
+    return Exclusions(_merge_intervals(dates), joined)
 
 
 @lru_cache(maxsize=1024)
@@ -150,18 +150,18 @@ def exclusions_of(texts: tuple[str, ...], calendars: tuple[tuple[str, tuple[Date
     return exclusions((entry(text) for text in texts), dict(calendars)) if texts else NONE
 
 
-def _begin(stretch: tuple[int, int]) -> int:
-    return stretch[0]
+def _interval_start(interval: tuple[int, int]) -> int:
+    return interval[0]
 
 
-def _holding(stretches: tuple[tuple[int, int], ...], at_s: int) -> tuple[int, int] | None:
-    place = bisect_right(stretches, at_s, key=_begin) - 1
-    return stretches[place] if place >= 0 and at_s < stretches[place][1] else None
+def _find_interval(intervals: tuple[tuple[int, int], ...], at_s: int) -> tuple[int, int] | None:
+    index = bisect_right(intervals, at_s, key=_interval_start) - 1
+    return intervals[index] if index >= 0 and at_s < intervals[index][1] else None
 
 
-def _joined(stretches: list[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
+def _merge_intervals(intervals: list[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
     found: list[tuple[int, int]] = []
-    for from_s, to_s in sorted(stretches):
+    for from_s, to_s in sorted(intervals):
         if found and from_s <= found[-1][1]:
             found[-1] = (found[-1][0], max(found[-1][1], to_s))
         else:
@@ -169,11 +169,11 @@ def _joined(stretches: list[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
     return tuple(found)
 
 
-def _readings(days: Dates) -> tuple[int, int]:
+def _date_interval(days: Dates) -> tuple[int, int]:
     return days.first * DAY_S, (days.last + 1) * DAY_S
 
 
-def _of_week(window: Window) -> list[tuple[int, int]]:
+def _weekly_intervals(window: Window) -> list[tuple[int, int]]:
     """Return a window's intervals within a week, split where one crosses from Saturday into Sunday."""
     crosses = window.to_minute <= window.from_minute
     length_s = (window.to_minute - window.from_minute) * 60 + (DAY_S if crosses else 0)
@@ -191,34 +191,34 @@ def _calendar(name: str, calendars: Mapping[str, Iterable[Dates]]) -> Iterable[D
     if name in calendars:
         return calendars[name]
     near = get_close_matches(name, sorted(calendars), n=1)
-    right = f"did you mean {near[0]}?" if near else "define it, or remove the entry"
-    raise BadExpression("exclude", f"exclude: there is no calendar {abbreviate(name)}; {right}")
+    fix = f"did you mean {near[0]}?" if near else "define it, or remove the entry"
+    raise BadExpression("exclude", f"exclude: there is no calendar {abbreviate(name)}; {fix}")
 
 
-def _day(text: str, written: str) -> int:
+def _parse_date(text: str, written: str) -> int:
     try:
         found = date.fromisoformat(written)
     except ValueError:
-        raise _refused(text, f"has an invalid date: {written}; {_RIGHT}") from None
+        raise _invalid(text, f"has an invalid date: {written}; {_EXAMPLES}") from None
     if found.year not in YEARS:
-        raise _refused(text, f"is outside the years {YEARS[0]} to {YEARS[-1]}")
+        raise _invalid(text, f"is outside the years {YEARS[0]} to {YEARS[-1]}")
     return found.toordinal() - EPOCH_ORDINAL
 
 
-def _weekdays(text: str, written: str) -> frozenset[int]:
+def _parse_weekdays(text: str, written: str) -> frozenset[int]:
     try:
         return values(WEEKDAY, written)
-    except BadExpression as fault:
-        why = str(fault) if any(letter.isalpha() for letter in written) else _RIGHT
-        raise _refused(text, f"is not an exclusion; {why}") from fault
+    except BadExpression as error:
+        problem = str(error) if any(letter.isalpha() for letter in written) else _EXAMPLES
+        raise _invalid(text, f"is not an exclusion; {problem}") from error
 
 
-def _minute(text: str, hour: str, minute: str) -> int:
+def _parse_minute(text: str, hour: str, minute: str) -> int:
     found = int(hour) * 60 + int(minute)
     if int(minute) >= 60 or found > DAY_S // 60:  # noqa: PLR2004 - minutes of an hour
-        raise _refused(text, f"has an invalid time of day: {hour}:{minute}; write 00:00 to 24:00")
+        raise _invalid(text, f"has an invalid time of day: {hour}:{minute}; write 00:00 to 24:00")
     return found
 
 
-def _refused(text: str, why: str) -> BadExpression:
-    return BadExpression("exclude", f"exclude {abbreviate(text)} {why}")
+def _invalid(text: str, problem: str) -> BadExpression:
+    return BadExpression("exclude", f"exclude {abbreviate(text)} {problem}")

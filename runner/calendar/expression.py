@@ -59,8 +59,8 @@ def parse(text: str) -> Expression:
     """
     if len(text) > MAX_CHARS:
         raise BadExpression("cron", f"cron has {len(text)} characters; the maximum is {MAX_CHARS}")
-    if odd := next((char for char in text if char != "\t" and not " " <= char <= "~"), None):
-        name = f"U+{ord(odd):04X} {unicodedata.name(odd, '(unprintable)')}"
+    if invalid := next((char for char in text if char != "\t" and not " " <= char <= "~"), None):
+        name = f"U+{ord(invalid):04X} {unicodedata.name(invalid, '(unprintable)')}"
         raise BadExpression("cron", f"cron {text!r} contains {name}; use plain ASCII on one line")
     try:
         return _parse_fields(text)
@@ -99,9 +99,9 @@ def _parse_fields(text: str) -> Expression:
     months, of_week = values(MONTH, month), days_of_week(weekday)
     days = matching_days(of_month, of_week)
     if not any(days[kind_index(length, first)] for each in months for length in lengths(each) for first in range(7)):
-        what = f"is {day!r}" if weekday == "*" else f"is both day of month {day!r} and day of week {weekday!r}"
+        condition = f"is {day!r}" if weekday == "*" else f"is both day of month {day!r} and day of week {weekday!r}"
         raise BadExpression(
-            "cron", f"cron {text!r} never matches: no day of its months {what}; change the day or month"
+            "cron", f"cron {text!r} never matches: no day of its months {condition}; change the day or month"
         )
     return Expression(
         seconds=tuple(sorted(seconds)),
@@ -116,26 +116,26 @@ def _split(text: str) -> list[str]:
     """Split into six fields, expanding a macro and defaulting the seconds to 0."""
     parts = text.split()
     if parts and parts[0].startswith("@"):
-        parts = _named(text, parts).split()
+        parts = _expand_macro(text, parts).split()
     if len(parts) == len(FIELDS):
         return ["0", *parts]
     if len(parts) != len(FIELDS) + 1:
         names = ", ".join(field.name for field in FIELDS)
-        right = f"write five ({names}), or six with the second in front"
-        raise BadExpression("cron", f"cron {text!r} has {len(parts)} fields; {right}")
+        fix = f"write five ({names}), or six with the second in front"
+        raise BadExpression("cron", f"cron {text!r} has {len(parts)} fields; {fix}")
     return parts
 
 
-def _named(text: str, parts: list[str]) -> str:
+def _expand_macro(text: str, parts: list[str]) -> str:
     name = parts[0].lower()
     if name in ALIASES and len(parts) == 1:
         return ALIASES[name]
     if name == "@every":
-        right = "use the key every instead of cron"
+        fix = "use the key every instead of cron"
     elif name in ALIASES:
-        right = f"write {name} alone, or five fields"
+        fix = f"write {name} alone, or five fields"
     else:
         # Correct only typos: @biweekly does not mean @weekly.
         near = get_close_matches(name, [each for each in ALIASES if abs(len(each) - len(name)) <= 1], n=1, cutoff=0.8)
-        right = f"did you mean {near[0]}?" if near else f"write one of {', '.join(ALIASES)}"
-    raise BadExpression("cron", f"cron {text!r}: {parts[0]!r} is not a supported macro; {right}")
+        fix = f"did you mean {near[0]}?" if near else f"write one of {', '.join(ALIASES)}"
+    raise BadExpression("cron", f"cron {text!r}: {parts[0]!r} is not a supported macro; {fix}")

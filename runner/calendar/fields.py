@@ -40,7 +40,7 @@ FIELDS: Final = (MINUTE, HOUR, DAY, MONTH, WEEKDAY)
 
 def values(field: Field, text: str) -> frozenset[int]:
     """Expand a field that has no `L`, `W` or `#` into the values that it matches."""
-    return frozenset(value for item in items(field, text) for value in span(field, item))
+    return frozenset(value for item in items(field, text) for value in expand_item(field, item))
 
 
 def items(field: Field, text: str) -> list[str]:
@@ -51,14 +51,14 @@ def items(field: Field, text: str) -> list[str]:
     return found
 
 
-def span(field: Field, item: str) -> range:
+def expand_item(field: Field, item: str) -> range:
     """Expand `*`, `5` or `1-5`, with an optional `/step`. A single number with a step runs to the field's maximum."""
     text, slash, step_text = item.partition("/")
-    step = _step(field, item, step_text) if slash else 1
+    step = _parse_step(field, item, step_text) if slash else 1
     if text == "*":
         return range(field.low, field.low + field.size, step)
     first_text, dash, last_text = text.partition("-")
-    first = number(field, first_text)
+    first = parse_value(field, first_text)
     if not dash:
         return range(first, (field.high if slash else first) + 1, step)
     last = _range_end(field, first, last_text)
@@ -76,7 +76,7 @@ def unwrap(field: Field, item: str) -> str:
     first_text, dash, last_text = text.partition("-")
     if not dash or first_text.lower() == "l":
         return item
-    first = number(field, first_text)
+    first = parse_value(field, first_text)
     last = _range_end(field, first, last_text)
     if first <= last:
         return item
@@ -86,34 +86,34 @@ def unwrap(field: Field, item: str) -> str:
 
     head, tail = range(first, field.high + 1), range(field.high + 1 - field.size, last + 1)
     if slash:
-        return ",".join(map(spell, [*head, *tail][:: _step(field, item, step_text)]))
+        return ",".join(map(spell, [*head, *tail][:: _parse_step(field, item, step_text)]))
     return ",".join("-".join(map(spell, sorted({part[0], part[-1]}))) for part in (head, tail) if part)
 
 
 def _range_end(field: Field, first: int, text: str) -> int:
     is_next_sunday = field is WEEKDAY and text.lower() == "sun" and first > 0  # as in fri-sun
-    return field.high if is_next_sunday else number(field, text)
+    return field.high if is_next_sunday else parse_value(field, text)
 
 
-def number(field: Field, text: str) -> int:
+def parse_value(field: Field, text: str) -> int:
     """Parse one number, or a name such as `mon`."""
     if text.lower() in field.words:
         return field.low + field.words.index(text.lower())
-    value = decimal(text)
+    value = _parse_digits(text)
     if value is None:
-        raise BadExpression("cron", _not_a_value(field, text))
+        raise BadExpression("cron", _invalid_value_message(field, text))
     if not field.low <= value <= field.high:
         raise BadExpression("cron", f"{field.name}: {text} is out of range; write {field.low} to {field.high}")
     return value
 
 
-def decimal(text: str) -> int | None:
+def _parse_digits(text: str) -> int | None:
     """Parse ASCII digits; None for any other text."""
     return int(text) if text.isascii() and text.isdigit() else None
 
 
-def _step(field: Field, item: str, text: str) -> int:
-    step = decimal(text)
+def _parse_step(field: Field, item: str, text: str) -> int:
+    step = _parse_digits(text)
     if step is None or not 1 <= step <= field.size:
         unit = {SECOND: "s", MINUTE: "m", HOUR: "h", DAY: "d"}.get(field)
         interval = f', or use every = "{step}{unit}" for a fixed interval' if step and unit else ""
@@ -121,11 +121,11 @@ def _step(field: Field, item: str, text: str) -> int:
     return step
 
 
-def _not_a_value(field: Field, text: str) -> str:
+def _invalid_value_message(field: Field, text: str) -> str:
     word = text.lower()
-    takes = f"{field.low} to {field.high}" + (f" or {field.words[0]} … {field.words[-1]}" if field.words else "")
+    allowed = f"{field.low} to {field.high}" + (f" or {field.words[0]} … {field.words[-1]}" if field.words else "")
     near = get_close_matches(word[:3], field.words, n=1)
     if field is WEEKDAY and word.startswith("week"):
         near = ["sat,sun" if word.startswith("weekend") else "mon-fri"]
-    hint = f"did you mean {near[0]}?" if near else f"write {takes}{field.more}"
+    hint = f"did you mean {near[0]}?" if near else f"write {allowed}{field.more}"
     return f"{field.name}: {text!r} is invalid; {hint}"

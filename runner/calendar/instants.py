@@ -11,7 +11,7 @@ from typing import Final, Literal
 
 from fencepost.runner.calendar.dst import DEFAULT, DstPolicy
 from fencepost.runner.calendar.expression import Expression
-from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS, matching_day, readings
+from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS, matching_day, wall_times
 
 # A jump of three hours or more is a clock correction rather than DST, and its skipped times never run.
 CORRECTION_S: Final = 3 * 3600
@@ -21,7 +21,7 @@ LAST_S: Final = 253_300_000_000  # in the year 9996
 
 
 @dataclass(frozen=True, slots=True)
-class Stretch:
+class OffsetPeriod:
     """A UTC interval `[from_s, to_s)` in which local time is UTC + `offset_s`."""
 
     from_s: int
@@ -60,17 +60,17 @@ def instants(expression: Expression, zone: tzinfo, after_s: int, policy: DstPoli
             return
         if day * DAY_S - 2 * DAY_S > cursor_s:
             cursor_s, reached_s = day * DAY_S - 2 * DAY_S, None
-        today = stretches(zone, cursor_s)
+        today = offset_periods(zone, cursor_s)
         # A repeated wall time recurs within a day.
-        ahead = today + stretches(zone, cursor_s + DAY_S) if last_pass else ()
-        for place, stretch in enumerate(today, start=1):
-            found = _within(expression, policy, stretch, reached_s, max(after_s + 1, stretch.from_s))
+        ahead = today + offset_periods(zone, cursor_s + DAY_S) if last_pass else ()
+        for index, period in enumerate(today, start=1):
+            found = _fire_times_in(expression, policy, period, reached_s, max(after_s + 1, period.from_s))
             for instant in found:
-                if last_pass and _comes_again(instant, stretch, ahead[place:]):
+                if last_pass and _repeats_later(instant, period, ahead[index:]):
                     continue
                 until_s = instant.at_s + REACH_S
                 yield instant
-            end_s = stretch.to_s + stretch.offset_s
+            end_s = period.to_s + period.offset_s
             reached_s = end_s if reached_s is None else max(reached_s, end_s)
         cursor_s += DAY_S
 
@@ -82,12 +82,12 @@ def offset_s(zone: tzinfo, at_s: int) -> int:
     return offset.days * DAY_S + offset.seconds
 
 
-def stretches(zone: tzinfo, from_s: int) -> tuple[Stretch, ...]:
+def offset_periods(zone: tzinfo, from_s: int) -> tuple[OffsetPeriod, ...]:
     """Split the 24 hours from `from_s` at an offset change, if any. No zone has two changes within a day."""
     to_s = from_s + DAY_S
     before_s, after_s = offset_s(zone, from_s), offset_s(zone, to_s)
     if before_s == after_s:
-        return (Stretch(from_s, to_s, before_s),)
+        return (OffsetPeriod(from_s, to_s, before_s),)
     low_s, high_s = from_s, to_s  # offset is `before_s` at low, something else at high
     while high_s - low_s > 1:
         middle_s = (low_s + high_s) // 2
@@ -95,39 +95,39 @@ def stretches(zone: tzinfo, from_s: int) -> tuple[Stretch, ...]:
             low_s = middle_s
         else:
             high_s = middle_s
-    return (Stretch(from_s, high_s, before_s), Stretch(high_s, to_s, after_s))
+    return (OffsetPeriod(from_s, high_s, before_s), OffsetPeriod(high_s, to_s, after_s))
 
 
-def _within(
-    expression: Expression, policy: DstPolicy, stretch: Stretch, reached_s: int | None, since_s: int
+def _fire_times_in(
+    expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int | None, since_s: int
 ) -> Iterator[Instant]:
     """Yield a period's fire times from `since_s`. `reached_s` is the highest earlier wall time, if relevant."""
-    start_s, end_s = stretch.from_s + stretch.offset_s, stretch.to_s + stretch.offset_s
-    stand_in: Instant | None = None
+    start_s, end_s = period.from_s + period.offset_s, period.to_s + period.offset_s
+    replacement: Instant | None = None
     if not expression.wildcard and reached_s is not None:
-        stand_in = _after_gap(expression, policy, stretch, reached_s)
-        if stand_in is not None and stretch.from_s >= since_s:
-            yield stand_in
+        replacement = _gap_replacement(expression, policy, period, reached_s)
+        if replacement is not None and period.from_s >= since_s:
+            yield replacement
         if policy.fold == "first":
             start_s = max(start_s, reached_s)  # repeated wall times ran on their first pass
-    for reading in readings(expression, max(start_s, since_s + stretch.offset_s), end_s):
-        at_s = reading - stretch.offset_s
-        if stand_in is None or at_s != stand_in.at_s:
+    for wall_s in wall_times(expression, max(start_s, since_s + period.offset_s), end_s):
+        at_s = wall_s - period.offset_s
+        if replacement is None or at_s != replacement.at_s:
             yield Instant(at_s)
 
 
-def _after_gap(expression: Expression, policy: DstPolicy, stretch: Stretch, reached_s: int) -> Instant | None:
+def _gap_replacement(expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int) -> Instant | None:
     """Return the replacement for matching wall times in a gap just before the period, if there are any."""
-    start_s = stretch.from_s + stretch.offset_s
-    if not 0 < start_s - reached_s < CORRECTION_S or next(readings(expression, reached_s, start_s), None) is None:
+    start_s = period.from_s + period.offset_s
+    if not 0 < start_s - reached_s < CORRECTION_S or next(wall_times(expression, reached_s, start_s), None) is None:
         return None
     if policy.gap == "next":
-        return Instant(stretch.from_s, made_up=True)
+        return Instant(period.from_s, made_up=True)
     # If the time right after the gap matches too, it runs: there is only one occurrence per UTC time.
-    planned_anyway = next(readings(expression, start_s, start_s + 1), None) is not None
-    return None if planned_anyway else Instant(stretch.from_s, skipped="dst_gap")
+    planned_anyway = next(wall_times(expression, start_s, start_s + 1), None) is not None
+    return None if planned_anyway else Instant(period.from_s, skipped="dst_gap")
 
 
-def _comes_again(instant: Instant, stretch: Stretch, later: tuple[Stretch, ...]) -> bool:
-    reading = instant.at_s + stretch.offset_s
-    return any(each.from_s + each.offset_s <= reading < each.to_s + each.offset_s for each in later)
+def _repeats_later(instant: Instant, period: OffsetPeriod, later: tuple[OffsetPeriod, ...]) -> bool:
+    wall_s = instant.at_s + period.offset_s
+    return any(each.from_s + each.offset_s <= wall_s < each.to_s + each.offset_s for each in later)

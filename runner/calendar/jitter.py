@@ -28,13 +28,13 @@ def start_ms(schedule_id: str, scheduled_for_ms: int, longest_ms: int, *, next_m
         next_ms: the next occurrence, if any; the start is strictly before it.
         window_ms: the catch-up window.
     """
-    room_ms = min(longest_ms, window_ms)
+    max_delay_ms = min(longest_ms, window_ms)
     if next_ms is not None:
-        room_ms = min(room_ms, next_ms - scheduled_for_ms - 1)
-    return scheduled_for_ms + _draw(schedule_id, scheduled_for_ms) % (max(0, room_ms) + 1)
+        max_delay_ms = min(max_delay_ms, next_ms - scheduled_for_ms - 1)
+    return scheduled_for_ms + _occurrence_hash(schedule_id, scheduled_for_ms) % (max(0, max_delay_ms) + 1)
 
 
-def _draw(schedule_id: str, scheduled_for_ms: int) -> int:
+def _occurrence_hash(schedule_id: str, scheduled_for_ms: int) -> int:
     """Hash an occurrence to 256 bits, which makes modulo bias negligible."""
     text = f"jitter/{schedule_id}/{instant_text(scheduled_for_ms)}"
     return int.from_bytes(hashlib.sha256(text.encode()).digest(), "big")

@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 import msgspec
 
 from fencepost.runner.calendar import zones
-from fencepost.runner.calendar.instants import stretches
+from fencepost.runner.calendar.instants import offset_periods
 from fencepost.runner.calendar.wall import DAY_S
 
 _EPOCH: Final = datetime(1970, 1, 1)  # noqa: DTZ001 -- subtracted from local and UTC times alike
@@ -42,7 +42,7 @@ def periods_of(rules: tzinfo, from_s: int, until_s: int) -> tuple[Period, ...]:
     """Return a zone's periods over a whole number of days."""
     periods: list[Period] = []
     for day_s in range(from_s, until_s, DAY_S):
-        for stretch in stretches(rules, day_s):
+        for stretch in offset_periods(rules, day_s):
             if stretch.from_s < until_s and (not periods or periods[-1].offset_s != stretch.offset_s):
                 periods.append(Period(stretch.from_s, stretch.offset_s))
     return tuple(periods)

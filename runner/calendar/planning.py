@@ -17,7 +17,7 @@ from fencepost.runner.schedule_spec import LATENESS_MS, CatchUp, Missed
 MAX_COUNTED: Final = 5_000
 MAX_RANGES: Final = 500
 MAX_ALL: Final = 200
-LONGEST_LOOK_MS: Final = 100 * 86_400_000
+MAX_SPAN_MS: Final = 100 * 86_400_000
 
 Unrun = Literal["restored", "frozen"]
 """Reasons to skip occurrences regardless of the catch-up policy."""
@@ -52,11 +52,11 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> P
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
     late_ms = max(watermark_ms, now_ms - LATENESS_MS - 1)
-    gone_ms = min(late_ms, max(watermark_ms, now_ms - catch_up.window_s * 1000 - 1))
-    gone, until_ms = _counted(timing, watermark_ms, gone_ms)
-    if until_ms < gone_ms:
-        return Plan(until_ms, _missed(gone), (), next_ms=until_ms)
-    late, until_ms = _counted(timing, gone_ms, late_ms)
+    expired_ms = min(late_ms, max(watermark_ms, now_ms - catch_up.window_s * 1000 - 1))
+    expired, until_ms = _count_ranges(timing, watermark_ms, expired_ms)
+    if until_ms < expired_ms:
+        return Plan(until_ms, _skip_records(expired), (), next_ms=until_ms)
+    late, until_ms = _count_ranges(timing, expired_ms, late_ms)
     recent: list[Occurrence] = []
     next_ms: int | None = until_ms
     if until_ms == late_ms:
@@ -68,11 +68,11 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> P
             recent.append(each)
     missed, caught_up = list[Tally](), tuple[int, ...]()
     if late:
-        keep = _allowed(catch_up) - _newer(timing, catch_up, recent, until_ms, late_ms, now_ms)
-        missed, caught_up = _newest(timing, late, keep)
+        keep = _catch_up_limit(catch_up) - _count_newer(timing, catch_up, recent, until_ms, late_ms, now_ms)
+        missed, caught_up = _split_newest(timing, late, keep)
     skips = tuple(Tally(each.at_ms, each.at_ms, 1, each.skipped) for each in recent if each.skipped is not None)
     due = (*caught_up, *(each.at_ms for each in recent if each.skipped is None))
-    return Plan(until_ms, _missed((*gone, *missed, *skips), due), due, len(caught_up), next_ms)
+    return Plan(until_ms, _skip_records((*expired, *missed, *skips), due), due, len(caught_up), next_ms)
 
 
 def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, counts_from_ms: int | None = None) -> Plan:
@@ -83,32 +83,32 @@ def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, cou
     """
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
-    gone_ms = now_ms - window_ms - 1
-    is_counted = counts_from_ms is not None and gone_ms < counts_from_ms
-    gone_ms = watermark_ms if is_counted else max(watermark_ms, gone_ms)
-    gone, until_ms = _counted(timing, watermark_ms, gone_ms)
-    if until_ms < gone_ms:
-        return Plan(until_ms, _missed(gone), (), next_ms=until_ms)
+    expired_ms = now_ms - window_ms - 1
+    is_counted = counts_from_ms is not None and expired_ms < counts_from_ms
+    expired_ms = watermark_ms if is_counted else max(watermark_ms, expired_ms)
+    expired, until_ms = _count_ranges(timing, watermark_ms, expired_ms)
+    if until_ms < expired_ms:
+        return Plan(until_ms, _skip_records(expired), (), next_ms=until_ms)
     found: list[Occurrence] = []
     until_ms, next_ms = now_ms, None
-    for each in occurrences(timing, gone_ms):
+    for each in occurrences(timing, expired_ms):
         if each.at_ms > now_ms or len(found) == MAX_ALL:
             until_ms, next_ms = (until_ms if each.at_ms > now_ms else found[-1].at_ms), each.at_ms
             break
         found.append(each)
     skips = tuple(Tally(each.at_ms, each.at_ms, 1, each.skipped) for each in found if each.skipped is not None)
     due = tuple(each.at_ms for each in found if each.skipped is None)
-    return Plan(until_ms, _missed((*gone, *skips), due), due, next_ms=next_ms)
+    return Plan(until_ms, _skip_records((*expired, *skips), due), due, next_ms=next_ms)
 
 
 def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: Unrun) -> Plan:
     """Skip every occurrence in `(watermark_ms, until_ms]`."""
     if until_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
-    found, reached_ms = _counted(timing, watermark_ms, until_ms)
+    found, reached_ms = _count_ranges(timing, watermark_ms, until_ms)
     if reason == "frozen" or not found:
         # Frozen occurrences can be backfilled, so excluded ones keep their own reason.
-        return Plan(reached_ms, _missed(found, runs="frozen"), (), next_ms=reached_ms)
+        return Plan(reached_ms, _skip_records(found, runs="frozen"), (), next_ms=reached_ms)
     count = sum(each.count for each in found)
     missed = Missed(found[0].first_ms, found[-1].last_ms, count, reason)
     return Plan(reached_ms, (missed,), (), next_ms=reached_ms)
@@ -118,17 +118,17 @@ def shadowed(timing: Timing, watermark_ms: int, now_ms: int) -> Plan:
     """Plan `(watermark_ms, now_ms]` in shadow mode, which records every occurrence as skipped."""
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
-    found, until_ms = _counted(timing, watermark_ms, now_ms)
+    found, until_ms = _count_ranges(timing, watermark_ms, now_ms)
     following = next_occurrence(timing, until_ms) if until_ms == now_ms else None
     next_ms = until_ms if until_ms < now_ms else None if following is None else following.at_ms
-    return Plan(until_ms, _missed(found, runs="shadow"), (), next_ms=next_ms)
+    return Plan(until_ms, _skip_records(found, runs="shadow"), (), next_ms=next_ms)
 
 
-def _counted(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Tally], int]:
+def _count_ranges(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Tally], int]:
     """Count the occurrences in `(after_ms, until_ms]` up to the work limits; also return the time reached."""
     if after_ms >= until_ms:
         return [], until_ms
-    until_ms = min(until_ms, after_ms + LONGEST_LOOK_MS)
+    until_ms = min(until_ms, after_ms + MAX_SPAN_MS)
     found: list[Tally] = []
     ranges = 0
     for each in pieces(timing, after_ms, until_ms):
@@ -143,7 +143,7 @@ def _between(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Occurrenc
     return takewhile(lambda each: each.at_ms <= until_ms, occurrences(timing, after_ms))
 
 
-def _allowed(catch_up: CatchUp) -> int:
+def _catch_up_limit(catch_up: CatchUp) -> int:
     match catch_up.policy:
         case "none":
             return 0
@@ -153,14 +153,14 @@ def _allowed(catch_up: CatchUp) -> int:
             return catch_up.limit
 
 
-def _newer(
+def _count_newer(
     timing: Timing, catch_up: CatchUp, recent: Sequence[Occurrence], until_ms: int, late_ms: int, now_ms: int
 ) -> int:
     """Count the runnable occurrences after `until_ms` that use up the catch-up limit, up to that limit.
 
     Under `latest`, any newer occurrence counts. Under `all`, only misfires do.
     """
-    places = _allowed(catch_up)
+    limit = _catch_up_limit(catch_up)
     if catch_up.policy == "latest":
         if until_ms < late_ms:
             found = next_run(timing, until_ms)
@@ -169,16 +169,16 @@ def _newer(
     if until_ms >= late_ms:
         return 0
     count = 0
-    for each in islice(pieces(timing, until_ms, min(late_ms, until_ms + LONGEST_LOOK_MS)), MAX_COUNTED):
+    for each in islice(pieces(timing, until_ms, min(late_ms, until_ms + MAX_SPAN_MS)), MAX_COUNTED):
         count, until_ms = count + (each.count if each.skipped is None else 0), each.last_ms
-        if count >= places:
-            return places
-    while count < places and (found := next_run(timing, until_ms)) is not None and found.at_ms <= late_ms:
+        if count >= limit:
+            return limit
+    while count < limit and (found := next_run(timing, until_ms)) is not None and found.at_ms <= late_ms:
         count, until_ms = count + 1, found.at_ms
     return count
 
 
-def _newest(timing: Timing, late: Sequence[Tally], keep: int) -> tuple[list[Tally], tuple[int, ...]]:
+def _split_newest(timing: Timing, late: Sequence[Tally], keep: int) -> tuple[list[Tally], tuple[int, ...]]:
     """Split off the newest `keep` runnable occurrences. Return the remaining ranges and those times, oldest first."""
     left: deque[Tally] = deque()
     run: deque[int] = deque()
@@ -186,15 +186,15 @@ def _newest(timing: Timing, late: Sequence[Tally], keep: int) -> tuple[list[Tall
         if each.skipped is not None or keep <= 0:
             left.appendleft(each)
             continue
-        kept = _last(timing, each, min(keep, each.count))
+        kept = _last_times(timing, each, min(keep, each.count))
         keep -= len(kept)
         run.extendleft(reversed(kept))
         if len(kept) < each.count:
-            left.extendleft(reversed(list(_counted(timing, each.first_ms - 1, kept[0] - 1)[0])))
+            left.extendleft(reversed(list(_count_ranges(timing, each.first_ms - 1, kept[0] - 1)[0])))
     return list(left), tuple(run)
 
 
-def _last(timing: Timing, within: Tally, count: int) -> list[int]:
+def _last_times(timing: Timing, within: Tally, count: int) -> list[int]:
     """Return the last `count` scheduled times of a runnable range."""
     if within.count == 1:
         return [within.last_ms]
@@ -210,7 +210,7 @@ def _last(timing: Timing, within: Tally, count: int) -> list[int]:
     return list(deque((each.at_ms for each in _between(timing, after_ms, within.last_ms)), count))
 
 
-def _missed(
+def _skip_records(
     ranges: Iterable[Tally],
     due: Sequence[int] = (),
     runs: Literal["missed_window", "shadow", "frozen"] = "missed_window",

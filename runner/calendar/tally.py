@@ -7,9 +7,9 @@ from itertools import pairwise, takewhile
 
 from fencepost.runner.calendar.exclusions import NONE, Exclusions
 from fencepost.runner.calendar.expression import Expression, parse
-from fencepost.runner.calendar.instants import FIRST_S, LAST_S, Stretch, stretches
-from fencepost.runner.calendar.timing import Skip, Timing, is_quiet, occurrences
-from fencepost.runner.calendar.wall import DAY_S, counted
+from fencepost.runner.calendar.instants import FIRST_S, LAST_S, OffsetPeriod, offset_periods
+from fencepost.runner.calendar.timing import Skip, Timing, is_offset_stable, occurrences
+from fencepost.runner.calendar.wall import DAY_S, count_wall_times
 from fencepost.runner.schedule_spec import Cron, Every
 
 
@@ -47,81 +47,83 @@ def pieces(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
     A range covers at most a day, except for `every` without exclusions. Occurrences of multiple triggers, and of
     fixed-time jobs near a clock change, are yielded one by one.
     """
-    where, trigger = timing.zone, timing.trigger
+    tz, trigger = timing.zone, timing.trigger
     after_ms = after_ms if timing.start_ms is None else max(after_ms, timing.start_ms - 1)
     until_ms = until_ms if timing.end_ms is None else min(until_ms, timing.end_ms)
     match trigger:
         case Cron(expression=text):
             expression = parse(text)
-            for stretch in _days(where, after_ms, until_ms):
-                for part, odd in ((stretch, False),) if expression.wildcard else _about_changes(where, stretch):
-                    if odd:
-                        yield from _walked(timing, part.from_s * 1000 - 1, part.to_s * 1000 - 1)
+            for period in _daily_periods(tz, after_ms, until_ms):
+                for part, is_affected in ((period, False),) if expression.wildcard else _split_near_changes(tz, period):
+                    if is_affected:
+                        yield from _enumerate(timing, part.from_s * 1000 - 1, part.to_s * 1000 - 1)
                     else:
-                        yield from _cron(expression, timing.exclusions, part)
+                        yield from _count_cron(expression, timing.exclusions, part)
         case Every(interval_s=interval_s) if timing.exclusions == NONE:
-            yield from _every(interval_s * 1000, timing.anchor_ms, after_ms + 1, min(until_ms + 1, LAST_S * 1000))
+            yield from _count_interval(
+                interval_s * 1000, timing.anchor_ms, after_ms + 1, min(until_ms + 1, LAST_S * 1000)
+            )
         case Every(interval_s=interval_s):
-            for stretch in _days(where, after_ms - 1_000, until_ms):  # an anchor need not be a whole second
-                for from_s, to_s, skipped in _parts(timing.exclusions, stretch):
+            for period in _daily_periods(tz, after_ms - 1_000, until_ms):  # an anchor need not be a whole second
+                for from_s, to_s, skipped in _split_at_exclusions(timing.exclusions, period):
                     from_ms, to_ms = max(from_s * 1000, after_ms + 1), min(to_s * 1000, until_ms + 1)
-                    for each in _every(interval_s * 1000, timing.anchor_ms, from_ms, to_ms):
+                    for each in _count_interval(interval_s * 1000, timing.anchor_ms, from_ms, to_ms):
                         yield replace(each, skipped=skipped)
         case _:
-            yield from _walked(timing, after_ms, until_ms)
+            yield from _enumerate(timing, after_ms, until_ms)
 
 
-def _days(where: tzinfo, after_ms: int, until_ms: int) -> Iterator[Stretch]:
+def _daily_periods(tz: tzinfo, after_ms: int, until_ms: int) -> Iterator[OffsetPeriod]:
     """Split `(after_ms, until_ms]` into periods of constant offset, each at most a day long."""
     from_s, to_s = max(after_ms // 1000 + 1, FIRST_S), min(until_ms // 1000 + 1, LAST_S)
     while from_s < to_s:
-        for each in stretches(where, from_s):
+        for each in offset_periods(tz, from_s):
             if each.from_s < min(each.to_s, to_s):
                 yield replace(each, to_s=min(each.to_s, to_s))
             from_s = each.to_s
 
 
-def _about_changes(where: tzinfo, stretch: Stretch) -> Iterator[tuple[Stretch, bool]]:
+def _split_near_changes(tz: tzinfo, period: OffsetPeriod) -> Iterator[tuple[OffsetPeriod, bool]]:
     """Split a period of at most a day, flagging the parts that a clock change can affect.
 
     A change affects only times that are no further from it than the size of the shift.
     """
-    if is_quiet(where, stretch.from_s):
-        yield stretch, False
+    if is_offset_stable(tz, period.from_s):
+        yield period, False
         return
-    from_s = stretch.from_s
+    from_s = period.from_s
     for days in (-1, 0, 1):
-        for before, after in pairwise(stretches(where, stretch.from_s + days * DAY_S)):
+        for before, after in pairwise(offset_periods(tz, period.from_s + days * DAY_S)):
             moved_s = abs(after.offset_s - before.offset_s)
-            odd_s = max(from_s, min(after.from_s - moved_s, stretch.to_s))
-            end_s = max(odd_s, min(after.from_s + moved_s + 1, stretch.to_s))
-            yield replace(stretch, from_s=from_s, to_s=odd_s), False
-            yield replace(stretch, from_s=odd_s, to_s=end_s), True
+            affected_s = max(from_s, min(after.from_s - moved_s, period.to_s))
+            end_s = max(affected_s, min(after.from_s + moved_s + 1, period.to_s))
+            yield replace(period, from_s=from_s, to_s=affected_s), False
+            yield replace(period, from_s=affected_s, to_s=end_s), True
             from_s = end_s
-    yield replace(stretch, from_s=from_s), False
+    yield replace(period, from_s=from_s), False
 
 
-def _parts(exclusions: Exclusions, stretch: Stretch) -> Iterator[tuple[int, int, Skip | None]]:
+def _split_at_exclusions(exclusions: Exclusions, period: OffsetPeriod) -> Iterator[tuple[int, int, Skip | None]]:
     """Split a period at exclusion boundaries into half-open UTC intervals with their skip reasons."""
-    from_s = stretch.from_s
-    while from_s < stretch.to_s:
-        reading_s = from_s + stretch.offset_s
-        piece = exclusions.covering(reading_s)
-        end_s = piece[1] if piece is not None else exclusions.free_until(reading_s)
-        to_s = stretch.to_s if end_s is None else min(end_s - stretch.offset_s, stretch.to_s)
+    from_s = period.from_s
+    while from_s < period.to_s:
+        wall_s = from_s + period.offset_s
+        piece = exclusions.covering(wall_s)
+        end_s = piece[1] if piece is not None else exclusions.free_until(wall_s)
+        to_s = period.to_s if end_s is None else min(end_s - period.offset_s, period.to_s)
         yield from_s, to_s, None if piece is None else "excluded"
         from_s = to_s
 
 
-def _cron(expression: Expression, exclusions: Exclusions, stretch: Stretch) -> Iterator[Tally]:
-    for from_s, to_s, skipped in _parts(exclusions, stretch):
-        found = counted(expression, from_s + stretch.offset_s, to_s + stretch.offset_s)
+def _count_cron(expression: Expression, exclusions: Exclusions, period: OffsetPeriod) -> Iterator[Tally]:
+    for from_s, to_s, skipped in _split_at_exclusions(exclusions, period):
+        found = count_wall_times(expression, from_s + period.offset_s, to_s + period.offset_s)
         if found is not None:
             count, first_s, last_s = found
-            yield Tally((first_s - stretch.offset_s) * 1000, (last_s - stretch.offset_s) * 1000, count, skipped)
+            yield Tally((first_s - period.offset_s) * 1000, (last_s - period.offset_s) * 1000, count, skipped)
 
 
-def _every(interval_ms: int, anchor_ms: int, from_ms: int, to_ms: int) -> Iterator[Tally]:
+def _count_interval(interval_ms: int, anchor_ms: int, from_ms: int, to_ms: int) -> Iterator[Tally]:
     """Yield the occurrences in `[from_ms, to_ms)` as one range, if any. The anchor itself is not an occurrence."""
     first = max(1, -((anchor_ms - from_ms) // interval_ms))
     last = (to_ms - 1 - anchor_ms) // interval_ms
@@ -129,7 +131,7 @@ def _every(interval_ms: int, anchor_ms: int, from_ms: int, to_ms: int) -> Iterat
         yield Tally(anchor_ms + first * interval_ms, anchor_ms + last * interval_ms, last - first + 1, None)
 
 
-def _walked(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
+def _enumerate(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
     if until_ms <= after_ms:
         return
     for each in takewhile(lambda each: each.at_ms <= until_ms, occurrences(timing, after_ms)):

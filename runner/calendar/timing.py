@@ -14,8 +14,8 @@ from fencepost.runner.calendar.dst import DEFAULT, DstPolicy
 from fencepost.runner.calendar.exclusions import NONE, Exclusions
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.faults import BadExpression, Key
-from fencepost.runner.calendar.instants import LAST_S, REACH_S, instants, offset_s, stretches
-from fencepost.runner.calendar.local_clock import comes_twice, is_second_pass, local_text, reading_text
+from fencepost.runner.calendar.instants import LAST_S, REACH_S, instants, offset_periods, offset_s
+from fencepost.runner.calendar.local_clock import format_wall_time, is_in_fold, is_second_pass, local_text
 from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
 from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS
@@ -84,12 +84,14 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
     Raises:
         BadExpression: the timing is invalid. For a stored schedule, this means that tzdata changed since it was applied.
     """
-    where = timing.zone
+    tz = timing.zone
     excluding = timing.exclusions != NONE
     if timing.start_ms is not None:
         after_ms = max(after_ms, timing.start_ms - 1)
-    for each in takewhile(lambda each: timing.reaches(each.at_ms), _planned(timing, timing.trigger, where, after_ms)):
-        if excluding and each.skipped is None and timing.exclusions.covering(_reading_s(each.at_ms, where)) is not None:
+    for each in takewhile(
+        lambda each: timing.reaches(each.at_ms), _trigger_occurrences(timing, timing.trigger, tz, after_ms)
+    ):
+        if excluding and each.skipped is None and timing.exclusions.covering(_wall_time_s(each.at_ms, tz)) is not None:
             yield Occurrence(each.at_ms, "excluded", "excluded")
         else:
             yield each
@@ -102,16 +104,16 @@ def next_occurrence(timing: Timing, after_ms: int) -> Occurrence | None:
 
 def next_run(timing: Timing, after_ms: int) -> Occurrence | None:
     """Return the first of `occurrences` that runs, giving up after `MAX_SKIPS` skips."""
-    where, left, sure_ms = timing.zone, MAX_SKIPS, after_ms
+    tz, left, excluded_ms = timing.zone, MAX_SKIPS, after_ms
     while left > 0:
-        for found in occurrences(timing, max(after_ms, sure_ms)):
+        for found in occurrences(timing, max(after_ms, excluded_ms)):
             if found.skipped is None:
                 return found
-            if left == 0 or found.at_ms <= sure_ms:
+            if left == 0 or found.at_ms <= excluded_ms:
                 break  # more than one in the same excluded interval: jump to its end
             after_ms, left = found.at_ms, left - 1
             if found.skipped == "excluded":
-                sure_ms = _end_ms(timing.exclusions, where, after_ms)
+                excluded_ms = _excluded_until_ms(timing.exclusions, tz, after_ms)
         else:
             return None
     return None
@@ -126,12 +128,12 @@ def check_timing(timing: Timing, now_ms: int) -> None:
     first = next_occurrence(timing, now_ms)
     if first is None and next_occurrence(replace(timing, start_ms=None, end_ms=None), now_ms) is not None:
         key: Key = "start" if timing.end_ms is None else "end"
-        told = " and ".join(
+        bounds = " and ".join(
             f"{name} {local_text(at_ms, timing.zone)}"
             for name, at_ms in (("start", timing.start_ms), ("end", timing.end_ms))
             if at_ms is not None
         )
-        raise BadExpression(key, f"nothing would run: no future occurrence is within {told}; move {key}")
+        raise BadExpression(key, f"nothing would run: no future occurrence is within {bounds}; move {key}")
     if first is None:
         if isinstance(timing.trigger, Cron) and now_ms // 1000 < LAST_S - REACH_S:
             cron, years = timing.trigger.expression, SEARCH_DAYS // 366
@@ -158,51 +160,51 @@ def _check_bounds(timing: Timing) -> None:
 
 def because(timing: Timing, occurrence: Occurrence) -> str | None:
     """Describe the DST or exclusion rule that applied to an occurrence, if any."""
-    where, at_ms = timing.zone, occurrence.at_ms
+    tz, at_ms = timing.zone, occurrence.at_ms
     match occurrence.rule:
         case "gap":
-            before_s = at_ms // 1000 + offset_s(where, at_ms // 1000 - 1)
-            jump = f"the clock jumps from {reading_text(before_s)} to {reading_text(_reading_s(at_ms, where))}"
+            before_s = at_ms // 1000 + offset_s(tz, at_ms // 1000 - 1)
+            jump = f"the clock jumps from {format_wall_time(before_s)} to {format_wall_time(_wall_time_s(at_ms, tz))}"
             return f"{jump}; an occurrence in the gap {'runs' if occurrence.skipped is None else 'is skipped'} here"
         case "fold":
-            which = "second" if is_second_pass(at_ms, where) else "first"
-            return f"the clock shows {reading_text(_reading_s(at_ms, where))} twice; this is the {which} time"
+            which = "second" if is_second_pass(at_ms, tz) else "first"
+            return f"the clock shows {format_wall_time(_wall_time_s(at_ms, tz))} twice; this is the {which} time"
         case "excluded":
-            piece = timing.exclusions.covering(_reading_s(at_ms, where))
+            piece = timing.exclusions.covering(_wall_time_s(at_ms, tz))
             assert piece is not None, "what was excluded is covered"
-            return f"excluded from {reading_text(piece[0])} until {reading_text(piece[1])}"
+            return f"excluded from {format_wall_time(piece[0])} until {format_wall_time(piece[1])}"
         case None:
             return None
 
 
-def _planned(timing: Timing, trigger: TriggerSpec, where: tzinfo, after_ms: int) -> Iterator[Occurrence]:
+def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after_ms: int) -> Iterator[Occurrence]:
     """Yield a trigger's occurrences, ignoring exclusions and bounds."""
     if isinstance(trigger, AnyOf):
         later_ms = after_ms if timing.defined_ms is None else max(after_ms, timing.defined_ms)
         froms = ((part, after_ms if isinstance(part, At) else later_ms) for part in trigger.triggers)
-        parts = (_planned(timing, part, where, from_ms) for part, from_ms in froms)
+        parts = (_trigger_occurrences(timing, part, tz, from_ms) for part, from_ms in froms)
         for _, same in groupby(merge(*parts, key=_at_ms), key=_at_ms):
             yield min(same, key=lambda each: each.skipped is not None)  # it runs if any of them runs it
         return
     if isinstance(trigger, Cron):
-        quiet_until_s = asked_until_s = after_ms // 1000
-        for instant in instants(parse(trigger.expression), where, after_ms // 1000, timing.policy):
+        stable_until_s = checked_until_s = after_ms // 1000
+        for instant in instants(parse(trigger.expression), tz, after_ms // 1000, timing.policy):
             rule: Rule | None = None
             if instant.made_up or instant.skipped is not None:
                 rule = "gap"
-            elif instant.at_s >= quiet_until_s:
+            elif instant.at_s >= stable_until_s:
                 # A repeated wall time is always within a day of a clock change.
-                if instant.at_s >= asked_until_s:
-                    quiet_until_s = instant.at_s + (DAY_S if is_quiet(where, instant.at_s) else 0)
-                    asked_until_s = instant.at_s + HOUR_S  # the check is expensive near a change, so do it hourly
-                rule = "fold" if comes_twice(instant.at_s * 1000, where) else None
+                if instant.at_s >= checked_until_s:
+                    stable_until_s = instant.at_s + (DAY_S if is_offset_stable(tz, instant.at_s) else 0)
+                    checked_until_s = instant.at_s + HOUR_S  # the check is expensive near a change, so do it hourly
+                rule = "fold" if is_in_fold(instant.at_s * 1000, tz) else None
             yield Occurrence(instant.at_s * 1000, rule, instant.skipped)
         return
     if not isinstance(trigger, After | OnNews):  # these fire on events, not at times
-        yield from map(Occurrence, _elapsed(trigger, timing.anchor_ms, after_ms))
+        yield from map(Occurrence, _absolute_times(trigger, timing.anchor_ms, after_ms))
 
 
-def _elapsed(trigger: Every | At, anchor_ms: int, after_ms: int) -> Iterable[int]:
+def _absolute_times(trigger: Every | At, anchor_ms: int, after_ms: int) -> Iterable[int]:
     """Return the ascending fire times after `after_ms` of a trigger that is independent of time zones."""
     if isinstance(trigger, At):
         return trigger.instants_ms[bisect_right(trigger.instants_ms, after_ms) :]
@@ -215,15 +217,15 @@ def _at_ms(occurrence: Occurrence) -> int:
     return occurrence.at_ms
 
 
-def is_quiet(where: tzinfo, at_s: int) -> bool:
+def is_offset_stable(tz: tzinfo, at_s: int) -> bool:
     """Return whether the offset is constant from one day before a time until two days after it."""
-    return all(len(stretches(where, at_s + days * DAY_S)) == 1 for days in (-1, 0, 1))
+    return all(len(offset_periods(tz, at_s + days * DAY_S)) == 1 for days in (-1, 0, 1))
 
 
-def _end_ms(exclusions: Exclusions, where: tzinfo, at_ms: int) -> int:
+def _excluded_until_ms(exclusions: Exclusions, tz: tzinfo, at_ms: int) -> int:
     """Given an excluded time, return a cheap lower bound on the last excluded time of its interval."""
     at_s = at_ms // 1000
-    offset, piece = offset_s(where, at_s), exclusions.covering(_reading_s(at_ms, where))
+    offset, piece = offset_s(tz, at_s), exclusions.covering(_wall_time_s(at_ms, tz))
     assert piece is not None, "an excluded instant is covered"
     from_s, to_s = piece
     # No offset change reaches two days, so times that far from both ends are certainly excluded.
@@ -232,12 +234,12 @@ def _end_ms(exclusions: Exclusions, where: tzinfo, at_ms: int) -> int:
         return inside_s * 1000
     until_s = at_s
     while until_s < to_s - offset:
-        first = stretches(where, until_s)[0]
+        first = offset_periods(tz, until_s)[0]
         if first.offset_s != offset:
             break
         until_s = first.to_s
     return min(until_s, to_s - offset) * 1000 - 1
 
 
-def _reading_s(at_ms: int, where: tzinfo) -> int:
-    return at_ms // 1000 + offset_s(where, at_ms // 1000)
+def _wall_time_s(at_ms: int, tz: tzinfo) -> int:
+    return at_ms // 1000 + offset_s(tz, at_ms // 1000)

@@ -31,8 +31,8 @@ def check_trigger(trigger: TriggerSpec, timezone: str) -> None:
                 raise BadExpression("triggers", f"triggers has {len(parts)} parts; write 2 to {MAX_TRIGGERS}")
             count = sum(len(part.instants_ms) for part in parts if isinstance(part, At))
             if count > MAX_INSTANTS:
-                right = f"the maximum is {MAX_INSTANTS}, so split the schedule"
-                raise BadExpression("at", f"at has {count} timestamps in {len(parts)} triggers; {right}")
+                fix = f"the maximum is {MAX_INSTANTS}, so split the schedule"
+                raise BadExpression("at", f"at has {count} timestamps in {len(parts)} triggers; {fix}")
             for part in parts:
                 check_trigger(part, timezone)
         case After() | OnNews():

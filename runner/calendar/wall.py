@@ -33,14 +33,14 @@ def matching_day(expression: Expression, from_day: int) -> int | None:
         if before >= last_day:
             break
         days = expression.days[kind_index(_length(year, month), (before + 1 + EPOCH_WEEKDAY) % 7)]
-        place = bisect_left(days, from_day - before)
-        if place < len(days):
-            found = before + days[place]
+        index = bisect_left(days, from_day - before)
+        if index < len(days):
+            found = before + days[index]
             return found if found <= last_day else None
     return None
 
 
-def readings(expression: Expression, from_s: int, to_s: int) -> Iterator[int]:
+def wall_times(expression: Expression, from_s: int, to_s: int) -> Iterator[int]:
     """Yield the matching wall times in `[from_s, to_s)`, ascending."""
     day = matching_day(expression, from_s // DAY_S)
     while day is not None and day * DAY_S < to_s:
@@ -48,15 +48,15 @@ def readings(expression: Expression, from_s: int, to_s: int) -> Iterator[int]:
         first = bisect_left(expression.minutes_of_day, (from_s - midnight_s) // 60)
         for minute in expression.minutes_of_day[first:]:
             for second in expression.seconds:
-                reading = midnight_s + minute * 60 + second
-                if reading >= to_s:
+                wall_s = midnight_s + minute * 60 + second
+                if wall_s >= to_s:
                     return
-                if reading >= from_s:
-                    yield reading
+                if wall_s >= from_s:
+                    yield wall_s
         day = matching_day(expression, day + 1)
 
 
-def counted(expression: Expression, from_s: int, to_s: int) -> tuple[int, int, int] | None:
+def count_wall_times(expression: Expression, from_s: int, to_s: int) -> tuple[int, int, int] | None:
     """Return the count, first and last of the matching wall times in `[from_s, to_s)`; None if there are none.
 
     The cost is linear in the number of days, not of matches.
@@ -67,8 +67,8 @@ def counted(expression: Expression, from_s: int, to_s: int) -> tuple[int, int, i
         midnight_s = day * DAY_S
         low, high = _rank(expression, from_s - midnight_s), _rank(expression, to_s - midnight_s)
         if low < high:
-            first_s = first_s if count else midnight_s + _at(expression, low)
-            last_s = midnight_s + _at(expression, high - 1)
+            first_s = first_s if count else midnight_s + _second_at_rank(expression, low)
+            last_s = midnight_s + _second_at_rank(expression, high - 1)
             count += high - low
         day = matching_day(expression, day + 1)
     return (count, first_s, last_s) if count else None
@@ -77,15 +77,15 @@ def counted(expression: Expression, from_s: int, to_s: int) -> tuple[int, int, i
 def _rank(expression: Expression, second_of_day: int) -> int:
     """Count a matching day's fire times before a second, which is clamped to the day."""
     minute, second = divmod(min(max(second_of_day, 0), DAY_S), 60)
-    place = bisect_left(expression.minutes_of_day, minute)
-    within = place < len(expression.minutes_of_day) and expression.minutes_of_day[place] == minute
-    return place * len(expression.seconds) + (bisect_left(expression.seconds, second) if within else 0)
+    index = bisect_left(expression.minutes_of_day, minute)
+    within = index < len(expression.minutes_of_day) and expression.minutes_of_day[index] == minute
+    return index * len(expression.seconds) + (bisect_left(expression.seconds, second) if within else 0)
 
 
-def _at(expression: Expression, rank: int) -> int:
+def _second_at_rank(expression: Expression, rank: int) -> int:
     """Return the second of the day of a matching day's fire time number `rank`, counted from 0."""
-    place, second = divmod(rank, len(expression.seconds))
-    return expression.minutes_of_day[place] * 60 + expression.seconds[second]
+    index, second = divmod(rank, len(expression.seconds))
+    return expression.minutes_of_day[index] * 60 + expression.seconds[second]
 
 
 def _months(expression: Expression, since: date) -> Iterator[tuple[int, int]]:

@@ -14,7 +14,7 @@ from fencepost.runner.calendar import zones
 from fencepost.runner.calendar.expression import Expression, parse
 from fencepost.runner.calendar.instants import LAST_S
 from fencepost.runner.calendar.pinned_zone import Period, Pin, decode_pin, offset_at, periods_of
-from fencepost.runner.calendar.wall import DAY_S, counted
+from fencepost.runner.calendar.wall import DAY_S, count_wall_times
 from fencepost.runner.schedule_spec import AnyOf, Cron, ScheduleSpec
 
 BLOCK_S: Final = 366 * DAY_S
@@ -60,7 +60,7 @@ def updated_offsets(
 def _past_only_under(one: _Periods, other: _Periods, expressions: Sequence[Expression], at_s: int) -> bool:
     """Return whether an occurrence precedes `at_s` under one set of rules but not under the other."""
     from_s, to_s = at_s + offset_at(other, at_s), at_s + offset_at(one, at_s)
-    return from_s < to_s and any(counted(expression, from_s, to_s) for expression in expressions)
+    return from_s < to_s and any(count_wall_times(expression, from_s, to_s) for expression in expressions)
 
 
 def _cutover_s(expressions: Sequence[Expression], old: _Periods, new: _Periods, from_s: int) -> int:
@@ -71,7 +71,7 @@ def _cutover_s(expressions: Sequence[Expression], old: _Periods, new: _Periods, 
     first_s = at_s = _avoid_transitions(old, new, from_s)
     for _ in range(MAX_CANDIDATES):
         low_s, high_s = sorted((offset_at(old, at_s), offset_at(new, at_s)))
-        matches = (counted(expression, at_s + low_s, at_s + high_s) for expression in expressions)
+        matches = (count_wall_times(expression, at_s + low_s, at_s + high_s) for expression in expressions)
         crossed = [last_s for _, _, last_s in filter(None, matches)]
         if not crossed:
             return at_s

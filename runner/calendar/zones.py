@@ -13,7 +13,7 @@ from zoneinfo import ZoneInfo
 
 from fencepost.runner.calendar.faults import SHOWN_CHARS, BadExpression, abbreviate
 
-NOT_A_PLACE: Final = frozenset({"Factory"})  # the zone of an unconfigured host; it would silently act as UTC
+REJECTED_ZONES: Final = frozenset({"Factory"})  # the zone of an unconfigured host; it would silently act as UTC
 
 
 @lru_cache(maxsize=1)
@@ -26,7 +26,7 @@ def version() -> str:
 def names() -> frozenset[str]:
     """Return every zone name that is accepted, old aliases included."""
     listed = files("tzdata").joinpath("zones").read_text(encoding="utf-8").split()
-    return frozenset(listed) - NOT_A_PLACE
+    return frozenset(listed) - REJECTED_ZONES
 
 
 def canonical_name(name: str) -> str:
@@ -43,19 +43,19 @@ def _names_by_lower_case() -> dict[str, str]:
 def zone(name: str) -> ZoneInfo:
     """Load a zone by its exact name; raises BadExpression, with a suggestion, if it is unknown."""
     if name not in names():
-        raise BadExpression("timezone", _unknown(name))
+        raise BadExpression("timezone", _unknown_zone_message(name))
     with files("tzdata").joinpath("zoneinfo", *name.split("/")).open("rb") as rules:
         return ZoneInfo.from_file(rules, key=name)
 
 
-def _unknown(name: str) -> str:
-    right = "write a place, such as Europe/Berlin, or UTC"
+def _unknown_zone_message(name: str) -> str:
+    fix = "write a place, such as Europe/Berlin, or UTC"
     if not name:
-        return f"timezone is empty; {right}"
+        return f"timezone is empty; {fix}"
     folded = _names_by_lower_case()
     # Suggest only places: similar abbreviations are hours apart, and Etc/GMT+2 has the opposite sign of GMT+2.
     places = [each for each, known in folded.items() if "/" in known and not known.startswith("Etc/")]
     wanted = name[:SHOWN_CHARS].casefold()
     near = [wanted] if wanted in folded else get_close_matches(wanted, places, n=1)
-    hint = f"did you mean {folded[near[0]]}?" if near else right
+    hint = f"did you mean {folded[near[0]]}?" if near else fix
     return f"timezone {abbreviate(name)} is not a known IANA zone; {hint}"

@@ -91,8 +91,8 @@ def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
         stretches.append(from_s)
         return original(zone, from_s)
 
-    original = instants.stretches
-    monkeypatch.setattr(instants, "stretches", cut)
+    original = instants.offset_periods
+    monkeypatch.setattr(instants, "offset_periods", cut)
     assert next_after(Cron(text), "Europe/Berlin", 0, NOW_MS) is None
     assert len(stretches) <= 49 * 5, "a few days around each of the 48 dates"
     planned = next_after(Cron(text), "UTC", 0, NOW_MS)

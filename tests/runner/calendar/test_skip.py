@@ -6,7 +6,7 @@ from fencepost.runner.calendar import Plan, Timing
 from fencepost.runner.calendar import plan as plan_of
 from fencepost.runner.calendar import skip as skip_of
 from fencepost.runner.calendar.exclusions import exclusions_of
-from fencepost.runner.calendar.planning import LONGEST_LOOK_MS, MAX_COUNTED, MAX_RANGES, Unrun
+from fencepost.runner.calendar.planning import MAX_COUNTED, MAX_RANGES, MAX_SPAN_MS, Unrun
 from fencepost.runner.schedule_spec import AnyOf, CatchUp, Cron, Every, Missed, TriggerSpec
 from tests.rigs.calendar import plan
 
@@ -45,8 +45,8 @@ def test_what_has_to_be_walked_over_is_taken_in_bounded_steps() -> None:
 
 
 def test_years_are_counted_in_bounded_steps() -> None:
-    first = skip(Cron("* * * * *"), "UTC", 0, 0, 3 * LONGEST_LOOK_MS, "restored")
-    assert (first.until_ms, first.missed[0].count) == (LONGEST_LOOK_MS, LONGEST_LOOK_MS // MINUTE_MS)
+    first = skip(Cron("* * * * *"), "UTC", 0, 0, 3 * MAX_SPAN_MS, "restored")
+    assert (first.until_ms, first.missed[0].count) == (MAX_SPAN_MS, MAX_SPAN_MS // MINUTE_MS)
 
 
 @pytest.mark.parametrize("trigger", [Every(60), Cron("* * * * *")])

@@ -14,7 +14,7 @@ from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.exclusions import exclusions_of
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.tally import Tally, tallies
-from fencepost.runner.calendar.wall import counted, readings
+from fencepost.runner.calendar.wall import count_wall_times, wall_times
 from fencepost.runner.schedule_spec import At, Cron, Every
 from tests.explore.calendar.drawing import POLICIES
 from tests.explore.calendar.drawing import expression as drawn
@@ -108,9 +108,9 @@ def test_a_fixed_time_job_is_walked_over_only_where_the_clock_is_moved(
     st.integers(0, 7_200),
 )
 def test_readings_are_counted_as_they_are_listed(text: str, from_s: int, length_s: int) -> None:
-    listed = list(readings(parse(text), from_s, from_s + length_s))
+    listed = list(wall_times(parse(text), from_s, from_s + length_s))
     expected = (len(listed), listed[0], listed[-1]) if listed else None
-    assert counted(parse(text), from_s, from_s + length_s) == expected
+    assert count_wall_times(parse(text), from_s, from_s + length_s) == expected
 
 
 @pytest.mark.parametrize("texts", [(), ("sat",)])
