@@ -25,14 +25,15 @@ import msgspec
 from msgspec import Raw, Struct
 
 from fencepost.cluster.snapshot.copy import Unsound
+from fencepost.cluster.snapshot.unpacking import MAX_RECORD_BYTES, unpack_record
 from fencepost.cluster.storage import checkpoint_db_schema
 
 FORMAT: Final = 1
 ROWS_BYTES: Final = 1 << 18  # target size of a batch of rows
-MAX_RECORD_BYTES: Final = 1 << 26  # exceeds any row; keeps a corrupt length from exhausting memory
 
 _HEAD: Final = struct.Struct(">BBIBI")  # an array of two, an integer of 32 bits, the length of bytes in 32 bits
 _ARRAY_2, _UINT_32, _BIN_32 = 0x92, 0xCE, 0xC6
+_SQL_TYPES: Final = frozenset({int, float, str, bytes, type(None)})
 
 Rows = list[tuple[object, ...]]  # integers, strings, bytes and None
 
@@ -86,7 +87,6 @@ class End(Struct, frozen=True, tag_field="record", tag="end"):
 Record = Origin | Table | Rows | End
 
 _packed: Final = msgspec.msgpack.Encoder(order="deterministic").encode
-_unpacked: Final = msgspec.msgpack.Decoder(Record).decode
 
 
 def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int) -> Origin:
@@ -144,15 +144,16 @@ def read(image: IO[bytes]) -> Iterator[Record]:
         raise Unsound("the backup header is missing")
     if record.format != FORMAT:
         raise Unsound(f"format {record.format}, but this release supports {FORMAT}; use the version that wrote it")
-    digest, counts, table = hashlib.sha256(), Counter[str](), ""
+    digest, counts, table, width = hashlib.sha256(), Counter[str](), "", 0
     while not isinstance(record, End):
         yield record
         digest.update(written)
         written, record = _next_record(image)
         if isinstance(record, Table):
-            table = record.name
+            table, width = record.name, len(record.columns)
             counts[table] = 0
         elif isinstance(record, list):
+            _check_rows(record, width)
             counts[table] += len(record)
     if record.sha256 != digest.digest() or record.rows != counts or image.read(1):
         raise Unsound("records are missing, added or modified")
@@ -179,15 +180,18 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
             case Table(sql=sql) if not all(statement.startswith("CREATE ") for statement in sql):
                 raise Unsound("it contains SQL other than CREATE statements")
             case Table(name=name, columns=columns, sql=(create, *others)):
-                db.execute(create)
+                _create(db, create)
                 later += others
                 insert = f'INSERT INTO "{name}" VALUES ({", ".join("?" * len(columns))})'
             case list():
-                db.executemany(insert, record)
+                try:
+                    db.executemany(insert, record)
+                except OverflowError as error:
+                    raise Unsound("invalid record (an integer is out of range)") from error
             case _:
                 pass
     for statement in later:
-        db.execute(statement)
+        _create(db, statement)
     return origin
 
 
@@ -235,14 +239,31 @@ def _next_record(image: IO[bytes]) -> tuple[bytes, Record]:
     if len(head) < _HEAD.size:
         raise Unsound("the file is truncated")
     *marks, length = _HEAD.unpack(head)
-    if (marks[0], marks[1], marks[3]) != (_ARRAY_2, _UINT_32, _BIN_32) or length > MAX_RECORD_BYTES:
+    if (marks[0], marks[1], marks[3]) != (_ARRAY_2, _UINT_32, _BIN_32):
         raise Unsound("invalid record header")
+    if length > MAX_RECORD_BYTES:
+        raise Unsound(f"invalid record header (larger than {MAX_RECORD_BYTES >> 20} MiB)")
     content = image.read(length)
     if len(content) < length:
         raise Unsound("the file is truncated")
     if zlib.crc32(content) != marks[2]:
         raise Unsound("the file is corrupt (checksum mismatch)")
     try:
-        return head + content, _unpacked(content)
-    except msgspec.DecodeError as error:
-        raise Unsound(f"it was written by another version of Fencepost: {error}") from error
+        return head + content, msgspec.convert(unpack_record(content), Record, builtin_types=[bytes])
+    except (ValueError, msgspec.ValidationError) as error:
+        cause = "the file is malformed, or from another version of Fencepost"
+        raise Unsound(f"invalid record ({str(error)[:100]}); {cause}") from error
+
+
+def _check_rows(rows: Rows, width: int) -> None:
+    if set(map(len, rows)) != {width} or not set(map(type, chain.from_iterable(rows))) <= _SQL_TYPES:
+        raise Unsound("invalid record (the table of these rows is missing or does not match)")
+
+
+def _create(db: sqlite3.Connection, statement: str) -> None:
+    """Execute a CREATE statement, except `CREATE TABLE … AS SELECT`, which could run forever."""
+    db.set_authorizer(lambda action, *_: sqlite3.SQLITE_DENY if action == sqlite3.SQLITE_SELECT else sqlite3.SQLITE_OK)
+    try:
+        db.execute(statement)
+    finally:
+        db.set_authorizer(None)
