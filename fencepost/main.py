@@ -25,6 +25,7 @@ from fencepost.cli.commands import parser
 from fencepost.cli.output import Page, as_json, plain
 from fencepost.cli.parser import Help
 from fencepost.cli.shell import Shell, schedule_name
+from fencepost.cli.validate import format_report
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.cluster.errors import Unfit
 from fencepost.config.console_file import load_console
@@ -33,7 +34,10 @@ from fencepost.config.invitation import MAX_CHARS, Invitation
 from fencepost.config.layout import FOLDER, LOOPBACK, Layout, shown_name
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
 from fencepost.runner.ids import uuid7
+from fencepost.schedules.json_schema import schedule_file_schema
 from fencepost.schedules.public_holidays import dates_file, years_of
+from fencepost.schedules.schedule_set import load_set
+from fencepost.schedules.validation import validate
 
 ETC = (
     Path("/etc/fencepost"),
@@ -234,6 +238,19 @@ def _calendar(arguments: Namespace) -> Exit:
     return Exit.DONE
 
 
+def _validate(arguments: Namespace) -> Exit:
+    report = validate(load_set(arguments.file), time.time_ns() // 1_000_000)
+    _say(format_report(report, json=arguments.json))
+    for warning in report.warnings:
+        _warn(f"warning: {warning}")
+    return Exit.DONE
+
+
+def _schema(_: Namespace) -> Exit:
+    _say(as_json(schedule_file_schema()))
+    return Exit.DONE
+
+
 def _import(arguments: Namespace) -> Exit:
     """Print another scheduler's jobs as a schedule file, and the job counts on standard error."""
     from fencepost.schedules.importing import files, formats, host  # noqa: PLC0415 - no other command waits for them
@@ -310,6 +327,8 @@ _ALONE = {
     "join": _join,
     "migrate": _migrate,
     "restore": _restore,
+    "schema": _schema,
+    "validate": _validate,
 }
 
 

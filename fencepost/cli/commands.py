@@ -19,6 +19,7 @@ from fencepost.cli.parser import Commands, Help, Parser, add_command, between
 from fencepost.cli.reads import add_reads
 from fencepost.cli.shell import DEFAULT_CONFIG
 from fencepost.cli.top import add_top
+from fencepost.cli.validate import add_validate
 from fencepost.config.address import HIGHEST_PORT, is_host
 from fencepost.config.layout import CONSOLE_OFFSET, FOLDER, LOOPBACK, MAX_WORKERS, VOTERS
 from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
@@ -40,6 +41,7 @@ def parser() -> Parser:
     _add_init(commands)
     _add_processes(commands)
     add_apply(commands)
+    add_validate(commands)
     add_changes(commands)
     add_attest(commands)
     add_reads(commands)

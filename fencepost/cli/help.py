@@ -8,7 +8,7 @@ from fencepost.cli.parser import Parser, summary
 
 GROUPS: Final = MappingProxyType(
     {
-        "Get started": ("dev", "up", "import", "completion"),
+        "Get started": ("dev", "up", "import", "validate", "schema", "completion"),
         "Manage schedules": ("apply", "schedules", "next", "enable", "disable", "delete", "calendar"),
         "Run and inspect jobs": ("trigger", "runs", "show", "logs", "why", "cancel", "rerun", "backfill"),
         "Webhooks and notifications": ("endpoints", "endpoint", "deliveries", "redeliver", "webhook", "notify"),
@@ -25,6 +25,8 @@ EXAMPLES: Final = (
     "completion bash > ~/.local/share/bash-completion/completions/fencepost",
     "completion fish > ~/.config/fish/completions/fencepost.fish",
     'completion zsh > "${fpath[1]}/_fencepost"',
+    "validate billing.toml reports.toml",
+    "schema > fencepost.schema.json",
     "apply -f schedules.toml --dry-run",
     "apply -f billing.toml -f reports.toml --prune",
     "next '30 2 * * *' --tz Europe/Berlin --explain",

@@ -128,7 +128,7 @@ def test_what_is_cut_off_longer_or_put_together_anew_is_no_image(source: sqlite3
         content = content[11 + length :]
     for n in range(1, len(parts) - 1):
         assert "missing" in fault(b"".join(parts[:n] + parts[n + 1 :]))
-    assert "begin" in fault(b"".join(parts[1:]))
+    assert "header is missing" in fault(b"".join(parts[1:]))
 
 
 def test_a_later_format_is_named(source: sqlite3.Connection, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,29 @@
+"""`fencepost validate` and `fencepost schema`, which need no cluster."""
+
+from pathlib import Path
+
+import msgspec
+
+from fencepost.cli.output import Table, as_json, plain
+from fencepost.cli.parser import Commands, add_command
+from fencepost.schedules.validation import Report
+
+
+def add_validate(commands: Commands) -> None:
+    """Add both commands."""
+    description = (
+        "Check schedule files without a cluster. Prints the next occurrence of each schedule. Exits with 0 if the "
+        "files are valid and 2 otherwise."
+    )
+    validate = add_command(commands, "validate", description)
+    files = "schedule file, or - for standard input; several files are checked as one set"
+    validate.add_argument("file", metavar="FILE", type=Path, nargs="+", help=files)
+    validate.add_argument("--json", action="store_true", help="print JSON")
+    add_command(commands, "schema", "Print the JSON Schema of schedule files, for editors. Works offline.")
+
+
+def format_report(report: Report, *, json: bool) -> str:
+    if json:
+        return as_json(msgspec.to_builtins(report))
+    rows = [(row.schedule, f"after {row.after}" if row.after else row.at, row.local) for row in report.schedules]
+    return plain([Table(("SCHEDULE", "NEXT", "LOCAL"), rows, empty="valid; no schedules")])

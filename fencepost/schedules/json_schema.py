@@ -1,0 +1,104 @@
+"""Generates the JSON Schema of a schedule file from the types that the loader validates against.
+
+The schema serves editors. Ranges, cron syntax and most rules that span several keys are checked by the loader only.
+"""
+
+import inspect
+import re
+from typing import Any, Final
+
+import msgspec
+
+from fencepost.models import requests
+from fencepost.runner.calendar import zones
+from fencepost.runner.calendar.duration import MS_PER, format_duration
+from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS, STRING_MAPS
+from fencepost.schedules.calendar_files import CalendarForm
+from fencepost.schedules.schedule_file import TRIGGER_KEYS
+
+Schema = dict[str, Any]
+
+_SECTIONS: Final = {
+    "schedule": requests.ScheduleBody,
+    "endpoint": requests.EndpointBody,
+    "notify": requests.NotifyBody,
+    "pool": requests.PoolBody,
+    "calendar": CalendarForm,
+}
+_EXACTLY_ONE: Final = {
+    "ScheduleBody": [TRIGGER_KEYS, ("command", "webhook", "call", "remote")],
+    "TriggerBody": [("cron", "every", "at")],
+    "NotifyBody": [("endpoint", "command")],
+    "CommandTarget": [("argv", "shell")],
+}
+_ATTRIBUTE: Final = re.compile(r"^ {4}(\w+): (.*(?:\n {8}.*)*)", re.MULTILINE)
+_UNIT: Final = re.compile(r",? (?:in )?(?:elapsed )?(?:milli)?seconds")
+
+
+def schedule_file_schema() -> Schema:
+    """Return the schema in draft 7, which TOML editors support most widely."""
+    references, definitions = msgspec.json.schema_components(_SECTIONS.values(), ref_template="#/definitions/{name}")
+    # ScheduleBody inherits its documented fields.
+    definitions["ScheduleBody"]["description"] = inspect.getdoc(requests.ScheduleSettings)
+    tables = {name: _table(name, _without_null(each)) for name, each in definitions.items()}
+    tables["ScheduleBody"]["description"] = "A schedule: one trigger and one target."
+    tables["ScheduleBody"]["properties"]["timezone"]["examples"] = sorted(zones.names())
+    tables["CommandTarget"]["description"] = "A command to run on a worker's host."
+    tables["CommandTarget"]["properties"]["shell"] = {"type": "string", "description": "command line for `sh -c`."}
+    return {
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "Fencepost schedule file",
+        "type": "object",
+        "properties": {key: {"type": "array", "items": each} for key, each in zip(_SECTIONS, references, strict=True)},
+        "additionalProperties": False,
+        "definitions": tables,
+    }
+
+
+def _table(name: str, struct: Schema) -> Schema:
+    """Convert the schema of a request struct to that of its TOML table."""
+    docstring = inspect.cleandoc(struct["description"])
+    descriptions = {field: " ".join(text.split()) for field, text in _ATTRIBUTE.findall(docstring)}
+    table = {
+        "description": docstring.partition("\n")[0],
+        "type": "object",
+        "properties": {
+            FILE_KEYS.get(field, field): _property(field, each, descriptions.get(field, ""))
+            for field, each in struct["properties"].items()
+        },
+        "required": [field for field in struct["required"] if field not in {"kind", "argv"}],
+        "additionalProperties": False,
+    }
+    if name in _EXACTLY_ONE:
+        table["allOf"] = [{"oneOf": [{"required": [key]} for key in keys]} for keys in _EXACTLY_ONE[name]]
+    return table
+
+
+def _property(field: str, schema: Schema, description: str) -> Schema:
+    if field in DURATION_KEYS:
+        default = schema.get("default")
+        schema = {"anyOf": [{"type": "string"}, {"const": 0}], "examples": ["30s", "1h30m", "2 days"]}
+        if default is not None:
+            schema["default"] = format_duration(default * MS_PER[field.rpartition("_")[2]])
+        description = _UNIT.sub("", description)
+    elif field in STRING_MAPS:
+        schema["additionalProperties"]["anyOf"] += [{"type": "number"}, {"type": "boolean"}]
+    elif "$ref" in schema:
+        schema = {"$ref": schema["$ref"]}  # its default is written with field names
+    return schema | ({"description": re.sub(r"\b(None|null)\b", "unset", description)} if description else {})
+
+
+def _without_null(part: Any) -> Any:  # noqa: ANN401 - any part of a schema
+    """Remove null, which TOML lacks, and rewrite Python patterns in ECMA-262 syntax."""
+    match part:
+        case {"anyOf": members, **rest} if {"type": "null"} in members:
+            others = [each for each in members if each != {"type": "null"}]
+            return _without_null(rest | (others[0] if len(others) == 1 else {"anyOf": others}))
+        case {"pattern": str(pattern), **rest}:
+            return _without_null(rest) | {"pattern": pattern.replace(r"\Z", "$")}
+        case dict():
+            return {key: _without_null(each) for key, each in part.items() if each is not None}
+        case list():
+            return list(map(_without_null, part))
+        case _:
+            return part

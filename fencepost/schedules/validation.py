@@ -1,0 +1,102 @@
+"""The checks of `fencepost validate` that follow loading: dependencies, references and next occurrences."""
+
+from collections.abc import Iterator, Sequence
+from graphlib import CycleError, TopologicalSorter
+
+from msgspec import Struct
+
+from fencepost.errors import Mistake
+from fencepost.models.requests import ApplyBody
+from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
+from fencepost.runner.calendar.local_clock import local_text
+from fencepost.runner.ids import instant_text
+from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.schedule import command_warning, spec_of
+from fencepost.runner.management.definitions.triggers import Calendars
+from fencepost.runner.schedule_spec import After, ScheduleSpec
+
+
+class NextOccurrence(Struct, frozen=True):
+    """When a schedule would first be due if it were created now, before jitter.
+
+    Attributes:
+        at: in UTC; None if the schedule has no future occurrence, or runs `after` another.
+        local: the same time in the schedule's time zone.
+    """
+
+    schedule: str
+    at: str | None = None
+    local: str | None = None
+    after: str | None = None
+
+
+class Report(Struct, frozen=True):
+    """The result for valid files. Warnings cover likely mistakes and conditions that only a cluster can check."""
+
+    schedules: list[NextOccurrence]
+    warnings: list[str]
+
+
+def validate(body: ApplyBody, now_ms: int) -> Report:
+    """Check loaded files without a cluster.
+
+    Raises:
+        Mistake: dependencies form a cycle, a schedule could never run, or the files are too large together.
+    """
+    calendars = Calendars.of(body.calendars)
+    try:
+        specs = [spec_of(each, calendars, "") for each in body.schedules]
+    except BadPolicy as error:
+        raise Mistake(str(error)) from error
+    rows = [_next_occurrence(spec, now_ms) for spec in specs]
+    _check_cycles(rows)
+    expired = [f"{row.schedule} has no future occurrence" for row in rows if row.at is None and row.after is None]
+    undefined = [f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined(body)]
+    return Report(rows, [*expired, *filter(None, map(command_warning, specs)), *undefined])
+
+
+def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
+    name = f"{spec.namespace}/{spec.name}"
+    if isinstance(spec.trigger, After):
+        return NextOccurrence(name, after=f"{spec.namespace}/{spec.trigger.schedule}")
+    timing = timing_of(spec, now_ms // 1000 * 1000)
+    if upcoming := next_run(timing, now_ms):
+        return NextOccurrence(name, instant_text(upcoming.at_ms), local_text(upcoming.at_ms, timing.zone))
+    if timing.reaches(now_ms):  # a finished schedule stays valid, or files would start to fail as they age
+        try:
+            check_timing(timing, now_ms)
+        except BadExpression as error:
+            if next_run(timing_of(spec, 0), 0) is None:
+                raise Mistake(f"schedule {name}: {error}") from error
+    return NextOccurrence(name)
+
+
+def _check_cycles(rows: Sequence[NextOccurrence]) -> None:
+    try:
+        TopologicalSorter({row.schedule: [row.after] for row in rows if row.after}).prepare()
+    except CycleError as error:
+        cycle = " after ".join(reversed(error.args[1]))
+        raise Mistake(f"dependency cycle: {cycle}; give one of them a cron, every or at instead") from error
+
+
+def _undefined(body: ApplyBody) -> list[str]:
+    defined = {
+        "pool default",
+        *(f"pool {each.name}" for each in body.pools),
+        *(f"schedule {each.namespace}/{each.name}" for each in body.schedules),
+        *(f"endpoint {each.namespace}/{each.name}" for each in body.endpoints),
+    }
+    return sorted(set(_references(body)) - defined)
+
+
+def _references(body: ApplyBody) -> Iterator[str]:
+    for schedule in body.schedules:
+        yield f"pool {schedule.pool}"
+        if schedule.after:
+            yield f"schedule {schedule.namespace}/{schedule.after}"
+        if target := schedule.webhook or schedule.remote:
+            yield f"endpoint {schedule.namespace}/{target.endpoint}"
+    for rule in body.notify:
+        yield f"pool {rule.pool}"
+        if rule.endpoint:
+            yield f"endpoint {rule.home}/{rule.endpoint.rpartition('/')[2]}"

@@ -1,0 +1,93 @@
+"""`fencepost validate` and `fencepost schema`."""
+
+import io
+import json
+import re
+import tomllib
+from pathlib import Path
+
+import pytest
+from jsonschema import Draft7Validator
+
+from fencepost.main import main
+from fencepost.schedules.json_schema import schedule_file_schema
+
+ROOT = Path(__file__).parents[3]
+
+
+def schedule(name, *lines, command='shell = "true"'):
+    return "\n".join(["[[schedule]]", 'namespace = "ops"', f'name = "{name}"', f"command.{command}", *lines, ""])
+
+
+@pytest.fixture
+def validate(monkeypatch, capsys):
+    def run(text, *arguments):
+        monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(text.encode())))
+        return main(["validate", "-", *arguments]), *capsys.readouterr()
+
+    return run
+
+
+def test_valid_files_need_no_configuration(validate, tmp_path):
+    (tmp_path / "b.toml").write_text(schedule("b", 'after = "a"'))
+    text = schedule(
+        "a", 'cron = "0 3 * * *"', 'timezone = "asia/tokyo"', "start = 2100-01-01", "exclude = [2100-01-01]"
+    )
+    code, out, err = validate(text, str(tmp_path / "b.toml"))
+    assert (code, err) == (0, "")
+    assert [line.split() for line in out.splitlines()[1:]] == [
+        ["ops/a", "2100-01-01T18:00:00Z", "2100-01-02T03:00:00+09:00"],
+        ["ops/b", "after", "ops/a", "-"],
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "warning"),
+    [
+        (schedule("a", "at = 2020-01-01T00:00:00Z"), "no future occurrence"),
+        (schedule("a", 'every = "1h"', "end = 2020-01-01T00:00:00Z"), "no future occurrence"),
+        (schedule("a", 'every = "1h"', 'pool = "gpu"'), "pool gpu is not defined"),
+        (schedule("a", 'every = "1h"', command='argv = ["/bin/backup --full"]'), "single program name"),
+    ],
+)
+def test_warnings_do_not_fail(validate, text, warning):
+    code, out, err = validate(text, "--json")
+    assert code == 0
+    assert warning in err
+    assert warning in json.loads(out)["warnings"][0]
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        (schedule("a", 'cron = "61 * * * *"'), "-:5: schedule ops/a"),
+        (schedule("a", 'cron = "0 3 * * sun"', 'exclude = ["sun"]'), "nothing would run"),
+        (schedule("a", 'after = "b"') + schedule("b", 'after = "a"'), "dependency cycle"),
+    ],
+)
+def test_invalid_files_exit_with_2(validate, text, error):
+    code, out, err = validate(text)
+    assert (code, out) == (2, "")
+    assert error in err
+
+
+def test_schema_accepts_every_documented_example(capsys):
+    assert main(["schema"]) == 0
+    schema = json.loads(capsys.readouterr().out)
+    Draft7Validator.check_schema(schema)
+    manual = "\n".join(page.read_text() for page in (ROOT / "docs").rglob("*.md"))
+    examples = [
+        each for each in re.findall(r"(?ms)^```toml\n(.*?)^```$", manual) if re.search(r"\[\[(schedule|notify)]]", each)
+    ]
+    assert len(examples) > 10
+    for text in [*examples, schedule("a", "at = 2100-01-01T00:00:00", "command.env.PORT = 80")]:
+        Draft7Validator(schema).validate(json.loads(json.dumps(tomllib.loads(text), default=str)))
+
+
+@pytest.mark.parametrize(
+    "line", ["jitter_ms = 5", "jitter = 5", 'cron = "@daily"', 'command.argv = ["a"]', 'pool = "A"', 'overlap = "x"']
+)
+def test_schema_and_loader_both_reject(validate, line):
+    text = schedule("a", 'every = "1h"', line)
+    assert not Draft7Validator(schedule_file_schema()).is_valid(tomllib.loads(text))
+    assert validate(text)[0] == 2
