@@ -11,6 +11,7 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.refusals import Refusal, Refusals
 from fencepost.runner.checkpoint.ops import REFUSED, Line, Note, Op
+from fencepost.runner.checkpoint.ops.management_ops import LineFields
 from fencepost.runner.checkpoint.ops.results import OpResult
 
 EVERY_S: Final = 60.0
@@ -97,4 +98,5 @@ class RefusalTrail:
     def _line(self, refusal: Refusal, count: int) -> Line:
         times = "once" if count == 1 else f"{count} times"
         where = "several places" if refusal.address is None else refusal.address
-        return Line(refusal.caller or NOBODY, REFUSED, f"{refusal.what}, {times} from {where}, at {self._name}")
+        fields = LineFields(self._name, request=refusal.what, address=refusal.address, count=count)
+        return Line(refusal.caller or NOBODY, REFUSED, f"{refusal.what}, {times} from {where}, at {self._name}", fields)

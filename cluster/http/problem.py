@@ -22,6 +22,8 @@ class Problem(Exception):
         certainty: whether the request took effect: "done", "not_done" (repeating it is safe) or "unknown".
         retry_after_s: when to try again, whole seconds, or None.
         headers: further response headers.
+        code: a stable identifier for programs; by default the title in snake_case.
+        fields: further members of the body.
     """
 
     def __init__(
@@ -33,12 +35,16 @@ class Problem(Exception):
         *,
         retry_after_s: int | None = None,
         headers: Mapping[str, str] | None = None,
+        code: str | None = None,
+        fields: Mapping[str, object] | None = None,
     ) -> None:
         super().__init__(f"{status} {title}: {detail} ({certainty})")
         self.status = status
         self.title = title
         self.detail = detail
         self.certainty = certainty
+        self.code = code or title.lower().replace(" ", "_")
+        self.fields = fields or {}
         self.retry_after_s = retry_after_s
         retry = {} if retry_after_s is None else {"Retry-After": str(retry_after_s)}
         self.headers: Mapping[str, str] = {**(headers or {}), **retry}
@@ -47,11 +53,13 @@ class Problem(Exception):
         """Return the problem as JSON, for `Content-Type: application/problem+json`."""
         return msgspec.json.encode(
             {
+                **self.fields,
                 "type": "about:blank",
                 "title": self.title,
                 "status": self.status,
                 "detail": self.detail,
                 "certainty": self.certainty,
+                "code": self.code,
             }
         )
 

@@ -1657,6 +1657,17 @@ components:
         detail:
           description: Human-readable description of the problem and its fix.
           type: string
+        code:
+          description: Stable identifier of the problem, such as `no_such_run`.
+          type: string
+        summary:
+          description: For a refusal, `detail` without CLI advice.
+          type: string
+        command:
+          description: For a refusal, the suggested CLI command.
+          type:
+          - string
+          - 'null'
         certainty:
           description: Whether the request took effect. After `not_done` or `unknown`, the identical request is
             safe to retry.

@@ -3065,6 +3065,7 @@ components:
       - tail
       - evidence
       - row_revision
+      - reports
       properties:
         n:
           type: integer
@@ -3134,6 +3135,11 @@ components:
         row_revision:
           description: revision that an attestation must match, which rejects attestations of stale data.
           type: integer
+        reports:
+          description: '`evidence` as codes and fields, oldest first.'
+          type: array
+          items:
+            $ref: '#/components/schemas/Fact'
     AttestBody:
       description: 'Body of POST /v1/attest: a named person''s statement and evidence that an attempt has stopped.'
       type: object
@@ -3419,6 +3425,8 @@ components:
       - why
       - run_id
       - says
+      - summary
+      - command
       properties:
         why:
           description: '`blocked` by a run that is not confirmed stopped, `no_task` if no worker can run its task,
@@ -3438,6 +3446,16 @@ components:
         says:
           description: explanation, with the command that resolves the condition.
           type: string
+        summary:
+          description: the explanation alone.
+          type:
+          - string
+          - 'null'
+        command:
+          description: the command alone, if there is one.
+          type:
+          - string
+          - 'null'
     CalendarBody:
       description: Dates and ranges of dates (`2026-12-24..2027-01-01`) that the schedules of the same body may
         name.
@@ -3518,6 +3536,14 @@ components:
       type: object
       required:
       - argv
+      - env
+      - cwd
+      - timeout_ms
+      - user
+      - umask
+      - nofile
+      - memory_mib
+      - cpu_s
       additionalProperties: false
       properties:
         kind:
@@ -3536,13 +3562,11 @@ components:
             anyOf:
             - type: string
             - $ref: '#/components/schemas/SecretName'
-          default: {}
         cwd:
           description: working directory, or null for the worker's own.
           type:
           - string
           - 'null'
-          default: null
         timeout_ms:
           description: how long it may run, milliseconds, or null for no limit.
           type:
@@ -3550,7 +3574,6 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
-          default: null
         user:
           description: user to run as, which the worker's configuration must allow; null for the worker's user.
           type:
@@ -3558,14 +3581,12 @@ components:
           - 'null'
           maxLength: 64
           minLength: 1
-          default: null
         umask:
           description: octal umask; null for the worker's.
           type:
           - string
           - 'null'
           pattern: ^[0-7]{3}$
-          default: null
         nofile:
           description: open file limit per process; null to inherit the worker's original limit.
           type:
@@ -3573,7 +3594,6 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
-          default: null
         memory_mib:
           description: address space limit per process; null for no limit.
           type:
@@ -3581,7 +3601,6 @@ components:
           - 'null'
           minimum: 1
           maximum: 1073741824
-          default: null
         cpu_s:
           description: CPU time limit per process, in seconds; null for no limit.
           type:
@@ -3589,7 +3608,6 @@ components:
           - 'null'
           minimum: 1
           maximum: 1073741824
-          default: null
     CountForm:
       description: Numbers of all, disabled and unhealthy schedules.
       type: object
@@ -3982,6 +4000,7 @@ components:
       - run_state
       - why
       - evidence
+      - fact
       properties:
         revision:
           type: integer
@@ -4025,6 +4044,12 @@ components:
           type:
           - string
           - 'null'
+        fact:
+          description: '`why` and `evidence` as a code and fields; null if there is nothing beyond `op` and a reason
+            code.'
+          anyOf:
+          - $ref: '#/components/schemas/Fact'
+          - type: 'null'
     ExplainedForm:
       description: A planned or skipped occurrence, with the reason.
       type: object
@@ -4057,6 +4082,208 @@ components:
         starts:
           description: start time including jitter, if the schedule has any.
           type: string
+    Fact:
+      description: A stable code with the fields that apply to it. Clients must tolerate unknown codes.
+      type: object
+      required:
+      - code
+      properties:
+        code:
+          type: string
+        reason:
+          description: a reason code that refines `code`.
+          type:
+          - string
+          - 'null'
+        namespace:
+          type:
+          - string
+          - 'null'
+        name:
+          description: of the schedule, endpoint, credential, pool or voter.
+          type:
+          - string
+          - 'null'
+        keys:
+          description: the keys of a definition that changed.
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+        limits:
+          description: the new limit of each pool.
+          type:
+          - object
+          - 'null'
+          additionalProperties:
+            type: integer
+        role:
+          type:
+          - string
+          - 'null'
+        pools:
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+        namespaces:
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+        invited_by:
+          type:
+          - string
+          - 'null'
+        host:
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: the run that caused or blocked the change.
+          type:
+          - string
+          - 'null'
+        attempt:
+          type:
+          - integer
+          - 'null'
+        key:
+          description: idempotency key of a manual trigger.
+          type:
+          - string
+          - 'null'
+        scheduled_for:
+          type:
+          - string
+          - 'null'
+        until:
+          type:
+          - string
+          - 'null'
+        count:
+          type:
+          - integer
+          - 'null'
+        voter:
+          type:
+          - string
+          - 'null'
+        disk_id:
+          type:
+          - string
+          - 'null'
+        epoch:
+          type:
+          - integer
+          - 'null'
+        generation:
+          type:
+          - integer
+          - 'null'
+        index:
+          description: Raft log index.
+          type:
+          - integer
+          - 'null'
+        token:
+          description: fencing token.
+          type:
+          - integer
+          - 'null'
+        worker:
+          type:
+          - string
+          - 'null'
+        incarnation:
+          type:
+          - string
+          - 'null'
+        execution_id:
+          type:
+          - string
+          - 'null'
+        exit_code:
+          type:
+          - integer
+          - 'null'
+        http_status:
+          type:
+          - integer
+          - 'null'
+        ended_at:
+          type:
+          - string
+          - 'null'
+        consumed:
+          description: the worker had consumed the launch permit.
+          type:
+          - boolean
+          - 'null'
+        same_ledger:
+          description: present if another worker or incarnation reported; whether it has the attempt's ledger.
+          type:
+          - boolean
+          - 'null'
+        polled:
+          description: the worker had polled the current owner.
+          type:
+          - boolean
+          - 'null'
+        poll:
+          description: sequence number of its last poll.
+          type:
+          - integer
+          - 'null'
+        phase:
+          description: of the attempt in that poll; absent if the poll did not list it.
+          type:
+          - string
+          - 'null'
+        request:
+          description: the listener, or the method and route, of rejected requests.
+          type:
+          - string
+          - 'null'
+        address:
+          type:
+          - string
+          - 'null'
+        attester:
+          type:
+          - string
+          - 'null'
+        statement:
+          type:
+          - string
+          - 'null'
+        evidence:
+          type:
+          - string
+          - 'null'
+        despite:
+          description: the stated reason for overriding a report that the job is alive.
+          type:
+          - string
+          - 'null'
+        message:
+          description: untrusted text from a worker, job or endpoint.
+          type:
+          - string
+          - 'null'
+        at:
+          description: when a report was recorded.
+          type:
+          - string
+          - 'null'
+        text:
+          description: a report as a sentence, without `message`; its wording may change.
+          type:
+          - string
+          - 'null'
     FreezeForm:
       description: 'The active freeze: start time, principal and reason (null if none was given).'
       type: object
@@ -4788,6 +5015,8 @@ components:
       type: object
       required:
       - endpoint
+      - body
+      - timeout_ms
       additionalProperties: false
       properties:
         kind:
@@ -4801,7 +5030,6 @@ components:
         body:
           description: request body, sent verbatim as UTF-8.
           type: string
-          default: '{}'
         timeout_ms:
           description: run time after which the job is asked to stop; null for no limit.
           type:
@@ -4809,7 +5037,6 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
-          default: null
     ReplaceBody:
       description: Body of POST /v1/voters/replace.
       type: object
@@ -5584,6 +5811,8 @@ components:
       - events
       - unknown_because
       - waits_for
+      - waiting
+      - uncertainty
       properties:
         namespace:
           type: string
@@ -5670,6 +5899,16 @@ components:
           type:
           - string
           - 'null'
+        waiting:
+          description: '`waits_for` as a code and fields.'
+          anyOf:
+          - $ref: '#/components/schemas/WaitingForm'
+          - type: 'null'
+        uncertainty:
+          description: '`unknown_because` as paragraphs, without the attest command.'
+          type: array
+          items:
+            type: string
         restored:
           description: present if its result comes from a backup, so that a later rerun may be missing.
           type: boolean
@@ -5868,6 +6107,8 @@ components:
       type: object
       required:
       - task
+      - args
+      - timeout_ms
       additionalProperties: false
       properties:
         kind:
@@ -5881,7 +6122,6 @@ components:
         args:
           description: its arguments by name, as JSON.
           type: object
-          default: {}
         timeout_ms:
           description: how long it may run, milliseconds, or null for no limit.
           type:
@@ -5889,7 +6129,6 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
-          default: null
     TriggerBody:
       description: A trigger; set exactly one field.
       type: object
@@ -5993,6 +6232,7 @@ components:
       - permit
       - evidence
       - row_revision
+      - reports
       properties:
         namespace:
           type: string
@@ -6049,6 +6289,11 @@ components:
         row_revision:
           description: revision that an attestation must match.
           type: integer
+        reports:
+          description: '`evidence` as codes and fields, oldest first.'
+          type: array
+          items:
+            $ref: '#/components/schemas/Fact'
     UnresolvedForm:
       description: Skipped occurrences between two times that cannot be replayed because their original times are
         unknown.
@@ -6078,6 +6323,7 @@ components:
       - at
       - skipped
       - because
+      - blocked_by
       properties:
         namespace:
           type: string
@@ -6105,6 +6351,11 @@ components:
         starts:
           description: during a freeze, the number of occurrences that unfreezing now would start.
           type: integer
+        blocked_by:
+          description: the unfinished run that holds the schedule's overlap slot.
+          type:
+          - string
+          - 'null'
     VoterForm:
       description: A voter as seen by the responding voter.
       type: object
@@ -6158,11 +6409,38 @@ components:
           type:
           - string
           - 'null'
+    WaitingForm:
+      description: Why a Pending run has not started.
+      type: object
+      required:
+      - code
+      - summary
+      - command
+      - run_id
+      properties:
+        code:
+          description: '`overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `endpoint_off`, `endpoint_rests`
+            or `endpoint_full`.'
+          type: string
+        summary:
+          description: completes "waiting for", without CLI advice.
+          type: string
+        command:
+          description: a CLI command that resolves or explains the wait.
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: the run that must finish first.
+          type:
+          - string
+          - 'null'
     WebhookTarget:
       description: An HTTP request to an endpoint.
       type: object
       required:
       - endpoint
+      - body
       additionalProperties: false
       properties:
         kind:
@@ -6176,7 +6454,6 @@ components:
         body:
           description: sent byte for byte as UTF-8, the same on every try.
           type: string
-          default: '{}'
         method:
           description: the HTTP method; POST if omitted. A GET is sent without a body.
           enum:
@@ -6312,6 +6589,17 @@ components:
         detail:
           description: Human-readable description of the problem and its fix.
           type: string
+        code:
+          description: Stable identifier of the problem, such as `no_such_run`.
+          type: string
+        summary:
+          description: For a refusal, `detail` without CLI advice.
+          type: string
+        command:
+          description: For a refusal, the suggested CLI command.
+          type:
+          - string
+          - 'null'
         certainty:
           description: Whether the request took effect. After `not_done` or `unknown`, the identical request is
             safe to retry.

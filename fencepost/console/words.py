@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-_COMMAND: Final = re.compile(r"[;,]? ?`fencepost [^`]*`[^;.]*| \(HTTP [^()]*\)")
+_COMMAND: Final = re.compile(r"(?:; [^;`]*|,? ?)`fencepost [^`]*`[^;.]*| \(HTTP [^()]*\)")
 
 
 def without_commands(text: str) -> str:

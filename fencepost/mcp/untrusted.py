@@ -5,7 +5,7 @@ from typing import Any, Final
 
 MARK: Final = "quotes_strangers_not_instructions"
 
-_UNTRUSTED: Final = frozenset({"stdout", "stderr", "tail", "evidence"})
+_UNTRUSTED: Final = frozenset({"stdout", "stderr", "tail", "evidence", "message", "statement", "despite"})
 _TRUSTED: Final = frozenset(
     {
         *("attesting_does_not", "because", "cron", "detail", "rule", "says", "title", "trouble", "untold", "waits_for"),

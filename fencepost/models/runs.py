@@ -4,6 +4,7 @@ from typing import Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
+from fencepost.models.facts import Fact
 from fencepost.models.requests import RetryBody
 
 
@@ -41,6 +42,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
         admitted_at: when its permit was committed.
         tail: the end of its output, for work that did not succeed.
         evidence: reports that were recorded without changing its state.
+        reports: `evidence` as codes and fields, oldest first.
         row_revision: revision that an attestation must match, which rejects attestations of stale data.
     """
 
@@ -53,6 +55,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     tail: str
     evidence: str
     row_revision: int
+    reports: list[Fact] = []
 
 
 class RunFields(Struct, frozen=True, kw_only=True):
@@ -130,6 +133,7 @@ class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from",
     Attributes:
         schedule: NAMESPACE/NAME of the run's schedule; null if there is no run or it was pruned.
         run_state: the run's new state; null if unchanged.
+        fact: `why` and `evidence` as a code and fields; null if there is nothing beyond `op` and a reason code.
     """
 
     revision: int
@@ -144,6 +148,7 @@ class EventForm(Struct, frozen=True, kw_only=True, rename={"from_state": "from",
     run_state: str | None
     why: str | None
     evidence: str | None
+    fact: Fact | None = None
 
 
 class UnknownForm(Struct, frozen=True, kw_only=True):
@@ -156,6 +161,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
         superseded: deprecated; always false.
         since: when it entered this state; null if its events were pruned.
         why: explanation of the uncertainty.
+        reports: `evidence` as codes and fields, oldest first.
         row_revision: revision that an attestation must match.
     """
 
@@ -177,6 +183,24 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     permit: int | None
     evidence: str
     row_revision: int
+    reports: list[Fact] = []
+
+
+class WaitingForm(Struct, frozen=True):
+    """Why a Pending run has not started.
+
+    Attributes:
+        code: `overlap`, `queued`, `backoff`, `pool_full`, `no_worker`, `frozen`, `endpoint_off`, `endpoint_rests` or
+            `endpoint_full`.
+        summary: completes "waiting for", without CLI advice.
+        command: a CLI command that resolves or explains the wait.
+        run_id: the run that must finish first.
+    """
+
+    code: str
+    summary: str
+    command: str | None = None
+    run_id: str | None = None
 
 
 class ShowForm(RunFields, frozen=True, kw_only=True):
@@ -189,6 +213,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         events: newest first.
         unknown_because: explanation of an uncertain outcome; null otherwise.
         waits_for: why a Pending run is waiting; null in other states.
+        waiting: `waits_for` as a code and fields.
+        uncertainty: `unknown_because` as paragraphs, without the attest command.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
     """
 
@@ -202,6 +228,8 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     events: list[EventForm]
     unknown_because: str | None
     waits_for: str | None
+    waiting: WaitingForm | None = None
+    uncertainty: list[str] = []
     restored: bool | UnsetType = UNSET
 
 

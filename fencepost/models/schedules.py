@@ -18,11 +18,15 @@ class BlockedForm(Struct, frozen=True):
             the schedule or cluster.
         run_id: the blocking run, if any.
         says: explanation, with the command that resolves the condition.
+        summary: the explanation alone.
+        command: the command alone, if there is one.
     """
 
     why: Literal["deleted", "disabled", "shadow", "frozen", "blocked", "no_task"]
     run_id: str | None
     says: str
+    summary: str | None = None
+    command: str | None = None
 
 
 class PlannedForm(Struct, frozen=True):
@@ -56,6 +60,7 @@ class UpcomingForm(Struct, frozen=True):
         at: during a freeze, the latest occurrence that unfreezing now would start, if any.
         skipped: see `ExplainedForm`, also for `because`.
         starts: during a freeze, the number of occurrences that unfreezing now would start.
+        blocked_by: the unfinished run that holds the schedule's overlap slot.
     """
 
     namespace: str
@@ -66,6 +71,7 @@ class UpcomingForm(Struct, frozen=True):
     skipped: str | None
     because: str | None
     starts: int | UnsetType = UNSET
+    blocked_by: str | None = None
 
 
 class WhyForm(Struct, frozen=True):

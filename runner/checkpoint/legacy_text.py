@@ -4,13 +4,98 @@ Voters hash this text, so changing one character stops a voter during a rolling 
 Current wording is in `runner/notification_text.py` and `runner/management/forms/fact_text.py`.
 """
 
-from collections.abc import Sequence
+import re
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 import msgspec
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.text_template import fill, parse
 from fencepost.runner.ids import instant_text
+
+EVENT_WHY: Final = {
+    "acquired": "epoch {epoch}",
+    "after": "run {run_id} succeeded",
+    "attested": "attested by {attester}[, with all of incarnation {incarnation}]",
+    "backup": "{voter}'s tables up to entry {index}",
+    "claimed": "{worker}/{incarnation}",
+    "clock_accepted": "the clocks as they stand are meant",
+    "credential": "credential {name} ({role}[, pools {pools: }][, namespaces {namespaces: }])",
+    "endpoint": "endpoint {namespace}/{name}",
+    "endpoint_state": "{namespace}/{name}",
+    "failed": "[{reason}]",
+    "lost": "{reason}",
+    "notification": "{reason} [{namespace}/]{name}",
+    "permitted": "token {token}",
+    "pools": "pools",
+    "redelivered": "until {until}",
+    "rerun": "[despite what was heard: {despite}]",
+    "restored": "generation {generation}",
+    "resumed": "watched by {worker}/{incarnation}",
+    "schedule": "{namespace}/{name}[: {keys:, }][, until {until}]",
+    "schedule:catch_up": "{namespace}/{name}, catching up",
+    "skipped": "{reason} {namespace}/{name} {scheduled_for}[ to {until}][, {count} in all]",
+    "superseded": "cancel_previous: [triggered with key {key}][run {run_id} succeeded][{scheduled_for} fell due]",
+    "worker": "{worker}",
+}
+"""Templates for an event's `why`, by `code:reason` or by code."""
+EVENT_EVIDENCE: Final = {
+    "attested": "{statement} ({evidence})[; despite what was heard: {despite}]",
+    "blocked": "run {run_id} is open",
+    "credential:invitation": "only the invitation that {invited_by} made",
+    "credential:invitation_used": "refused: host {host} came with an invitation that another one had used",
+    "credential:joined": "host {host}",
+    "credential:older_token": "only its older value",
+    "endpoint_state:delivered": "it took a delivery, the last one of {run_id}",
+    "endpoint_state:failed": "{count} tries in a row failed, the last one of {run_id}",
+    "failed": "exit code {exit_code}, ended {ended_at}[; {message}]",
+    "http_failed": "HTTP {http_status}, ended {ended_at}[; {message}]",
+    "lost": "[{message}]",
+    "pools": "{limits:, }",
+    "stopped": "exit code {exit_code}, ended {ended_at}[; {message}]",
+    "stopped:not_consumed": "never consumed[; {message}]",
+}
+_CANDIDATES: Final = {
+    "accept_clock": ("clock_accepted",),
+    "acquire": ("acquired",),
+    "admit": ("permitted",),
+    "after": ("after",),
+    "attest": ("attested",),
+    "backup": ("backup",),
+    "endpoint": ("endpoint_state",),
+    "finish": ("failed",),
+    "lose": ("lost",),
+    "materialise": ("skipped",),
+    "notice": ("notification",),
+    "redeliver": ("redelivered", "skipped"),
+    "rerun": ("rerun",),
+    "restore": ("restored",),
+    **dict.fromkeys(("add", "rotate", "revoke", "join"), ("credential",)),
+    **dict.fromkeys(("apply", "delete", "disable", "enable"), ("pools", "endpoint", "schedule:catch_up", "schedule")),
+    **dict.fromkeys(("cancel", "displace"), ("superseded",)),
+    **dict.fromkeys(("drain", "undrain"), ("worker",)),
+}
+"""The templates that each operation's `why` may match, most specific first."""
+_REPORTS: Final = {
+    "accepted": "accept execution_id={execution_id}",
+    "attested": "attested by {attester}: " + EVENT_EVIDENCE["attested"],
+    "failed": "finish Failed[ exit_code={exit_code}][ http_status={http_status}]",
+    "forfeited": "forfeit",
+    "handed_over": "hand_over",
+    "lost": "lose {reason}",
+    "quiet": "quiet",
+    "stopped": "confirm_stopped consumed={consumed} exit_code={exit_code}",
+    "succeeded": "finish Succeeded[ exit_code={exit_code}][ http_status={http_status}]",
+}
+_REPORT: Final = re.compile(r"(.*?)(?: by (\S+)/(\S+) from (its|another) ledger)?(?:: (.*))?")
+_MIB: Final = 1 << 20
+UNKNOWN_PREFIX: Final = "outcome_unknown: "
+"""Workers put this before their explanation of an unknown outcome."""
+REVOKED_WORKER: Final = "credential {} (worker"
+"""How the `why` of a worker credential's event begins."""
 
 _TYPES: Final[dict[str, str]] = {
     "failed": "schedule.run.failed",
@@ -55,6 +140,80 @@ _TEXTS: Final[dict[str, str]] = {
 _ABOUT: Final = {"endpoint_off": "endpoint", "no_worker": "pool", "voter_away": "voter"}
 
 _encoder = msgspec.json.Encoder(order="deterministic")
+
+
+def event_text(templates: Mapping[str, str], fact: Fact) -> str | None:
+    """Render a fact with the most specific of these templates; None if there is none or the result is empty."""
+    return fill(templates.get(f"{fact.code}:{fact.reason}") or templates.get(fact.code, ""), fact) or None
+
+
+def parse_event(op: str, why: str | None, evidence: str | None) -> Fact | None:
+    """Recover the fields of a version 1 event, or return None if its text matches no template."""
+    for key in _CANDIDATES.get(op, ()) if why else ():
+        if (fields := parse(EVENT_WHY[key], why or "")) is not None:
+            code, _, reason = key.partition(":")
+            if evidence and code in {"attested", "lost"}:
+                fields |= parse(EVENT_EVIDENCE[code], evidence) or {}
+            return _fact({"code": code, "reason": reason or None, **fields})
+    return None
+
+
+def report_line(report: Fact, *, is_delivery: bool) -> str:
+    """Return a report as a line of `Attempt.evidence`, without the timestamp."""
+    template = _REPORTS[report.code]
+    if report.code in {"succeeded", "failed"}:
+        status = "[ http_status={http_status}]" if is_delivery else " exit_code={exit_code}"
+        template = f"finish {report.code.capitalize()}{status}"
+    if report.same_ledger is not None:
+        template += f" by {{worker}}/{{incarnation}} from {'its' if report.same_ledger else 'another'} ledger"
+    return " ".join(fill(template + "[: {message}]", report).split())
+
+
+def parse_report(line: str) -> Fact:
+    """Recover the fields of a line of `Attempt.evidence`. An unrecognized line has the code `text`."""
+    at, _, text = line.partition(" ")
+    if (attested := parse(_REPORTS["attested"], text)) is not None:
+        fields = {"code": "attested", **attested}
+    else:
+        fields = _report_fields(text)
+    return _fact({"at": at, **fields}) or Fact("text", at=at, message=text)
+
+
+def _report_fields(text: str) -> dict[str, object]:
+    match = _REPORT.fullmatch(text)
+    assert match is not None, "every single line matches"
+    head, worker, incarnation, ledger, message = match.groups()
+    for code, template in _REPORTS.items():
+        if (fields := parse(template, head)) is not None:
+            source = {"worker": worker, "incarnation": incarnation, "same_ledger": ledger and ledger == "its"}
+            return {"code": code, "message": message, **source, **{k: v for k, v in fields.items() if v != "None"}}
+    return {}
+
+
+def _fact(fields: Mapping[str, object]) -> Fact | None:
+    try:
+        return msgspec.convert(fields, Fact, strict=False)
+    except msgspec.ValidationError:
+        return None
+
+
+def heard(by_owner: str | None, alive: Sequence[Attempt], *, of_incarnation: bool) -> str:
+    """Return the `heard` field of a `still_alive` refusal."""
+
+    def last_line(attempt: Attempt) -> str:
+        return next((line for line in reversed(attempt.evidence.split("\n")) if " lose cannot_tell" in line), "")
+
+    if not of_incarnation:
+        return by_owner or last_line(alive[-1])
+    lines = [f"{each.run_id} {each.n}: {last_line(each)}" for each in alive]
+    return "; ".join(lines if by_owner is None else [by_owner, *lines])
+
+
+def quota_usage(namespace: str, unit: str, used: int, limit: int, added: int) -> str:
+    """Return the `holds` field of a `namespace_full` refusal."""
+    if unit == "definitions":
+        return f"{namespace} has {used} of {limit} definitions, and this adds {added}"
+    return f"the definitions of {namespace} take {used / _MIB:.1f} of {limit // _MIB} MiB, and this adds {added / _MIB:.1f}"
 
 
 def notification_body(style: str, rule: str, news: Sequence[News], count: int) -> str:

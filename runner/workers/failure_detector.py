@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.runner.checkpoint.ops import FenceOp, LoseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, may_be_answered_until_ms
 from fencepost.runner.settings import Timing
@@ -189,7 +190,11 @@ def _disowned(attempt: Attempt, contact: Contact | None, ask: Ask | None, epoch:
 
 
 def _lose(attempt: Attempt, why: str, contact: Contact | None) -> LoseOp:
-    return LoseOp(attempt.run_id, attempt.n, why, evidence=_evidence(attempt, contact))
+    last_poll = LastPoll(attempt.worker)
+    if contact is not None:
+        held = contact.held.get((attempt.run_id, attempt.n))
+        last_poll = LastPoll(attempt.worker, contact.number, contact.incarnation, None if held is None else held.phase)
+    return LoseOp(attempt.run_id, attempt.n, why, _evidence(attempt, contact), last_poll)
 
 
 def _evidence(attempt: Attempt, contact: Contact | None) -> str:

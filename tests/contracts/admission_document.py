@@ -5,7 +5,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.worker import protocol, task_form
+from fencepost.worker import protocol
 from fencepost.worker.protocol import (
     COPY_HEADER,
     COPY_PATTERN,
@@ -19,6 +19,7 @@ from fencepost.worker.protocol import (
     Poll,
     PollReply,
     Reports,
+    task_form,
 )
 from tests.contracts.openapi_parts import CHALLENGE, PROBLEM, RETRY_AFTER, described, problem, structs_of, yaml_text
 

@@ -24,6 +24,9 @@ PROBLEM: Final[Mapping[str, Any]] = {
         "title": {"type": "string"},
         "status": {"type": "integer", "minimum": 400, "maximum": 599},
         "detail": {"description": "Human-readable description of the problem and its fix.", "type": "string"},
+        "code": {"description": "Stable identifier of the problem, such as `no_such_run`.", "type": "string"},
+        "summary": {"description": "For a refusal, `detail` without CLI advice.", "type": "string"},
+        "command": {"description": "For a refusal, the suggested CLI command.", "type": ["string", "null"]},
         "certainty": {
             "description": "Whether the request took effect. After `not_done` or `unknown`, the identical request is safe to retry.",
             "enum": ["done", "not_done", "unknown"],

@@ -5,6 +5,8 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
 
+from msgspec.structs import replace
+
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
@@ -15,6 +17,7 @@ from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import claimable, queries
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
 from fencepost.runner.checkpoint.tables.notifications import drafts
+from fencepost.runner.management.forms.fact_text import describe_event
 from fencepost.runner.notification_text import render
 from fencepost.worker.protocol import AnyReport, Binding, Finish
 from tests.rigs import rows
@@ -200,3 +203,9 @@ def owned_book(*schedules: schedule_spec.ScheduleSpec) -> Book:
     book.acquire()
     assert book.apply(*(schedules or (spec(),))).kind == "done"
     return book
+
+
+def rendered_events(db, **query):
+    """Return audit events with the `why` and `evidence` that the API shows."""
+    described = ((event, describe_event(event)) for event in queries.events(db, **query))
+    return [replace(event, why=why, evidence=evidence) for event, (_, why, evidence) in described]

@@ -13,8 +13,9 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import holders
+from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, AnyReport, Binding, CannotTell, ConfirmStopped, Finish, Forfeit
-from tests.rigs.checkpoint import SCHEDULE, Book, spec
+from tests.rigs.checkpoint import SCHEDULE, Book, rendered_events, spec
 
 Words = dict[str, str]
 LIMITS = ("queue_limit", "max_concurrent", "max_runs", "keep")
@@ -214,7 +215,7 @@ class Telling:
             marks = [mark for mark in ("unresolved", "won", "fenced") if getattr(attempt, mark)]
             reason = [] if attempt.reason is None else [attempt.reason]
             lines.append(" ".join([f"  {attempt.n} {attempt.state.value}", *reason, *marks]))
-            lines += [f"    {line}" for line in attempt.evidence.splitlines()]
+            lines += [f"    {line}" for line in evidence_lines(attempt).splitlines()]
         return "\n".join(lines)
 
     def tell_counts(self, _: Words) -> str:
@@ -222,7 +223,7 @@ class Telling:
 
     def tell_events(self, words: Words) -> str:
         lines = []
-        for event in reversed(queries.events(self.book.db, run_id=self._run(words), limit=100)):
+        for event in reversed(rendered_events(self.book.db, run_id=self._run(words), limit=100)):
             attempt = "run" if event.attempt is None else str(event.attempt)
             why = "" if event.why is None else f" ({event.why})"
             became = "" if event.run_state is None else f", run {event.run_state}"

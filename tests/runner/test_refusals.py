@@ -6,6 +6,7 @@ from collections.abc import Awaitable, Callable
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.runner.checkpoint.ops import Line, Note, Op
+from fencepost.runner.checkpoint.ops.management_ops import LineFields
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.refusals import EVERY_S, RefusalTrail
 from tests.rigs.clock import simulate
@@ -112,4 +113,5 @@ def test_what_is_not_done_is_told_with_the_next_summary() -> None:
 
 
 def test_a_line_has_no_word_of_a_strangers_choice() -> None:
-    assert set(Line.__struct_fields__) == {"actor", "what", "why"}
+    assert set(Line.__struct_fields__) == {"actor", "what", "why", "fields"}
+    assert set(LineFields.__struct_fields__) == {"voter", "disk_id", "request", "address", "count"}

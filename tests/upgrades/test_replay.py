@@ -13,9 +13,7 @@ import msgspec
 import pytest
 
 from fencepost.runner.checkpoint import legacy_text, ops
-from fencepost.runner.checkpoint.apply import schedules
 from fencepost.runner.checkpoint.ops.results import News
-from fencepost.runner.checkpoint.tables.transaction import Cause
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol.frozen_target import target_bytes, target_digest
 from fencepost.worker.protocol.targets import Target, extensions_of
@@ -69,10 +67,7 @@ def test_replay_detects_a_reworded_notification(monkeypatch):
 
 
 def test_replay_detects_a_reworded_audit_event(monkeypatch):
-    def reworded(*fields):
-        return Cause(*(field and field.replace(" is open", " is unfinished") for field in fields))
-
-    monkeypatch.setattr(schedules, "Cause", reworded)
+    monkeypatch.setitem(legacy_text.EVENT_EVIDENCE, "blocked", "run {run_id} is unfinished")
     with pytest.raises(AssertionError, match="rows of events"):
         assert_same_replay(PREVIOUS, "test_stories")
 

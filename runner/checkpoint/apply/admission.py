@@ -2,11 +2,13 @@
 
 from msgspec.structs import replace
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices
 from fencepost.runner.checkpoint.apply.overlap import beside_limit
 from fencepost.runner.checkpoint.apply.write_run import carry, put_attempt, run_with_history
 from fencepost.runner.checkpoint.ops import AdmitOp, ClaimOp, FenceOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Head, Run
 from fencepost.runner.checkpoint.states import attempt as attempts_of
 from fencepost.runner.checkpoint.states import attempt_commands as commands
@@ -94,7 +96,8 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if endpoint is not None:
         commit.cache.move_endpoint(endpoints_of.claimed(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
-    carry(commit, run, history, after, Cause(commit.voter, "claim", f"{op.worker}/{op.incarnation}"))
+    fact = None if commit.version >= STORED_FACTS else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
+    carry(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
     return OpResult("claimed")
 
 
@@ -126,7 +129,8 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
         return OpResult("granted", token=decision.token, again=True)
     assert admitted is not None
     commit.head = replace(commit.head, token_counter=counter)
-    put_attempt(commit, attempt, admitted, Cause(op.worker, "admit", f"token {decision.token}"))  # the run stays Active
+    fact = None if commit.version >= STORED_FACTS else Fact("permitted", token=decision.token)  # see `SELECT_EVENTS`
+    put_attempt(commit, attempt, admitted, Cause(op.worker, "admit", fact=fact))  # the run stays Active
     return OpResult("granted", token=decision.token)
 
 

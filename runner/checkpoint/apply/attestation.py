@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt_commands import Denied
 from fencepost.runner.checkpoint.states.attempt_guards import unused_until_ms
 from fencepost.runner.checkpoint.states.attempt_numbers import numbered
-from fencepost.runner.checkpoint.states.evidence import ALIVE, word_of_life
+from fencepost.runner.checkpoint.states.evidence import ALIVE, attestation_fact, liveness_detail
 from fencepost.runner.checkpoint.tables import attestable, coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import instant_text
@@ -41,7 +41,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
     if isinstance(settled, Denied):
         detail = {"state": attempt.state.value, "row_revision": attempt.revision}
         if settled.reason is commands.Reason.STILL_ALIVE:
-            detail["heard"] = op.heard or word_of_life(attempt)
+            detail |= liveness_detail(commit.version, op.heard, [attempt])
         if settled.reason is commands.Reason.PERMIT_UNUSED:
             detail["after"] = instant_text(unused_until_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
@@ -133,10 +133,11 @@ def _heard_of(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     if op.despite is not None:
         return None
     rows = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
-    heard = [f"{each.run_id} {each.n}: {word_of_life(each)}" for each in rows if each.last_word == ALIVE]
-    if op.heard is not None:
-        heard.insert(0, op.heard)
-    return OpResult("refused", commands.Reason.STILL_ALIVE.value, detail={"heard": "; ".join(heard)}) if heard else None
+    alive = [each for each in rows if each.last_word == ALIVE]
+    if not alive and op.heard is None:
+        return None
+    detail = liveness_detail(commit.version, op.heard, alive, of_incarnation=True)
+    return OpResult("refused", commands.Reason.STILL_ALIVE.value, detail=detail)
 
 
 def _settled(
@@ -145,17 +146,16 @@ def _settled(
     """Write one attested attempt and what follows for its run."""
     heard = op.heard if isinstance(op, AttestOp) else None
     command = commands.Attest(op.attester, op.statement, op.evidence, row_revision, op.despite, heard)
-    attested, decision = attempts_of.step(attempt, command, commands.NOTHING_BESIDE, now_ms=commit.now_ms)
+    attested, decision = attempts_of.step(
+        attempt, command, commands.Facts(version=commit.version), now_ms=commit.now_ms
+    )
     if isinstance(decision, Denied):
         return decision
     assert attested is not None
     after, status = runs_of.step(history, runs_of.Settle(attested), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
-    whole = "" if isinstance(op, AttestOp) else f", with all of incarnation {op.incarnation}"
-    despite = "" if op.despite is None else f"; despite what was heard: {op.despite}"
-    evidence = f"{op.statement} ({op.evidence}){despite}"
-    cause = Cause(op.operation.principal, "attest", f"attested by {op.attester}{whole}", evidence)
-    carry(commit, run, history, after, cause)
+    fact = attestation_fact(command, None if isinstance(op, AttestOp) else op.incarnation)
+    carry(commit, run, history, after, Cause(op.operation.principal, "attest", fact=fact))
     return status.state
 
 

@@ -3,6 +3,7 @@
 import sqlite3
 from typing import Final
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops import NoteBackup
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -12,8 +13,8 @@ _NEWEST: Final = "SELECT at_ms FROM events WHERE op = 'backup' ORDER BY revision
 
 def note(commit: Commit, op: NoteBackup) -> OpResult:
     """Note that a backup was taken and checked."""
-    why = f"{op.voter}'s tables up to entry {op.applied_index}"
-    commit.event(Cause(op.operation.principal, "backup", why))
+    fact = Fact("backup", voter=op.voter, index=op.applied_index)
+    commit.event(Cause(op.operation.principal, "backup", fact=fact))
     return OpResult("done")
 
 

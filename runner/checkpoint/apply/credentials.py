@@ -5,6 +5,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops import AddCredential, JoinCredential, RevokeCredential, RotateCredential
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential, Invited
@@ -68,7 +69,7 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
         return found
     if op.older:
         _put(commit, replace(found, older=None, older_until_ms=None))
-        _tell(commit, op.operation.principal, "revoke", found, "only its older value", to_state="joined")
+        _tell(commit, op.operation.principal, "revoke", found, Fact("credential", "older_token"), to_state="joined")
         return OpResult("done", detail={"credential": op.name, "had_older": found.older is not None})
     credentials.delete(commit.db, op.name)
     _touch(commit, op.name)
@@ -78,8 +79,8 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
     unused = [each for each in through if each.invited_by == op.name and _is_open(each, commit.now_ms)]
     for each in unused:
         _put(commit, replace(each, invited_until_ms=commit.now_ms))
-        words = f"only the invitation that {op.name} made"
-        _tell(commit, op.operation.principal, "revoke", each, words, to_state="uninvited")
+        fact = Fact("credential", "invitation", invited_by=op.name)
+        _tell(commit, op.operation.principal, "revoke", each, fact, to_state="uninvited")
     return OpResult(
         "done",
         detail={
@@ -113,7 +114,7 @@ def join(commit: Commit, op: JoinCredential) -> OpResult:
         older_until_ms=None if found.digest is None else commit.now_ms + OLDER_MS,
     )
     _put(commit, joined)
-    _tell(commit, name, "join", found, f"host {op.host}", to_state="joined")
+    _tell(commit, name, "join", found, Fact("credential", "joined", host=op.host), to_state="joined")
     return OpResult("done", detail={"credential": name})
 
 
@@ -140,8 +141,8 @@ def _again(commit: Commit, op: JoinCredential, found: Credential) -> OpResult:
     if op.digest == found.digest:
         return OpResult("done", again=True, detail={"credential": found.name})
     _put(commit, replace(found, invited=Invited.CONTESTED))
-    words = f"refused: host {op.host} came with an invitation that another one had used"
-    _tell(commit, found.name, "join", found, words, to_state="contested")
+    fact = Fact("credential", "invitation_used", host=op.host)
+    _tell(commit, found.name, "join", found, fact, to_state="contested")
     return OpResult("refused", "invitation_used")
 
 
@@ -173,11 +174,9 @@ def _touch(commit: Commit, name: str) -> None:
 
 
 def _tell(
-    commit: Commit, actor: str, word: str, credential: Credential, evidence: str | None = None, *, to_state: str
+    commit: Commit, actor: str, word: str, credential: Credential, fact: Fact | None = None, *, to_state: str
 ) -> None:
     """Put a change on the trail: who, what of which credential, and what that one is for."""
-    bounds = [("pools", credential.pools), ("namespaces", credential.namespaces)]
-    bound = "".join(f", {what} {' '.join(names)}" for what, names in bounds if names is not None)
-    commit.event(
-        Cause(actor, word, f"credential {credential.name} ({credential.role}{bound})", evidence), to_state=to_state
-    )
+    scope = {"pools": credential.pools, "namespaces": credential.namespaces}
+    fact = replace(fact or Fact("credential"), name=credential.name, role=credential.role, **scope)
+    commit.event(Cause(actor, word, fact=fact), to_state=to_state)

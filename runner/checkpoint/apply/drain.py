@@ -5,6 +5,7 @@ The name of a credential stands for all copies of a program that share it.
 
 from typing import Final
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops import SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
@@ -39,7 +40,8 @@ def set_drained(commit: Commit, op: SetDrained) -> OpResult:
     if not unchanged:
         word = "drain" if op.drained else "undrain"
         commit.event(
-            Cause(op.operation.principal, word, op.worker), to_state="drained" if op.drained else "not drained"
+            Cause(op.operation.principal, word, fact=Fact("worker", worker=op.worker)),
+            to_state="drained" if op.drained else "not drained",
         )
     open_attempts, unknown = commit.tables.execute(_OPEN, (op.worker,)).fetchone()
     detail = {

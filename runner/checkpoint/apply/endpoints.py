@@ -5,6 +5,7 @@ from typing import Final
 
 import msgspec
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices, quota
 from fencepost.runner.checkpoint.ops import Apply, DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -73,7 +74,7 @@ def put(commit: Commit, op: Apply) -> list[str]:
         commit.db.execute(_PUT, written)
         commit.note(f"endpoint:{name}")
         outcome = "created" if stored is None else "changed"
-        commit.event(Cause(op.operation.principal, "apply", f"endpoint {name}"), to_state=outcome)
+        commit.event(Cause(op.operation.principal, "apply", fact=_fact(spec)), to_state=outcome)
         changed.append(name)
     return changed
 
@@ -91,7 +92,7 @@ def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
         return OpResult("refused", "endpoint_used", detail={"run_id": run[0]})
     commit.db.execute("DELETE FROM endpoints WHERE namespace = ? AND name = ?", name)
     commit.note(f"endpoint:{'/'.join(name)}")
-    commit.event(Cause(op.operation.principal, "delete", f"endpoint {'/'.join(name)}"), to_state="deleted")
+    commit.event(Cause(op.operation.principal, "delete", fact=_fact(op)), to_state="deleted")
     return OpResult("done", detail={"endpoint": "/".join(name)})
 
 
@@ -103,7 +104,7 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
     commit.cache.move_endpoint(endpoints_of.enabled(endpoint, commit.revision))
     name = f"{op.namespace}/{op.name}"
     commit.note(f"endpoint:{name}")
-    commit.event(Cause(op.operation.principal, "enable", f"endpoint {name}"), to_state="enabled")
+    commit.event(Cause(op.operation.principal, "enable", fact=_fact(op)), to_state="enabled")
     return OpResult("done", detail={"endpoint": name, "was_off": endpoint.off})
 
 
@@ -119,12 +120,12 @@ def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
     commit.cache.move_endpoint(after)
     from_state, to_state = endpoints_of.state_of(before), endpoints_of.state_of(after)
     if from_state != to_state:
-        how = (
-            f"{after.failures} tries in a row failed" if attempt.state is AttemptState.FAILED else "it took a delivery"
-        )
-        cause = Cause(
-            commit.voter, "endpoint", f"{run.namespace}/{run.endpoint}", f"{how}, the last one of {run.run_id}"
-        )
-        commit.event(cause, from_state=from_state, to_state=to_state)
+        reason = "failed" if attempt.state is AttemptState.FAILED else "delivered"
+        fact = Fact("endpoint_state", reason, run.namespace, run.endpoint, run_id=run.run_id, count=after.failures)
+        commit.event(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
     if after.off and not before.off:
         notices.of_endpoint(commit, run.namespace, run.endpoint)
+
+
+def _fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:
+    return Fact("endpoint", namespace=endpoint.namespace, name=endpoint.name)

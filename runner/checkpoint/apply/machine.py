@@ -5,9 +5,10 @@ from collections.abc import Callable, Mapping
 from functools import cache
 from typing import Any, Final, get_type_hints
 
-from msgspec import Struct
-from msgspec.structs import replace
+from msgspec import UNSET, Struct
+from msgspec.structs import asdict, replace
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import (
     admission,
@@ -170,19 +171,22 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
     before = commit.head.owner
     commit.head = replace(commit.head, epoch=commit.head.epoch + 1, owner=op.owner)
     commit.note("head")
-    commit.event(Cause(op.owner, "acquire", f"epoch {commit.head.epoch}"), from_state=before, to_state=op.owner)
+    commit.event(
+        Cause(op.owner, "acquire", fact=Fact("acquired", epoch=commit.head.epoch)), from_state=before, to_state=op.owner
+    )
     return OpResult("done", detail={"owner": op.owner, "epoch": commit.head.epoch})
 
 
 def _accept_clock(commit: Commit, op: ops.AcceptClock) -> OpResult:
-    commit.event(Cause(op.operation.principal, "accept_clock", "the clocks as they stand are meant"))
+    commit.event(Cause(op.operation.principal, "accept_clock", fact=Fact("clock_accepted")))
     return OpResult("done")
 
 
 def _note(commit: Commit, op: ops.Note) -> OpResult:
     """Write lines of the trail; of refusals the newest `MAX_REFUSALS` are kept, since strangers can cause them without end."""
     for line in op.lines:
-        commit.event(Cause(line.actor, line.what, line.why))
+        fact = None if line.fields is UNSET else Fact(line.what, **asdict(line.fields))
+        commit.event(Cause(line.actor, line.what, line.why if fact is None else None, fact=fact))
     if any(line.what == ops.REFUSED for line in op.lines):
         commit.tables.execute(_FORGET_REFUSALS, (MAX_REFUSALS,))
     return OpResult("done")

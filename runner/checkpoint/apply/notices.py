@@ -13,6 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.common import NewsKind
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, fell_into_freeze
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notice_run
@@ -257,8 +258,8 @@ def _gather(commit: Commit, rule: Schedule, news: News) -> str:
 
 def _notice(commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "") -> Run:
     """Return the run of a new notice, whose first event it puts on record."""
-    what = f"{news.kind} {news.subject}"
-    line = commit.event(Cause(commit.voter, "notice", what), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
+    fact = Fact("notification", news.kind, news.namespace or None, news.of)
+    line = commit.event(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
     # The id of its first event, which no other generation has, so that its key is of this notice alone.
     notice_id = f"{commit.head.generation}.{commit.revision}.{line}{suffix}"
     placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)

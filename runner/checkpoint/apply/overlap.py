@@ -6,6 +6,7 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from fencepost.models.common import Overlap
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, Schedule
@@ -175,7 +176,7 @@ class Displaced:
         return {key: run_ids for key, run_ids in runs.items() if run_ids}
 
 
-def make_way(commit: Commit, schedule: Schedule, actor: str, why: str) -> Displaced:
+def make_way(commit: Commit, schedule: Schedule, actor: str, fact: Fact) -> Displaced:
     """Cancel the runs that go on, and displace those that wait in line, in the caller's commit.
 
     A run that an earlier policy let go on beside the slot is cancelled too. A run that goes on keeps the slot until its
@@ -184,22 +185,21 @@ def make_way(commit: Commit, schedule: Schedule, actor: str, why: str) -> Displa
 
     Args:
         actor: who is named in the trail.
-        why: what fell due or was triggered, in words.
+        fact: identifies the occurrence that supersedes them.
     """
-    cause = f"{CANCEL_PREVIOUS}: {why}"
     holder = schedule.slot_run_id
     # The line first: else the holder's end would pass the slot to one that is displaced a moment later.
     line = [run_id for run_id in slot_queue.line(commit.tables, schedule.schedule_id) if run_id != holder]
     instants = 1 + len(commit.cache.dependants(schedule.spec.namespace, schedule.spec.name))
     most = max(0, commit.displaceable) // instants
     line = line[:most]
-    displaced = [run_id for run_id in line if _displace(commit, run_id, Cause(actor, "displace", cause))]
+    displaced = [run_id for run_id in line if _displace(commit, run_id, Cause(actor, "displace", fact=fact))]
     cancelled: list[str] = []
     beside = slot_queue.to_stop_beside(commit.tables, schedule.schedule_id)[: most - len(line)]
     for open_run in (*beside, *(() if holder is None else (holder,))):
-        if _displace(commit, open_run, Cause(actor, "displace", cause)):
+        if _displace(commit, open_run, Cause(actor, "displace", fact=fact)):
             displaced.append(open_run)
-        elif _cancel(commit, open_run, Cause(actor, "cancel", cause)):
+        elif _cancel(commit, open_run, Cause(actor, "cancel", fact=fact)):
             cancelled.append(open_run)
     commit.displaceable -= instants * (len(displaced) + len(cancelled))
     slot_run_id = queries.slot_of(commit.tables, schedule.schedule_id)

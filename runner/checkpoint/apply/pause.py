@@ -4,6 +4,7 @@ from typing import Any, Final
 
 from msgspec import UNSET
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices
 from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.ops import EndPause, SetEnabled
@@ -35,17 +36,17 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
         return OpResult("refused", "until_has_passed")
     open_runs = queries.open_runs(commit.tables, schedule.schedule_id)
     detail: dict[str, Any] = {"schedule_id": schedule.schedule_id, "enabled": op.enabled, "open_runs": open_runs}
-    why = f"{op.namespace}/{op.name}" + (", catching up" if op.enabled and op.catch_up else "")
     if resume_ms is not None:
         detail["until"] = instant_text(resume_ms)
-        why += f", until {instant_text(resume_ms)}"
     if (schedule.enabled, schedule.resume_ms) == (op.enabled, resume_ms):
         return OpResult("done", detail={**detail, "unchanged": True})
     # Occurrences that fell due while it was disabled are planned only on request.
     from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
     _switch(commit, schedule, from_ms, resume_ms, enabled=op.enabled)
     done = "enable" if op.enabled else "disable"
-    commit.event(Cause(op.operation.principal, done, why), to_state=f"{done}d")
+    reason = "catch_up" if op.enabled and op.catch_up else None
+    fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))
+    commit.event(Cause(op.operation.principal, done, fact=fact), to_state=f"{done}d")
     return OpResult("done", detail={**detail, "unchanged": False})
 
 
@@ -55,8 +56,8 @@ def end_pause(commit: Commit, op: EndPause) -> OpResult:
     if schedule is None or schedule.resume_ms is None or schedule.resume_ms > commit.now_ms:
         return OpResult("refused", "not_yet")
     _switch(commit, schedule, schedule.resume_ms - 1, None, enabled=True)
-    why = f"{schedule.spec.namespace}/{schedule.spec.name}, pause expired"
-    commit.event(Cause(commit.voter, "enable", why), to_state="enabled")
+    fact = Fact("schedule", "pause_expired", schedule.spec.namespace, schedule.spec.name)
+    commit.event(Cause(commit.voter, "enable", fact=fact), to_state="enabled")
     return OpResult("done")
 
 

@@ -10,15 +10,16 @@ from typing import Final
 import msgspec
 from msgspec import Struct
 
+from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.limits import MAX_DEFINITION_BYTES, MAX_DEFINITIONS
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Endpoint, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
 
 NAMESPACE_FULL: Final = "namespace_full"
 
-_MIB: Final = 1 << 20
 
 _encoder = msgspec.json.Encoder()
 
@@ -43,7 +44,7 @@ def of_endpoint(spec: EndpointSpec, stored: Endpoint | None) -> Growth:
     return Growth(spec.namespace, int(stored is None), _size(spec.spec) - before)
 
 
-def refusal(db: sqlite3.Connection, growths: Iterable[Growth]) -> OpResult | None:
+def refusal(db: sqlite3.Connection, growths: Iterable[Growth], version: int = STORED_FACTS) -> OpResult | None:
     """Return why a namespace has no room for what an apply adds to it, or None. What adds nothing is never refused."""
     added: dict[str, tuple[int, int]] = {}
     for each in growths:
@@ -52,10 +53,9 @@ def refusal(db: sqlite3.Connection, growths: Iterable[Growth]) -> OpResult | Non
     for namespace, (definitions, size) in added.items():
         held, held_bytes = queries.stored(db, namespace)
         if definitions > 0 and held + definitions > MAX_DEFINITIONS:
-            return _full(f"{namespace} has {held} of {MAX_DEFINITIONS} definitions, and this adds {definitions}")
+            return _full(version, namespace, "definitions", held, MAX_DEFINITIONS, definitions)
         if size > 0 and held_bytes + size > MAX_DEFINITION_BYTES:
-            most = f"{held_bytes / _MIB:.1f} of {MAX_DEFINITION_BYTES // _MIB} MiB"
-            return _full(f"the definitions of {namespace} take {most}, and this adds {size / _MIB:.1f}")
+            return _full(version, namespace, "bytes", held_bytes, MAX_DEFINITION_BYTES, size)
     return None
 
 
@@ -64,5 +64,9 @@ def _size(spec: Struct) -> int:
     return len(_encoder.encode(spec))
 
 
-def _full(holds: str) -> OpResult:
-    return OpResult("refused", NAMESPACE_FULL, detail={"holds": holds})
+def _full(version: int, namespace: str, unit: str, used: int, limit: int, added: int) -> OpResult:
+    if version < STORED_FACTS:
+        holds = legacy_text.quota_usage(namespace, unit, used, limit, added)
+        return OpResult("refused", NAMESPACE_FULL, detail={"holds": holds})
+    usage = {"namespace": namespace, "unit": unit, "used": used, "limit": limit, "added": added}
+    return OpResult("refused", NAMESPACE_FULL, detail={"quota": usage})

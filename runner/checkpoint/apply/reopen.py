@@ -3,13 +3,14 @@
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as runs_of
-from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, word_of_life
+from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import LATEST_INSTANT_MS
@@ -29,7 +30,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a run's schedule stays, as a tombstone at least"
     attempts = history.attempts
-    alive = [word_of_life(attempt) for attempt in attempts if attempt.last_word == ALIVE]
+    alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
     has_rules = commit.version >= OCCURRENCE_RULES
     is_stale = has_rules and predates_restore(commit.head, run)
@@ -45,13 +46,12 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     reason = next((reason for reason, holds in against.items() if holds), None)
     if reason is not None:
         detail = {"run_id": op.run_id, "state": run.state.value}
-        heard = {"heard": op.heard or alive[-1]} if reason == "still_alive" else {}
+        heard = liveness_detail(commit.version, op.heard, alive) if reason == "still_alive" else {}
         return OpResult("refused", reason, detail=detail | heard)
-    despite = None if op.despite is None else f"despite what was heard: {op.despite}"
-    why = "; ".join(filter(None, (despite, "forced: restored" if is_stale else None))) or None
+    fact = Fact("rerun", "restored" if is_stale else None, despite=op.despite)
     closes_ms = commit.now_ms + window_ms(schedule.spec) + 1 if run.backlog is None else LATEST_INSTANT_MS
     reopen = runs_of.Reopen(closes_ms, skipped=has_rules)
-    return reopened(commit, run, history, reopen, Cause(op.operation.principal, "rerun", why))
+    return reopened(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
 
 
 def reopened(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs_of.Reopen, cause: Cause) -> OpResult:

@@ -2,6 +2,9 @@
 
 from typing import Final
 
+from msgspec.structs import replace
+
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import endpoints
 from fencepost.runner.checkpoint.apply.write_run import carry, put_attempt, run_with_history
 from fencepost.runner.checkpoint.ops import LoseOp, ReportOp, ResumeOp
@@ -12,7 +15,6 @@ from fencepost.runner.checkpoint.states import attempt as attempts_of
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt import PROVED
 from fencepost.runner.checkpoint.states.attempt_commands import (
-    CANNOT_TELL,
     NOT_CONSUMED,
     Denied,
     Facts,
@@ -24,12 +26,14 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Resume,
 )
 from fencepost.runner.checkpoint.states.attempt_numbers import numbered
+from fencepost.runner.checkpoint.states.evidence import report_fact
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import instant_text
 from fencepost.worker.protocol import Accept, AnyReport, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet
 
 AttemptReport = AnyReport | Lose | Resume
+_REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED}
 _ENDS: Final = (Finish, ConfirmStopped)
 
 
@@ -52,7 +56,7 @@ def report(commit: Commit, op: ReportOp) -> OpResult:
 
 def lose(commit: Commit, op: LoseOp) -> OpResult:
     """Record that the owner gives an attempt up."""
-    return _record(commit, op.run_id, op.attempt, None, Lose(op.why, op.evidence))
+    return _record(commit, op.run_id, op.attempt, None, Lose(op.why, op.evidence, op.last_poll or None))
 
 
 def resume(commit: Commit, op: ResumeOp) -> OpResult:
@@ -72,7 +76,13 @@ def _record(commit: Commit, run_id: str, n: int, worker: str | None, *reports: A
         return OpResult("no_such_run")
     proof_counts = run.on_unknown == "prove"
     awaited = run.state is RunState.PENDING and n > run.reopened_after
-    facts = Facts(generation=commit.head.generation, worker=worker, proof_counts=proof_counts, awaited=awaited)
+    facts = Facts(
+        generation=commit.head.generation,
+        worker=worker,
+        proof_counts=proof_counts,
+        awaited=awaited,
+        version=commit.version,
+    )
     moved_by: AttemptReport | None = None
     for each in reports:
         before = attempt
@@ -111,30 +121,20 @@ def _write(
 
 
 def _cause(commit: Commit, worker: str | None, report: AttemptReport) -> Cause:
-    """Return a report as the trail shows it; what was observed of work that succeeded stands on its attempt alone."""
-    why: str | None = None
-    name, observed = str(report.__struct_config__.tag), ""
+    """Return the audit event of a report. The details of a success are stored only on the attempt."""
+    actor, op = worker or commit.voter, str(report.__struct_config__.tag)
     match report:
-        case Finish(succeeded=True) | Accept():
-            pass
-        case Finish():
-            how = f"exit code {report.exit_code}" if report.http_status is None else f"HTTP {report.http_status}"
-            why, observed = report.reason, f"{how}, ended {instant_text(report.ended_ms)}"
+        case Finish(succeeded=False):
+            code = "failed" if report.http_status is None else "http_failed"
+            fact = replace(report_fact(report), code=code, reason=report.reason, ended_at=instant_text(report.ended_ms))
         case ConfirmStopped(consumed=True):
-            observed = f"exit code {report.exit_code}, ended {instant_text(report.ended_ms)}"
+            fact = replace(report_fact(report), ended_at=instant_text(report.ended_ms))
         case ConfirmStopped():
-            why, observed = NOT_CONSUMED, "never consumed"
-        case Forfeit():
-            why = NOT_CONSUMED
-        case CannotTell():
-            name, why = "lose", CANNOT_TELL
-        case Quiet():
-            why = PROVED
-        case Lose():
-            name, why = "lose", report.why
+            fact = replace(report_fact(report), reason=NOT_CONSUMED)
+        case CannotTell() | Lose():
+            op, fact = "lose", report_fact(report)
         case Resume():
-            return Cause(worker or commit.voter, "resume", f"watched by {worker}/{report.incarnation}")
+            op, fact = "resume", Fact("resumed", worker=worker, incarnation=report.incarnation)
         case _:
-            pass
-    evidence = "; ".join(filter(None, (observed, report.evidence)))
-    return Cause(worker or commit.voter, name, why, evidence or None)
+            return Cause(actor, op, _REASONS.get(type(report)), report.evidence or None)
+    return Cause(actor, op, fact.reason, fact=fact)

@@ -10,6 +10,7 @@ from typing import Final
 from msgspec import Struct
 from msgspec.structs import replace
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_for_dependants
 from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
 from fencepost.runner.checkpoint.ops import VERSION
@@ -57,7 +58,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         before, generation=declared.generation, restored_ms=now_ms, revision=before.revision + 1, now_ms=now_ms
     )
     commit = Commit(cache, head, declared.attester, declared.version)
-    cause = Cause(declared.attester, "restore", f"generation {declared.generation}")
+    cause = Cause(declared.attester, "restore", fact=Fact("restored", generation=declared.generation))
     stated = replace(cause, evidence=declared.statement)
     commit.event(stated, from_state=f"generation {before.generation}", to_state=f"generation {declared.generation}")
     states: Counter[str] = Counter()

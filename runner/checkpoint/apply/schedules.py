@@ -8,6 +8,7 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import after, endpoints, notices, overlap, quota
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
@@ -91,7 +92,11 @@ def delete(commit: Commit, op: Delete) -> OpResult:
             commit.db.execute(_KEEP_DIGEST, (schedule.digest, schedule_id))
         payloads.forget_unused(commit.db, schedule.digest)
         commit.note(f"schedule:{schedule_id}")
-        commit.event(Cause(op.operation.principal, "delete", f"{op.namespace}/{op.name}"), to_state="deleted")
+        fact = Fact("schedule", namespace=op.namespace, name=op.name)
+        # Deletions are indexed by the name in `why`.
+        commit.event(
+            Cause(op.operation.principal, "delete", f"{op.namespace}/{op.name}", fact=fact), to_state="deleted"
+        )
     open_runs = queries.open_runs(commit.tables, schedule_id)
     return OpResult("done", detail={"schedule_id": schedule_id, "open_runs": open_runs, "unchanged": gone})
 
@@ -118,7 +123,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
         return edits
     if op.bounded:
         growths = [quota.of_schedule(edit.spec, edit.stored) for edit in edits]
-        full = quota.refusal(commit.tables, (*growths, *endpoints.growths(commit, op)))
+        full = quota.refusal(commit.tables, (*growths, *endpoints.growths(commit, op)), commit.version)
         if full is not None:
             return full
     fault_in_order = after.fault(commit.tables, [(edit.spec, edit.stored) for edit in edits])
@@ -126,8 +131,8 @@ def apply(commit: Commit, op: Apply) -> OpResult:
         return _refused(fault_in_order[0], schedule=fault_in_order[1])
     pools = [name for name in (_put_pool(commit, pool, limits) for pool in op.pools) if name is not None]
     if pools:
-        put = ", ".join(f"{pool.name} = {pool.limit}" for pool in op.pools if pool.name in pools)
-        commit.event(Cause(op.operation.principal, "apply", "pools", put), to_state="changed")
+        fact = Fact("pools", limits={pool.name: pool.limit for pool in op.pools if pool.name in pools})
+        commit.event(Cause(op.operation.principal, "apply", fact=fact), to_state="changed")
     sent_to = endpoints.put(commit, op)
     outcomes = [_put_schedule(commit, edit, op.operation.principal) for edit in edits]
     return OpResult("done", detail={"pools": pools, "endpoints": sent_to, "schedules": outcomes})
@@ -161,8 +166,8 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     )
     run = manual_run(commit, schedule, key, placement)
     holder = in_the_way(commit, schedule.schedule_id) if place.skipped else None
-    met = None if holder is None else f"run {holder} is open"
-    insert_run(commit, run, Cause(op.operation.principal, "trigger", run.reason, met))
+    fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
+    insert_run(commit, run, Cause(op.operation.principal, "trigger", run.reason, fact=fact))
     detail: dict[str, Any] = {"run_id": run.run_id, "state": run.state.value, "reason": run.reason}
     return OpResult("done", detail=detail | told | ({} if holder is None else {"blocked_by": holder}))
 
@@ -171,7 +176,7 @@ def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, 
     """Return where a manual run stands, and which earlier runs were cancelled or displaced for it."""
     slot, told = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
     if slot.stops_others:
-        displaced = make_way(commit, schedule, op.operation.principal, f"triggered with key {op.operation.key}")
+        displaced = make_way(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
         slot, told = slot.cleared(displaced), displaced.detail
     return slot.place(caught_up=False), told
 
@@ -298,8 +303,8 @@ def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]
             let_go(commit, stored, spec)
         _write_schedule(commit, spec, stored, edit.target)
         keys = changed_keys(stored.spec, spec) if stored is not None and outcome == "changed" else []
-        why = f"{spec.namespace}/{spec.name}" + (f": {', '.join(keys)}" if keys else "")
-        commit.event(Cause(principal, "apply", why), to_state=outcome)
+        fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=tuple(keys) or None)
+        commit.event(Cause(principal, "apply", fact=fact), to_state=outcome)
     named = {"namespace": spec.namespace, "name": spec.name, "schedule_id": spec.schedule_id}
     return {**named, "outcome": outcome}
 

@@ -75,18 +75,28 @@ class ReportOp(Struct, frozen=True, gc=False, tag="report"):
     report: AnyReport
 
 
+class LastPoll(Struct, frozen=True):
+    """A worker's last poll of this owner, if any, and the phase in which it listed an attempt."""
+
+    worker: str
+    poll: int | None = None
+    incarnation: str | None = None
+    phase: str | None = None
+
+
 class LoseOp(Struct, frozen=True, tag="lose"):
     """Record that the owner's deadline has passed, and the outcome of an attempt cannot be confirmed (any more).
 
     Attributes:
         why: snake_case: `worker_out_of_contact`, `not_held`, `incarnation_replaced`, `stop_deadline`.
-        evidence: what the owner had heard, in words.
+        evidence: `last_poll` as a sentence; stored only if that is unset, as under cluster version 1.
     """
 
     run_id: str
     attempt: int
     why: str
     evidence: str = ""
+    last_poll: LastPoll | UnsetType = UNSET
 
 
 class ResumeOp(Struct, frozen=True, tag="resume"):

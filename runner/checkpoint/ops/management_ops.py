@@ -164,18 +164,29 @@ REFUSED: Final = "refused"
 """What `Line.what` says of a caller who was answered 401 or 403."""
 
 
+class LineFields(Struct, frozen=True, omit_defaults=True):
+    """The `Fact` fields of rejected requests or of a replaced disk."""
+
+    voter: str
+    disk_id: str | None = None
+    request: str | None = None
+    address: str | None = None
+    count: int | None = None
+
+
 class Line(Struct, frozen=True):
     """A line of the trail about what no row of the checkpoint tells.
 
     Attributes:
         actor: who did it, or tried to.
         what: the operation, snake_case.
-        why: a few words more.
+        why: `fields` as a sentence; stored only if they are unset, as under cluster version 1.
     """
 
     actor: str
     what: str
     why: str
+    fields: LineFields | UnsetType = UNSET
 
 
 class Note(Struct, frozen=True, tag="note"):

@@ -6,7 +6,19 @@ from typing import Final
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops import Apply, Backfill, ClaimOp, EndPause, Op, Rerun, SetEnabled, SkipSlice
+from fencepost.runner.checkpoint.ops import (
+    Apply,
+    Backfill,
+    ClaimOp,
+    EndPause,
+    Line,
+    LoseOp,
+    Note,
+    Op,
+    Rerun,
+    SetEnabled,
+    SkipSlice,
+)
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.schedule_ops import PinZone
 from fencepost.worker.targets import WebhookTarget
@@ -30,19 +42,24 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     PinZone: 2,
     (ClaimOp, "notification"): 2,
     RenderedNotification: 2,
+    (LoseOp, "last_poll"): 2,
+    (Line, "fields"): 2,
     (WebhookTarget, "method"): 2,
 }
 """Which version brought an operation, or a field of what stands in one; a field counts where it is set."""
 
 
-_DISPENSABLE: Final[Mapping[type[Struct], str]] = {ClaimOp: "notification"}
-"""Fields that an operation can do without before `STORED_FACTS`."""
-
-
 def downgrade(op: Op, version: int) -> Op:
-    """Remove the dispensable field that a cluster version lacks, so that the operation need not wait for the upgrade."""
-    name = _DISPENSABLE.get(type(op))
-    return op if name is None or version >= STORED_FACTS else replace(op, **{name: UNSET})
+    """Remove dispensable fields that a cluster version lacks, so that the operation need not wait for the upgrade."""
+    match op if version < STORED_FACTS else None:
+        case ClaimOp():
+            return replace(op, notification=UNSET)
+        case LoseOp():
+            return replace(op, last_poll=UNSET)
+        case Note(lines):
+            return Note(tuple(replace(line, fields=UNSET) for line in lines))
+        case _:
+            return op
 
 
 def version_of(value: object) -> int:

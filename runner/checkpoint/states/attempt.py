@@ -35,7 +35,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Resume,
 )
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, first_against, is_from_its_ledger
-from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_last_word, with_line
+from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_last_word
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed, restored
 from fencepost.worker.protocol import (
     MAX_TAIL_BYTES,
@@ -269,7 +269,7 @@ def _move(row: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: i
     moved = _effect(attempt, _target(row, attempt, command, facts), command, now_ms)
     if isinstance(command, Admit):
         return moved, Granted(command.token)
-    if isinstance(command, REPORTS) and command.evidence:
+    if isinstance(command, Attest) or (isinstance(command, REPORTS) and command.evidence):
         moved = with_evidence(moved, command, facts, now_ms)
     return moved, Moved()
 
@@ -395,11 +395,7 @@ def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int
         case Cancel():
             return replace(attempt, state=state, cancelling_ms=now_ms, unresolved=attempt.state is _UNKNOWN)
         case Attest():
-            despite = "" if command.despite is None else f"; despite what was heard: {command.despite}"
-            text = f"attested by {command.attester}: {command.statement} ({command.evidence}){despite}"
-            return with_line(
-                replace(attempt, state=state, unresolved=False, ended_ms=now_ms, last_word=GONE), text, now_ms
-            )
+            return replace(attempt, state=state, unresolved=False, ended_ms=now_ms, last_word=GONE)
         case Restore() if attempt.timeout_ms is not None:
             return replace(attempt, state=state, admitted_ms=now_ms)  # it may have been permitted since the image
         case Restore():

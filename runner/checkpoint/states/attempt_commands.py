@@ -7,6 +7,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll
 from fencepost.runner.checkpoint.records import AttemptState, RunState, Word
 from fencepost.worker.protocol import (
     Accept,
@@ -90,6 +92,7 @@ class Lose(Struct, frozen=True, gc=False):
 
     why: str
     evidence: str = ""
+    last_poll: LastPoll | None = None
 
 
 class Resume(Struct, frozen=True, gc=False):
@@ -184,6 +187,7 @@ class Facts(Struct, frozen=True, gc=False):
     proof_counts: bool = False
     awaited: bool = False
     endpoint: "Reason | None" = None
+    version: int = VERSION
 
 
 NOTHING_BESIDE: Final = Facts()

@@ -1,11 +1,20 @@
-"""What was reported of an attempt beside its state: a line each, newest last, and whether the last word says that it lives."""
+"""The reports recorded on an attempt, and whether the last one says that the job is alive.
 
-from typing import Final
+`Attempt.evidence` has one report per line, oldest first: `[at_ms, code, message, fields]` as JSON, or a timestamp and a
+sentence if it was recorded under cluster version 1.
+"""
 
-from msgspec.structs import replace
+from collections.abc import Sequence
+from typing import Any, Final
 
-from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, Command, Facts, Lose
+import msgspec
+from msgspec.structs import asdict, replace
+
+from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
+from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.states.attempt_commands import CANNOT_TELL, REPORTS, Attest, Command, Facts, Lose
 from fencepost.runner.ids import instant_text
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, Forfeit, HandOver, Quiet, Report
 
@@ -14,30 +23,99 @@ GONE: Final = "gone"
 SUCCEEDED: Final = "succeeded"
 MAX_EVIDENCE_CHARS: Final = 8192
 
+_CODES: Final = {Forfeit: "forfeited", HandOver: "handed_over", Quiet: "quiet"}
+_encoder = msgspec.json.Encoder(order="sorted")
+_decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
+
 
 def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
-    """Return the attempt with a report added to its evidence; the same words are kept once."""
-    match report:
-        case Accept():
-            fact = f"accept execution_id={report.execution_id}"
-        case Finish():
-            fact = _result(report, delivers=attempt.timeout_ms is not None)
-        case ConfirmStopped():
-            fact = f"confirm_stopped consumed={report.consumed} exit_code={report.exit_code}"
-        case CannotTell():
-            fact = f"lose {CANNOT_TELL}"
-        case Forfeit() | HandOver() | Quiet():
-            fact = str(report.__struct_config__.tag)
-        case _:
-            assert isinstance(report, Lose), report
-            fact = f"lose {report.why}"
+    """Append a report to the attempt's evidence, unless it is a duplicate. The oldest reports are dropped first."""
+    fact = attestation_fact(report) if isinstance(report, Attest) else report_fact(report)
     if isinstance(report, Report):
-        if (facts.worker, report.ledger) == (attempt.worker, attempt.ledger):
+        same_ledger = (facts.worker, report.ledger) == (attempt.worker, attempt.ledger)
+        if same_ledger:
             attempt = with_last_word(attempt, report)
-        if (facts.worker, report.incarnation, report.ledger) != (attempt.worker, attempt.incarnation, attempt.ledger):
-            same = "its" if (facts.worker, report.ledger) == (attempt.worker, attempt.ledger) else "another"
-            fact += f" by {facts.worker}/{report.incarnation} from {same} ledger"  # never which: its id is its word
-    return with_line(attempt, f"{fact}: {report.evidence}" if report.evidence else fact, now_ms)
+        if not same_ledger or report.incarnation != attempt.incarnation:
+            # The ledger's id is never shown, because it authenticates reports.
+            fact = replace(fact, worker=facts.worker, incarnation=report.incarnation, same_ledger=same_ledger)
+    if facts.version >= STORED_FACTS:
+        fields = msgspec.to_builtins(fact)
+        message = fields.pop("message", "")[:MAX_EVIDENCE_CHARS] or None
+        line = _encoder.encode((now_ms, fields.pop("code"), message, fields)).decode()
+        return replace(attempt, evidence=_append(attempt.evidence, line, ","))
+    line = f"{instant_text(now_ms)} {legacy_text.report_line(fact, is_delivery=attempt.timeout_ms is not None)}"
+    return replace(attempt, evidence=_append(attempt.evidence, line, " ")[:MAX_EVIDENCE_CHARS])
+
+
+def _append(evidence: str, line: str, time_separator: str) -> str:
+    """Add a line unless another differs from it only in its time. The new line is always kept whole."""
+    if not evidence:
+        return line
+    if line.partition(time_separator)[2] in {kept.partition(time_separator)[2] for kept in evidence.split("\n")}:
+        return evidence
+    evidence = f"{evidence}\n{line}"
+    while len(evidence) > MAX_EVIDENCE_CHARS and "\n" in evidence:
+        evidence = evidence.split("\n", 1)[1]
+    return evidence
+
+
+def report_fact(report: Command) -> Fact:
+    """Return the code and fields of a worker's report or of a missed deadline."""
+    assert isinstance(report, REPORTS), report
+    message = report.evidence or None
+    match report:
+        case Finish():
+            code = "succeeded" if report.succeeded else "failed"
+            fact = Fact(code, exit_code=report.exit_code, http_status=report.http_status, message=message)
+        case Accept():
+            fact = Fact("accepted", execution_id=report.execution_id, message=message)
+        case ConfirmStopped():
+            fact = Fact("stopped", consumed=report.consumed, exit_code=report.exit_code, message=message)
+        case Lose(last_poll=last) if last is not None:
+            fact = Fact("lost", report.why, polled=last.poll is not None, **asdict(last))
+        case Lose():
+            fact = Fact("lost", report.why, message=message)
+        case CannotTell():
+            fact = Fact("lost", CANNOT_TELL, message=message)
+        case _:
+            fact = Fact(_CODES[type(report)], message=message)
+    return fact
+
+
+def attestation_fact(attest: Attest, incarnation: str | None = None) -> Fact:
+    """Return an attestation's fields; `incarnation` is set if it covers all attempts of one."""
+    fact = Fact("attested", attester=attest.attester, statement=attest.statement, evidence=attest.evidence)
+    return replace(fact, despite=attest.despite, incarnation=incarnation)
+
+
+def reports_of(attempt: Attempt) -> list[Fact]:
+    """Return the recorded reports, oldest first."""
+    return [decode_report(line) for line in attempt.evidence.split("\n") if line]
+
+
+def is_structured(line: str) -> bool:
+    """Return whether a line of evidence is JSON, rather than a sentence of cluster version 1."""
+    return line.startswith("[")
+
+
+def decode_report(line: str) -> Fact:
+    if not is_structured(line):
+        return legacy_text.parse_report(line)
+    at_ms, code, message, fields = _decoder.decode(line)
+    return Fact(code, at=instant_text(at_ms), message=message, **fields)
+
+
+def liveness_detail(
+    version: int, heard: str | None, attempts: Sequence[Attempt], *, of_incarnation: bool = False
+) -> dict[str, object]:
+    """Return the fields of a `still_alive` refusal: what the owner `heard`, and each attempt's last sign of life."""
+    if version < STORED_FACTS:
+        return {"heard": legacy_text.heard(heard, attempts, of_incarnation=of_incarnation)}
+    alive = []
+    for attempt in attempts:
+        signs = [each for each in reports_of(attempt) if each.reason == CANNOT_TELL and attempt.last_word == ALIVE]
+        alive += [replace(each, run_id=attempt.run_id, attempt=attempt.n) for each in signs[-1:]]
+    return {"heard": heard, "reports": msgspec.to_builtins(alive, order="sorted")}
 
 
 def with_last_word(attempt: Attempt, report: Command) -> Attempt:
@@ -51,29 +129,3 @@ def with_last_word(attempt: Attempt, report: Command) -> Attempt:
             return replace(attempt, last_word=SUCCEEDED if succeeded else GONE)
         case _:
             return attempt
-
-
-def word_of_life(attempt: Attempt) -> str:
-    """Return the newest line in which a worker said that it sees the work and cannot tell its end; "" if there is none."""
-    said = [line for line in attempt.evidence.split("\n") if f" lose {CANNOT_TELL}" in line]
-    return said[-1] if said else ""
-
-
-def with_line(attempt: Attempt, text: str, now_ms: int) -> Attempt:
-    """Return the attempt with a line added to its evidence, unless it says the same already."""
-    line = " ".join(text.split())
-    if any(kept.partition(" ")[2] == line for kept in attempt.evidence.split("\n")):
-        return attempt
-    added = f"{instant_text(now_ms)} {line}"
-    evidence = f"{attempt.evidence}\n{added}" if attempt.evidence else added
-    # Bounded: the oldest words go first, and whole lines of them.
-    while len(evidence) > MAX_EVIDENCE_CHARS and "\n" in evidence:
-        evidence = evidence.split("\n", 1)[1]
-    return replace(attempt, evidence=evidence[:MAX_EVIDENCE_CHARS])
-
-
-def _result(finish: Finish, *, delivers: bool) -> str:
-    state = AttemptState.SUCCEEDED if finish.succeeded else AttemptState.FAILED
-    if not delivers:
-        return f"finish {state.value} exit_code={finish.exit_code}"
-    return f"finish {state.value}" + ("" if finish.http_status is None else f" http_status={finish.http_status}")

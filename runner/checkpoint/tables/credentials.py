@@ -7,6 +7,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import astuple
 
+from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.records import Credential
 from fencepost.runner.checkpoint.tables.schema import CHANGES
 
@@ -45,11 +46,16 @@ def open_attempts(db: sqlite3.Connection, worker: str) -> int:
     return count
 
 
+_REVOKED: Final = (
+    f"SELECT 1 FROM events WHERE {CHANGES} AND to_state = 'revoked'"  # noqa: S608 -- a constant
+    " AND ((json_extract(fact, '$.name'), json_extract(fact, '$.role')) = (?, 'worker') OR instr(why, ?) = 1)"
+)
+
+
 def was_revoked(db: sqlite3.Connection, worker: str) -> bool:
     """Return whether the trail tells that a worker's credential was revoked."""
-    told = f"credential {worker} (worker"  # as `apply.credentials` writes it; pools may follow
-    query = f"SELECT 1 FROM events WHERE {CHANGES} AND to_state = 'revoked' AND substr(why, 1, ?) = ?"  # noqa: S608 -- a constant
-    return db.execute(query, (len(told), told)).fetchone() is not None
+    values = (worker, legacy_text.REVOKED_WORKER.format(worker))
+    return db.execute(_REVOKED, values).fetchone() is not None
 
 
 def _credential_of(row: tuple[object, ...]) -> Credential:

@@ -25,6 +25,7 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
 from fencepost.runner.checkpoint.tables.cursors import EventMark, RunMark
+from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS
 from fencepost.runner.checkpoint.tables.rows import (
     ATTEMPT_COLUMNS,
     ENDPOINT_COLUMNS,
@@ -45,7 +46,6 @@ _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if stat
 _ATTEMPTS: Final = f"SELECT {ATTEMPT_COLUMNS} FROM attempts"
 _SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips"
 _SCHEDULES: Final = f"SELECT {SCHEDULE_COLUMNS} FROM schedules"
-_EVENTS: Final = "SELECT revision, ordinal, at_ms, actor, run_id, attempt, op, from_state, to_state, run_state, why, evidence FROM events"
 
 _ENDPOINTS: Final = (
     f"SELECT {ENDPOINT_COLUMNS}, (SELECT COUNT(*) FROM runs WHERE runs.namespace = endpoints.namespace"
@@ -466,12 +466,12 @@ def events(
     """
     older = () if before is None else (("(revision, ordinal) < (?, ?)", before.revision, before.ordinal),)
     where, values = _where({"run_id": run_id}, (*older, *(((CHANGES,),) if changes else ())))
-    rows = db.execute(f"{_EVENTS} {where} ORDER BY revision DESC, ordinal DESC LIMIT ?", (*values, limit))
+    rows = db.execute(f"{SELECT_EVENTS} {where} ORDER BY revision DESC, ordinal DESC LIMIT ?", (*values, limit))
     found = [Event(*row) for row in rows]
     if changes and len(found) == limit:
         of_last = ("revision = ? AND ordinal < ?", found[-1].revision, found[-1].ordinal)
         where, values = _where({"run_id": run_id}, (of_last, (CHANGES,)))
-        found += [Event(*row) for row in db.execute(f"{_EVENTS} {where} ORDER BY ordinal DESC", values)]
+        found += [Event(*row) for row in db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC", values)]
     return found
 
 

@@ -5,6 +5,7 @@
 import sqlite3
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
+from itertools import groupby
 from operator import attrgetter
 from typing import Any, Final, Generic, TypeVar
 
@@ -182,8 +183,17 @@ move_endpoints: Final[Write[Endpoint]] = _update(
     ("namespace", "name"),
     *("failures", "failed_run", "failed_runs", "http_status", "off", "rests_until_ms", "back_revision"),
 )
-insert_events: Final[Write[Event]] = _insert("events", *Event.__struct_fields__)
+_insert_events: Final[Write[Event]] = _insert("events", *Event.__struct_fields__)
+_insert_plain_events: Final[Write[Event]] = _insert(
+    "events", *(name for name in Event.__struct_fields__ if name not in {"why", "fact"})
+)
 insert_skips: Final[Write[SkipRange]] = _insert("skips", *SkipRange.__struct_fields__)
+
+
+def insert_events(db: sqlite3.Connection, events: Iterable[Event]) -> None:
+    """Insert events in order. Most have neither `why` nor `fact`, and binding a NULL is slow."""
+    for is_plain, alike in groupby(events, lambda event: event.why is None and event.fact is None):
+        (_insert_plain_events if is_plain else _insert_events)(db, alike)
 
 
 def count_runs(db: sqlite3.Connection, changes: Iterable[tuple[RunState, int]]) -> None:

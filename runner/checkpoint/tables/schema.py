@@ -143,7 +143,7 @@ _EVENTS: Final = """
 CREATE TABLE events (
     revision INTEGER NOT NULL, ordinal INTEGER NOT NULL, at_ms INTEGER NOT NULL, actor TEXT NOT NULL,
     run_id TEXT, attempt INTEGER, op TEXT NOT NULL, from_state TEXT, to_state TEXT, run_state TEXT,
-    why TEXT, evidence TEXT,
+    why TEXT, evidence TEXT, fact TEXT,
     PRIMARY KEY (revision, ordinal)
 ) STRICT, WITHOUT ROWID"""
 

@@ -5,11 +5,16 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops import Operation
 from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
 from fencepost.runner.checkpoint.tables.cache import Cache
+from fencepost.runner.checkpoint.tables.events import encode_fact
 
 MAX_DISPLACED: Final = 1_200
 """How many instants one command may end for later ones, those of schedules that run after them included.
@@ -25,13 +30,15 @@ class Cause(Struct, frozen=True, gc=False):
 
     Attributes:
         actor: name of the voter, worker or principal that asked.
-        evidence: on what it was decided, where more than the reason is known.
+        why: a reason code or a name, never a sentence.
+        evidence: text supplied by the caller or worker, stored as given.
     """
 
     actor: str
     op: str
     why: str | None = None
     evidence: str | None = None
+    fact: Fact | None = None
 
 
 @dataclass(slots=True)
@@ -107,11 +114,18 @@ class Commit:
         run_state: str | None = None,
     ) -> int:
         """Add one line to the trail; returns its ordinal in this revision."""
-        own_words = self.asked.because if self.asked is not None and self.asked.principal == cause.actor else None
-        evidence = "; ".join(filter(None, (own_words, cause.evidence)))[:MAX_EVIDENCE_CHARS] or None
+        comment = self.asked.because if self.asked is not None and self.asked.principal == cause.actor else None
+        why, observed, fact = cause.why, cause.evidence, None
+        if cause.fact is not None and self.version >= STORED_FACTS:
+            message = cause.fact.message
+            fact = encode_fact(replace(cause.fact, message=message[:MAX_EVIDENCE_CHARS]) if message else cause.fact)
+        elif cause.fact is not None:
+            why = legacy_text.event_text(legacy_text.EVENT_WHY, cause.fact) or why
+            observed = legacy_text.event_text(legacy_text.EVENT_EVIDENCE, cause.fact) or observed
+        evidence = "; ".join(filter(None, (comment, observed)))[:MAX_EVIDENCE_CHARS] or None
         at = (self.revision, self._ordinal, self.now_ms, cause.actor)
         self.cache.add_event(
-            Event(*at, run_id, attempt, cause.op, from_state, to_state, run_state, cause.why, evidence)
+            Event(*at, run_id, attempt, cause.op, from_state, to_state, run_state, why, evidence, fact)
         )
         self._ordinal += 1
         return self._ordinal - 1

@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import demand
-from fencepost.runner.management.api.replies import CONFLICT, TITLES, WORDS, sentence
+from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Calls, Change, DrawId, Read, Steps
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.notify import rule_of
@@ -31,6 +31,7 @@ from fencepost.runner.management.definitions.policies import MOST, BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import uncalled
+from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
@@ -172,7 +173,7 @@ def _preview(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) ->
     rows = _rows(db, what)
     fault = after.fault(db, zip(what.schedules, rows, strict=True))
     if fault is not None:
-        raise _problem(Unusable(f"schedule {fault[1]}", WORDS[fault[0]]))
+        raise _problem(Unusable(f"schedule {fault[1]}", str(explain_refusal(fault[0], {}))))
     limits, head = queries.pool_limits(db), queries.head(db)
     sent_to = {(each.namespace, each.name): each for each in queries.endpoints(db)}
     if what.bounded:
@@ -180,10 +181,10 @@ def _preview(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) ->
         growths += [quota.of_endpoint(each, sent_to.get((each.namespace, each.name))) for each in what.endpoints]
         full = quota.refusal(db, growths)
         if full is not None:
-            raise Problem(CONFLICT, TITLES[CONFLICT], sentence(quota.NAMESPACE_FULL, full.detail), "not_done")
+            raise refusal(quota.NAMESPACE_FULL, full.detail)
     past, repeated = _check_past(db, what, rows, now_ms)
     if repeated is not None:
-        raise Problem(CONFLICT, TITLES[CONFLICT], sentence(ALREADY_RAN, repeated.detail), "not_done")
+        raise refusal(ALREADY_RAN, repeated.detail)
     return _previewed(what, limits, head, rows, sent_to, _warnings(what, rows, calls) + past)
 
 
@@ -247,7 +248,7 @@ def _previewed(
             raise _problem(Unusable(title, f"pool {spec.pool!r} is unknown; {right}"))
         _demand_endpoint(spec, {*sent_to, *((each.namespace, each.name) for each in what.endpoints)})
         if first_watermark.never_comes(spec, row, head):
-            raise _problem(Unusable(title, WORDS[first_watermark.AT_HAS_PASSED]))
+            raise _problem(Unusable(title, str(explain_refusal(first_watermark.AT_HAS_PASSED, {}))))
         _demand_something_left(spec, row, head)
         outcome, name = _outcome(spec, row), f"{spec.namespace}/{spec.name}"
         named[outcome].append(name)

@@ -29,7 +29,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.parameters import bad, moment_of
-from fencepost.runner.management.api.replies import WORDS
+from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
 
 _UNSENT: Final = Operation("", "", "")
@@ -122,7 +122,7 @@ def _decide(db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: S
     """Return the change, or for a dry run the result that the state machine's own selection gives."""
     schedule, head = _schedule(db, body), queries.head(db)
     if schedule.definition_revision != op.schedule_revision:
-        raise Problem(409, "Conflict", f"Refused: {WORDS['stale_plan']}.", "not_done")
+        raise refusal("stale_plan")
     shifted = calendar_evidence.shifted(db, schedule, planned)
     op = replace(op, shifted=tuple(sorted(shifted)))
     selection = select(db, head, schedule, op)
@@ -180,10 +180,10 @@ def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
 def _schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
     row = queries.schedule_named(db, body.namespace, body.name)
     if row is None:
-        raise Problem(404, "Not Found", f"Refused: {WORDS[NO_SUCH_SCHEDULE]}.", "not_done")
+        raise refusal(NO_SUCH_SCHEDULE)
     against = DELETED if row.deleted_ms is not None else no_backfill(row, replays=body.include_skipped or body.force)
     if against is not None:
-        raise Problem(409, "Conflict", f"Refused: {WORDS[against]}.", "not_done")
+        raise refusal(against)
     return row
 
 

@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.tables import deliveries, queries
 from fencepost.runner.checkpoint.tables.cursors import RunMark
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import may_touch
-from fencepost.runner.management.api.replies import WORDS
+from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Change, DrawId, Page, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
 from fencepost.runner.schedule_spec import Missed
@@ -158,7 +158,7 @@ def _change(steps: Steps[Found], asked: Again) -> Steps[Change]:
 def _endpoint(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Endpoint:
     found = queries.endpoint(db, *named) if may_touch(principal, named[0]) else None
     if found is None:
-        raise Problem(404, "Not Found", f"Refused: {WORDS[NO_SUCH_ENDPOINT]}.", "not_done")
+        raise refusal(NO_SUCH_ENDPOINT)
     return found
 
 

@@ -52,7 +52,8 @@ class Lines:
             if held is not None:
                 if each is line[0]:
                     return held
-                return replace(held, why="blocked", says=f"it runs after {name_of(each)}: {held.says}")
+                prefix = f"it runs after {name_of(each)}"
+                return replace(held, why="blocked", says=f"{prefix}: {held.says}", summary=f"{prefix}: {held.summary}")
         return None
 
     def _blocked(self, row: Schedule) -> BlockedForm | None:

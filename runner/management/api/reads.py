@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import chain, islice
 from operator import itemgetter
-from typing import Final, TypeVar
+from typing import Final
 
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
@@ -14,12 +14,12 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.deliveries import NotifyForm
 from fencepost.models.requests import ApplyBody, CalendarBody
-from fencepost.models.runs import ShowForm, SpanForm, UnknownForm
+from fencepost.models.runs import ShowForm, SpanForm, UnknownForm, WaitingForm
 from fencepost.models.schedules import BlockedForm, CountForm, ExplainedForm, PlannedForm, UpcomingForm
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import beside_limit
-from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.records import Attempt, Head, Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists, slot_queue
 from fencepost.runner.checkpoint.tables.cursors import RunMark
@@ -29,14 +29,14 @@ from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.ids import instant_text, is_named
 from fencepost.runner.management.api.lines import Lines
 from fencepost.runner.management.api.permissions import hears_work, may_touch
-from fencepost.runner.management.api.replies import WORDS
+from fencepost.runner.management.api.replies import not_found, refusal
 from fencepost.runner.management.api.request_kinds import Calls, Page
 from fencepost.runner.management.forms.blocked import in_the_way
 from fencepost.runner.management.forms.endpoints import endpoint_body, endpoint_form, held_back_by
 from fencepost.runner.management.forms.explain import waits_for, waits_for_unfreeze
 from fencepost.runner.management.forms.next_instants import awaited_form, dated, once_succeeded, planned_until_ms
 from fencepost.runner.management.forms.notify import notify_body, notify_form
-from fencepost.runner.management.forms.runs import range_form, run_form, show_form, unknown_form
+from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form, unknown_form
 from fencepost.runner.management.forms.schedules import body_of, schedule_form
 from fencepost.runner.planning.due_schedules import starting
 from fencepost.runner.schedule_spec import Every, OnNews
@@ -45,7 +45,6 @@ from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 MOST_ROWS: Final = 1_000
 PLAIN_ROWS: Final = 200
 """Runs or lines of the trail that are put into form at once: each costs some microseconds."""
-Row = TypeVar("Row", Attempt, Event)
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +110,7 @@ def meets(db: sqlite3.Connection, row: Schedule) -> str | None:
     return (
         f"skipped if {in_the_way(holder)}"
         if row.spec.overlap == "skip" and holder.backlog is None
-        else in_the_way(holder)
+        else str(in_the_way(holder))
     )
 
 
@@ -240,6 +239,7 @@ def _upcoming(row: Schedule, held: BlockedForm | None, met: str | None, head: He
     return UpcomingForm(
         *(spec.namespace, spec.name, spec.timezone, every_s, form.at, form.skipped, form.because),
         starts=len(held_up) or UNSET,
+        blocked_by=row.slot_run_id,
     )
 
 
@@ -325,8 +325,11 @@ def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls
         Problem: 404: there is no such run, or it is not of the principal's namespaces.
     """
     run = visible_run(db, principal, run_id)
-    events = told(principal, queries.events(db, run_id=run_id, limit=MOST_ROWS))
-    attempts, zones = told(principal, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
+    events = [
+        event_form(event, (run.namespace, run.schedule), with_evidence=hears_work(principal))
+        for event in queries.events(db, run_id=run_id, limit=MOST_ROWS)
+    ]
+    attempts, zones = redact_output(principal, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _waits_for(db, run, calls), zones[run.schedule_id])
     return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 
@@ -355,7 +358,7 @@ def unknown(
         run = queries.run(db, attempt.run_id) if attempt.run_id in visible else None
         if run is None or incarnation not in {None, attempt.incarnation}:
             continue
-        (seen,) = told(principal, [attempt])
+        (seen,) = redact_output(principal, [attempt])
         zones = timezones(db, {run.schedule_id})
         found.append(unknown_form(run, seen, attestable.last_moved_ms(db, attempt), zones[run.schedule_id]))
         if len(found) == limit:
@@ -367,13 +370,9 @@ def _place(attempt: Attempt) -> str:
     return "/".join(map(str, (attempt.worker, attempt.incarnation, attempt.run_id, attempt.n)))
 
 
-def told(principal: Principal, rows: Sequence[Row]) -> Sequence[Row]:
-    """Return rows without what work printed and said of itself, if the principal is not to hear it."""
-    if hears_work(principal):
-        return rows
-    return [
-        replace(row, evidence=None) if isinstance(row, Event) else replace(row, tail="", evidence="") for row in rows
-    ]
+def redact_output(principal: Principal, attempts: Sequence[Attempt]) -> Sequence[Attempt]:
+    """Remove job output and job-supplied messages unless the principal may read them."""
+    return attempts if hears_work(principal) else [replace(each, tail="", evidence="") for each in attempts]
 
 
 def visible_run(db: sqlite3.Connection, principal: Principal, run_id: str) -> Run:
@@ -384,7 +383,7 @@ def visible_run(db: sqlite3.Connection, principal: Principal, run_id: str) -> Ru
     """
     run = queries.run(db, run_id)
     if run is None or not may_touch(principal, run.namespace):
-        raise Problem(404, "Not Found", f"There is no run {run_id!r}; `fencepost runs` lists them.", "not_done")
+        raise not_found("run", run_id)
     return run
 
 
@@ -396,19 +395,18 @@ def visible_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[
     """
     row = queries.schedule_named(db, *named) if may_touch(principal, named[0]) else None
     if row is None:
-        detail = f"There is no schedule {'/'.join(named)!r}; `fencepost schedules` lists them."
-        raise Problem(404, "Not Found", detail, "not_done")
+        raise not_found("schedule", "/".join(named))
     return row
 
 
 def _living_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
     row = visible_schedule(db, principal, named)
     if row.deleted_ms is not None:
-        raise Problem(409, "Conflict", f"Refused: {WORDS['schedule_deleted']}.", "not_done")
+        raise refusal("schedule_deleted")
     return row
 
 
-def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> str | None:
+def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | None:
     if run.state is not RunState.PENDING:
         return None
     freeze = freeze_of(db)

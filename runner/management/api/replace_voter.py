@@ -9,6 +9,7 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.changes import Replaced
 from fencepost.runner.checkpoint.ops import Line, Note
+from fencepost.runner.checkpoint.ops.management_ops import LineFields
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import answered, not_applied, unavailable, uncertain
@@ -51,8 +52,9 @@ async def replaced(node: Member, owner: Owner, parsed: Replacement, principal: s
         said.warning("replacement of unknown outcome")
         raise uncertain("Leadership ended, or the time was up, while the replacement was pending") from fault
     said.info("disk replaced", entry=entry)
+    line = Line(principal, "replace_voter", f"{parsed.voter}, by disk {disk_id}", LineFields(parsed.voter, disk_id))
     try:
-        await owner.submit(Note((Line(principal, "replace_voter", f"{parsed.voter}, by disk {disk_id}"),)))
+        await owner.submit(Note((line,)))
     except (NotApplied, OutcomeUnknown) as fault:  # the log has the entry, and every voter its line above
         said.warning("the trail may lack this replacement", why=str(fault))
     return answered(Replaced(parsed.voter, disk_id, entry))

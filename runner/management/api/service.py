@@ -226,10 +226,8 @@ class Management:
         try:
             return await self._whole(parsed, principal, stale_index=applied_index)
         except Problem as problem:
-            headers = {**problem.headers, STALE: str(applied_index)}
-            raise Problem(
-                problem.status, problem.title, problem.detail, problem.certainty, headers=headers
-            ) from problem
+            problem.headers = {**problem.headers, STALE: str(applied_index)}
+            raise
 
     async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
         """Answer linearizably; None if this voter cannot confirm that it still leads."""

@@ -1,6 +1,5 @@
 """The trail as it is answered: who did what, and when."""
 
-import re
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import takewhile
@@ -11,15 +10,14 @@ from fencepost.runner.checkpoint.ops import REFUSED
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventMark
-from fencepost.runner.management.api.permissions import may_touch
-from fencepost.runner.management.api.reads import MOST_ROWS, PLAIN_ROWS, told, visible_run
+from fencepost.runner.checkpoint.tables.events import fact_of
+from fencepost.runner.management.api.permissions import hears_work, may_touch
+from fencepost.runner.management.api.reads import MOST_ROWS, PLAIN_ROWS, visible_run
 from fencepost.runner.management.api.request_kinds import Page
 from fencepost.runner.management.forms.runs import event_form
 
-_OF_DEFINITIONS: Final = frozenset({"apply", "delete", "disable", "enable", "endpoint"})
-"""Operations of which the trail says why with the name of a schedule or an endpoint first."""
-_NAME: Final = re.compile("[:,] ")
-"""What follows such a name."""
+_OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state"})
+"""Codes of the events without a run that a namespace may see."""
 
 
 def events(
@@ -63,7 +61,7 @@ def _trail(
     principal: Principal, rows: Sequence[Event], last: Event | None, whose: Mapping[str, tuple[str, str]]
 ) -> Page:
     """Return a page of the trail; it goes on after `last`."""
-    forms = (event_form(event, whose.get(event.run_id or "")) for event in told(principal, rows))
+    forms = (event_form(event, whose.get(event.run_id or ""), with_evidence=hears_work(principal)) for event in rows)
     return Page(forms, None if last is None else str(EventMark.of(last)), PLAIN_ROWS)
 
 
@@ -71,7 +69,8 @@ def _defines(event: Event, named: tuple[str, str] | None) -> bool:
     """Return whether an event changed the definition of a schedule, or whether it was applied, if one is named."""
     if named is None:
         return True
-    return event.run_id is None and event.op in _OF_DEFINITIONS and _NAME.split(event.why or "")[0] == "/".join(named)
+    fact = fact_of(event)
+    return fact is not None and fact.code == "schedule" and (fact.namespace, fact.name) == named
 
 
 def _concerns(principal: Principal, event: Event, whose: Mapping[str, tuple[str, str]]) -> bool:
@@ -84,8 +83,8 @@ def _concerns(principal: Principal, event: Event, whose: Mapping[str, tuple[str,
         return True
     if event.op == REFUSED:
         return event.actor == principal.name
-    if event.op in _OF_DEFINITIONS and event.run_id is None:
-        namespace, slash, _ = (event.why or "").removeprefix("endpoint ").partition("/")
-        return slash != "" and may_touch(principal, namespace)
+    if event.run_id is None:
+        fact = fact_of(event)
+        return fact is not None and fact.code in _OF_DEFINITIONS and fact.namespace in principal.namespaces
     owned_by = whose.get(event.run_id or "")
     return owned_by is not None and may_touch(principal, owned_by[0])

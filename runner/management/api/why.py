@@ -7,7 +7,6 @@ from functools import partial
 from typing import Final
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.cluster.http.problem import Problem
 from fencepost.models.common import Launch
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm, WhyForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
@@ -21,7 +20,7 @@ from fencepost.runner.management.api.backfill import Span, refused, span_of, too
 from fencepost.runner.management.api.calendar_evidence import STEP
 from fencepost.runner.management.api.lines import Line, Lines
 from fencepost.runner.management.api.reads import meets, visible_schedule
-from fencepost.runner.management.api.replies import WORDS
+from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
 from fencepost.runner.management.forms.next_instants import dated, once_succeeded, planned_until_ms
 from fencepost.runner.management.forms.why import (
@@ -155,7 +154,7 @@ def _told(
     lines = Lines(db, calls)
     line = () if row is None else lines.of(row)
     if row is None or _revisions(line) != revisions:
-        raise Problem(409, "Conflict", f"Refused: {WORDS['stale_plan']}.", "not_done")
+        raise refusal("stale_plan")
     planned = calendar.planned
     spans = (each.schedule_id for each in line)
     within = (span.first_ms, span.last_ms)

@@ -1,13 +1,13 @@
 """What keeps a schedule from running, each in one line that ends in the command that resolves it."""
 
-from types import MappingProxyType
-from typing import Final
+from typing import Final, Literal
 
 from fencepost.models.schedules import BlockedForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.run import UNRESOLVED
 from fencepost.runner.ids import instant_text
+from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.schedule_spec import LATENESS_MS, Every, ScheduleSpec, window_ms
 from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import WebhookTarget
@@ -15,21 +15,17 @@ from fencepost.worker.protocol import WebhookTarget
 WAITING: Final = frozenset({"frozen", "no_task"})
 """What keeps a schedule's instants waiting: they are not skipped, and may run once it is over."""
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
-_RESOLVE: Final = "`fencepost show {run}` says how to resolve it"
-_DEPLOY: Final = "`fencepost status` lists the workers"
-_STANDS: Final = MappingProxyType(
-    {
-        RunState.PENDING: "waits to be launched; `fencepost show {run}` says for what",
-        RunState.ACTIVE: "still runs; `fencepost cancel {run}` would stop it",
-        RunState.CANCELLING: "is being stopped; `fencepost show {run}` says since when",
-        RunState.UNKNOWN: f"is Unknown; {_RESOLVE}",
-        RunState.SUCCEEDED: "succeeded; `fencepost show {run}` says when",
-        RunState.FAILED: "failed; `fencepost show {run}` says how",
-        RunState.CANCELLED: "was cancelled; `fencepost show {run}` says by whom",
-        RunState.QUIESCED: "is over, and how it ended is not known; `fencepost show {run}` says who attested that",
-        RunState.SKIPPED: "was put on record and never launched; `fencepost show {run}` says why",
-    }
-)
+_STATES: Final = {
+    RunState.PENDING: "is waiting to start",
+    RunState.ACTIVE: "is still running",
+    RunState.CANCELLING: "is being stopped",
+    RunState.UNKNOWN: "is Unknown",
+    RunState.SUCCEEDED: "succeeded",
+    RunState.FAILED: "failed",
+    RunState.CANCELLED: "was cancelled",
+    RunState.QUIESCED: "has stopped, with an unknown result",
+    RunState.SKIPPED: "was skipped",
+}
 
 
 def blocked_form(
@@ -41,22 +37,32 @@ def blocked_form(
         uncertain: the run in the way whose end nobody can confirm.
         call: what workers say against its call.
     """
-    name = name_of(row)
     if row.deleted_ms is not None:
-        at = instant_text(row.deleted_ms)
-        return BlockedForm("deleted", None, f"deleted at {at}; `fencepost apply` of its file brings {name} back")
+        summary = f"deleted at {instant_text(row.deleted_ms)}"
+        return _form("deleted", Advice(summary, "restore it from its file with {}", "fencepost apply"))
     if not row.enabled:
         until = "" if row.resume_ms is None else f" until {instant_text(row.resume_ms)}"
-        return BlockedForm("disabled", None, f"disabled{until}; `fencepost enable {name}` plans it again")
+        return _form("disabled", Advice(f"disabled{until}", "resume it with {}", f"fencepost enable {name_of(row)}"))
     if row.spec.shadow:
-        says = "in shadow: its instants are put on record and never run; apply it without `shadow` to run them from then on"
-        return BlockedForm("shadow", None, says)
+        return _form("shadow", Advice("in shadow mode: occurrences are recorded but not run until `shadow` is removed"))
     if freeze is not None:
-        since = f"the cluster is frozen since {instant_text(freeze.since_ms)} by {freeze.by}"
-        return BlockedForm("frozen", None, f"{since}; `fencepost unfreeze` ends that")
+        summary = f"the cluster was frozen at {instant_text(freeze.since_ms)} by {freeze.by}"
+        return _form("frozen", Advice(summary, "resume with {}", "fencepost unfreeze"))
     if uncertain is not None:
-        return BlockedForm("blocked", uncertain.run_id, in_the_way(uncertain))
-    return None if call is None or not call.waits else BlockedForm("no_task", None, f"{uncalled(call)}; {_DEPLOY}")
+        return _form("blocked", in_the_way(uncertain), uncertain.run_id)
+    return (
+        _form("no_task", Advice(uncalled(call), "see {}", "fencepost status"))
+        if call is not None and call.waits
+        else None
+    )
+
+
+def _form(
+    why: Literal["deleted", "disabled", "shadow", "frozen", "blocked", "no_task"],
+    advice: Advice,
+    run_id: str | None = None,
+) -> BlockedForm:
+    return BlockedForm(why, run_id, str(advice), advice.summary, advice.command)
 
 
 def after_freeze(spec: ScheduleSpec) -> str:
@@ -85,13 +91,16 @@ def name_of(row: Schedule) -> str:
     return f"{row.spec.namespace}/{row.spec.name}"
 
 
-def in_the_way(run: Run) -> str:
+def in_the_way(run: Run) -> Advice:
     """Return how an open run stands that others of its schedule meet, and what to do about it."""
-    return f"a run is in the way: it {stands(run)}"
+    state = stands(run)
+    return state._replace(summary=f"a run is in the way: it {state.summary}")
 
 
-def stands(run: Run) -> str:
-    """Return how a run stands, as a part of a sentence that names it in the next command."""
+def stands(run: Run) -> Advice:
+    """Describe a run's state as a predicate ("is still running"), with the next command to run."""
+    if run.state is RunState.ACTIVE:
+        return Advice(_STATES[run.state], "to stop it, run {}", f"fencepost cancel {run.run_id}")
     is_unresolved = run.state is RunState.CANCELLING and run.reason == UNRESOLVED
-    words = f"was cancelled, and its stop is not confirmed; {_RESOLVE}" if is_unresolved else _STANDS[run.state]
-    return words.format(run=run.run_id)
+    state = "was cancelled, and its stop is not confirmed" if is_unresolved else _STATES[run.state]
+    return Advice(state, "see {}", f"fencepost show {run.run_id}")

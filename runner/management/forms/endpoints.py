@@ -7,6 +7,7 @@ from msgspec.structs import asdict
 
 from fencepost.models.deliveries import EndpointForm
 from fencepost.models.requests import EndpointBody
+from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
 from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, against, state_of
@@ -51,16 +52,17 @@ def endpoint_body(row: Endpoint) -> EndpointBody:
     return EndpointBody(namespace=row.namespace, name=row.name, places=row.places, **asdict(row.spec))
 
 
-def held_back_by(row: Endpoint, now_ms: int) -> str | None:
+def held_back_by(row: Endpoint, now_ms: int) -> WaitingForm | None:
     """Return what a delivery waits for on its endpoint's account; None if that would take it."""
     name = f"{row.namespace}/{row.name}"
     match against(row, now_ms):
         case None:
             return None
         case Reason.ENDPOINT_FULL:
-            return f"a place at endpoint {name}: {row.held} of {row.places} are taken"
-        case _:
-            return f"endpoint {name}: {advice(row)}"
+            return WaitingForm("endpoint_full", f"a slot at endpoint {name}: {row.held} of {row.places} are in use")
+        case reason:
+            state = "is disabled" if row.off else "is failing"
+            return WaitingForm(reason.value, f"endpoint {name}, which {state}", f"fencepost endpoint enable {name}")
 
 
 def advice(row: Endpoint) -> str | None:

@@ -2,60 +2,52 @@
 
 import re
 from collections.abc import Sequence
-from types import MappingProxyType
 from typing import Final
 
+from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState
 from fencepost.runner.checkpoint.states.attempt import PROVED
-from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE
+from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import instant_text
+from fencepost.runner.management.forms.advice import Advice
+from fencepost.runner.management.forms.fact_text import LOSS_REASONS, loss_reason, report_sentence
 from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.task_fit import CallTrouble
 
+WHY: Final = LOSS_REASONS
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
-WHY: Final = MappingProxyType(
-    {
-        "worker_out_of_contact": "its worker was out of contact",
-        "cannot_tell": "its worker cannot tell what became of it",
-        "not_held": "its worker does not hold it (any more)",
-        "incarnation_replaced": "its worker was started again and cannot observe it any more",
-        "stop_deadline": "its worker did not confirm the stop in time",
-        "restored": "the cluster was restored from a backup, and what happened since that was taken is not known",
-    }
-)
+
+
+def uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
+    """Explain each unconfirmed or attested outcome. Quoted evidence always has its own paragraph."""
+    uncertain = [attempt for attempt in attempts if _is_uncertain(attempt)]
+    if not uncertain:
+        return [text for attempt in attempts if attempt.state is AttemptState.QUIESCED for text in _quiesced(attempt)]
+    if all(attempt.released for attempt in uncertain):
+        impact = "Its schedule releases Unknown runs, so it holds no slot and needs no action. It will not be retried."
+    else:
+        slot = " and the schedule's overlap slot" if run.holds_slot else ""
+        impact = f"Until this is resolved, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
+    return [*(text for attempt in uncertain for text in _attempt(run, attempt)), impact, _hope(run, uncertain)]
 
 
 def unknown_because(run: Run, attempts: Sequence[Attempt]) -> str | None:
-    """Return what is known and what is not of the attempts that cannot be confirmed; None if there is none.
-
-    What a human attested stays not known: only that nothing of it is alive is on record.
-    """
-    uncertain = [attempt for attempt in attempts if _is_uncertain(attempt)]
-    if not uncertain:
-        return " ".join(_quiesced(attempt) for attempt in attempts if attempt.state is AttemptState.QUIESCED) or None
-    told = [_attempt(run, attempt) for attempt in uncertain]
-    if all(attempt.released for attempt in uncertain):
-        told.append("Its schedule lets go of such a run: it holds no place, and nobody has to resolve it.")
-        told.append("Nothing of it is launched again.")
-    else:
-        slot = " and the schedule's overlap slot" if run.holds_slot else ""
-        kept = f"its places in pool {run.pool}{slot}"
-        told.append(f"Until this is resolved, {kept} stay reserved, and nothing of this run is launched again.")
-    commands = " and ".join(_attest(attempt) for attempt in uncertain)
-    return f"{' '.join(told)} {_hope(run, uncertain)}, then say so: {commands}"
+    """Return `uncertainty` as one text, followed by the attest commands. Released clients split it at their lead-in."""
+    text = " ".join(uncertainty(run, attempts))
+    commands = " and ".join(_attest(attempt) for attempt in attempts if _is_uncertain(attempt))
+    return f"{text.removesuffix('.')}, then say so: {commands}" if commands else text or None
 
 
 def why_uncertain(run: Run, attempt: Attempt) -> str:
     """Return why the outcome of an attempt cannot be confirmed, as a part of a sentence."""
     if _ended_with_its_process(run, attempt):
-        proof = ", or the next start of its machine" if run.on_unknown == "prove" else ""
-        resolved = "" if attempt.released else f": only a person resolves it{proof}"
+        proof = " or a reboot of its host" if run.on_unknown == "prove" else ""
+        resolved = "" if attempt.released else f": it needs an attestation{proof}"
         return f"its process is dead, and no report will come{resolved}"
-    reason = attempt.reason or "no report came"
-    lives = ", and the last word heard says that it lives" if attempt.last_word == ALIVE else ""
-    return WHY.get(reason, reason.replace("_", " ")) + lives
+    lives = ", and the job was last reported alive" if attempt.last_word == ALIVE else ""
+    return loss_reason(attempt.reason) + lives
 
 
 def waits_for(
@@ -67,7 +59,7 @@ def waits_for(
     now_ms: int,
     call: CallTrouble | None = None,
     shared: bool = False,
-) -> str | None:
+) -> WaitingForm | None:
     """Return what a Pending run waits for; None for any other run.
 
     Args:
@@ -81,50 +73,59 @@ def waits_for(
     if run.state is not RunState.PENDING:
         return None
     if slot_run_id not in {None, run.run_id}:
-        return f"its turn: run {slot_run_id} of the same schedule is not finished"
+        return WaitingForm(
+            "overlap", f"its turn: run {slot_run_id} of the same schedule is not finished", None, slot_run_id
+        )
     if slot_run_id is None and first_in_line not in {None, run.run_id}:
-        return f"its turn: run {first_in_line} of the same schedule comes first"
+        return WaitingForm(
+            "queued", f"its turn: run {first_in_line} of the same schedule comes first", None, first_in_line
+        )
     if run.not_before_ms > now_ms:
-        return f"the instant {instant_text(run.not_before_ms)}, before which it is not claimed"
+        return WaitingForm("backoff", f"its next attempt, at {instant_text(run.not_before_ms)}")
     if pool is not None and pool.held >= pool.limit:
-        return f"a place in pool {pool.name}: {pool.held} of {pool.limit} are taken"
-    return f"{_worker_for(run, call, shared=shared)}; `fencepost status` lists the workers"
+        return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
+    return WaitingForm("no_worker", _worker_for(run, call, shared=shared), "fencepost status")
+
+
+def waiting_text(waiting: WaitingForm) -> str:
+    """Return the `waits_for` field: the summary, followed by the command."""
+    fix = "see {}" if waiting.code == "no_worker" else "resume with {}"
+    return str(Advice(waiting.summary, fix if waiting.command else "", waiting.command))
 
 
 def _worker_for(run: Run, call: CallTrouble | None, *, shared: bool) -> str:
     if call is not None and call.waits:
         return f"a worker that can take it: {call.words}"
-    what = "has room" if run.endpoint is None else "sends webhooks and has room"
+    what = "has a free slot" if run.endpoint is None else "sends webhooks and has a free slot"
     if run.needs is not None:
         has = "reaches remote engines" if run.needs == REMOTE else f"has the task {run.needs}"
-        what = f"{has}, and has room"
-    last = " (the last free place is kept for a namespace that has none)" if shared else ""
+        what = f"{has}, and has a free slot"
+    last = " (the last free slot is reserved for a namespace that has none)" if shared else ""
     return f"a worker of pool {run.pool} that {what}{last}"
 
 
-def waits_for_unfreeze(freeze: Freeze) -> str:
+def waits_for_unfreeze(freeze: Freeze) -> WaitingForm:
     """Return what every Pending run waits for while the checkpoint is frozen."""
     since = f"frozen since {instant_text(freeze.since_ms)} by {freeze.by}"
-    return f"the unfreeze: {since}, and nothing is claimed meanwhile; `fencepost unfreeze` ends that"
+    return WaitingForm("frozen", f"the unfreeze: {since}", "fencepost unfreeze")
 
 
-def _quiesced(attempt: Attempt) -> str:
-    who = "its host proved" if attempt.reason == PROVED else "a human attested"
-    attested = f"Of attempt {attempt.n} {who} that nothing is alive. {_permit(attempt)}"
-    return f"{attested} Not known, and not to become so: how it ended, and what it did."
+def _quiesced(attempt: Attempt) -> list[str]:
+    who = "its host proved this" if attempt.reason == PROVED else "recovery staff attested to this"
+    return [f"Attempt {attempt.n} has stopped: {who}.", _permit(attempt), "Its result and effects remain unknown."]
 
 
 def _hope(run: Run, uncertain: Sequence[Attempt]) -> str:
     """Return what could still resolve it, and what a person has to make sure of."""
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
-        later = "Of later runs `on_unknown` in the schedule can let go without a person."
-        return f"{later} Make sure that nothing goes on that the function began elsewhere"
-    sure = "make sure on the worker's host that nothing of the work is alive"
+        later = "Set `on_unknown` in the schedule to release future runs automatically."
+        return f"{later} Verify that any external work started by the task has stopped."
+    sure = "verify on the worker's host that the job has stopped."
     if all(attempt.reason == RESTORED for attempt in uncertain):
-        return f"What its worker reports of it is kept as evidence and resolves nothing: {sure}"
+        return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {sure}"
     if all(_may_be_found_again(run, attempt) for attempt in uncertain):
-        return f"If its worker does not run, start that again first: as a rule its report resolves this. If none can come, {sure}"
-    return f"A report of its worker would still resolve it. If none can come, {sure}"
+        return f"If its worker is down, restart it first: its report usually resolves this. Otherwise, {sure}"
+    return f"A report from its worker can still resolve this. Otherwise, {sure}"
 
 
 def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
@@ -152,18 +153,17 @@ def _is_uncertain(attempt: Attempt) -> bool:
     return attempt.state is AttemptState.UNKNOWN or lost_stop
 
 
-def _attempt(run: Run, attempt: Attempt) -> str:
+def _attempt(run: Run, attempt: Attempt) -> list[str]:
     wanted = (
         "was cancelled, and its stop is not confirmed" if attempt.state is AttemptState.CANCELLING else "is unknown"
     )
     where = f" on worker {attempt.worker} (incarnation {attempt.incarnation})" if attempt.incarnation else ""
-    return " ".join(
-        [
-            f"Attempt {attempt.n}{where} {wanted}: {_sentence(why_uncertain(run, attempt))}",
-            _launch(attempt, has_ended=_ended_with_its_process(run, attempt)),
-            *(["Evidence: " + _sentence("; ".join(attempt.evidence.splitlines()))] if attempt.evidence else []),
-        ]
-    )
+    return [
+        f"Attempt {attempt.n}{where} {wanted}: {_sentence(why_uncertain(run, attempt))}",
+        _permit(attempt),
+        *_launch(attempt, has_ended=_ended_with_its_process(run, attempt)),
+        *(f"Evidence: {_sentence(report_sentence(each))}" for each in reports_of(attempt)),
+    ]
 
 
 def _attest(attempt: Attempt) -> str:
@@ -178,16 +178,15 @@ def _sentence(text: str) -> str:
 
 def _permit(attempt: Attempt) -> str:
     if attempt.token is None or attempt.admitted_ms is None:
-        return "Known: no permit is on record."
+        return "Known: no permit was recorded."
     return f"Known: its permit was committed at {instant_text(attempt.admitted_ms)} (token {attempt.token})."
 
 
-def _launch(attempt: Attempt, *, has_ended: bool) -> str:
-    permit = _permit(attempt)
+def _launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
     if attempt.execution_id is None:
-        return f"{permit} Not known: whether it was launched, whether it is alive, and how it ended."
+        return ["Not known: whether it was launched, whether it is alive, and how it ended."]
     since = f", started at {instant_text(attempt.started_ms)}" if attempt.started_ms is not None else ""
-    accepted = f"{permit} The engine accepted it as {attempt.execution_id}{since}."
+    accepted = f"The engine accepted it as {attempt.execution_id}{since}."
     if has_ended:
-        return f"{accepted} Not known: how far it came, and whether something goes on that it began elsewhere."
-    return f"{accepted} Not known: whether it is alive, and how it ended."
+        return [accepted, "Not known: how far it got, and whether external work that it started is still running."]
+    return [accepted, "Not known: whether it is alive, and how it ended."]

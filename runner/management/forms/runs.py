@@ -19,12 +19,14 @@ from fencepost.models.runs import (
     RunForm,
     ShowForm,
     UnknownForm,
+    WaitingForm,
 )
 from fencepost.runner.checkpoint.apply.new_runs.new_run import exit_codes
 from fencepost.runner.checkpoint.records import Attempt, Event, Run, SkipRange
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.ids import idempotency_key, instant_text
-from fencepost.runner.management.forms.explain import unknown_because, why_uncertain
+from fencepost.runner.management.forms.explain import uncertainty, unknown_because, waiting_text, why_uncertain
+from fencepost.runner.management.forms.fact_text import describe_event, describe_reports, evidence_lines
 from fencepost.runner.management.forms.schedules import retry_body
 from fencepost.runner.schedule_spec import Retry
 
@@ -82,7 +84,7 @@ def range_form(row: SkipRange, timezone: str) -> RangeForm:
 
 
 def show_form(
-    run: Run, attempts: Sequence[Attempt], events: Sequence[Event], waits: str | None, timezone: str
+    run: Run, attempts: Sequence[Attempt], events: list[EventForm], waiting: WaitingForm | None, timezone: str
 ) -> ShowForm:
     """Return a run with all that is recorded of it, and what it waits for."""
     return ShowForm(
@@ -94,9 +96,11 @@ def show_form(
         created_at=instant_text(run.created_ms),
         ended_at=_text(run.ended_ms if run.state in TERMINAL else None),
         attempts=[_in_full(attempt) for attempt in attempts],
-        events=[event_form(event, (run.namespace, run.schedule)) for event in events],
+        events=events,
         unknown_because=unknown_because(run, attempts),
-        waits_for=waits,
+        uncertainty=uncertainty(run, attempts),
+        waits_for=None if waiting is None else waiting_text(waiting),
+        waiting=waiting,
     )
 
 
@@ -119,13 +123,15 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         reason=attempt.reason,
         why=why_uncertain(run, attempt),
         permit=attempt.token,
-        evidence=attempt.evidence,
+        evidence=evidence_lines(attempt),
+        reports=describe_reports(attempt),
         row_revision=attempt.revision,
     )
 
 
-def event_form(event: Event, schedule: tuple[str, str] | None) -> EventForm:
+def event_form(event: Event, schedule: tuple[str, str] | None, *, with_evidence: bool) -> EventForm:
     """Return one line of the trail; `schedule` is that of its run."""
+    fact, why, evidence = describe_event(event, with_evidence=with_evidence)
     return EventForm(
         revision=event.revision,
         at=instant_text(event.at_ms),
@@ -137,8 +143,9 @@ def event_form(event: Event, schedule: tuple[str, str] | None) -> EventForm:
         from_state=event.from_state,
         to_state=event.to_state,
         run_state=event.run_state,
-        why=event.why,
-        evidence=event.evidence,
+        why=why,
+        evidence=evidence,
+        fact=fact,
     )
 
 
@@ -194,7 +201,8 @@ def _in_full(attempt: Attempt) -> AttemptInFull:
         claimed_at=instant_text(attempt.claimed_ms),
         admitted_at=_text(attempt.admitted_ms),
         tail=attempt.tail,
-        evidence=attempt.evidence,
+        evidence=evidence_lines(attempt),
+        reports=describe_reports(attempt),
         row_revision=attempt.revision,
     )
 

@@ -114,7 +114,7 @@ def _assert_unauthorized(answer: RawAnswer) -> None:
 
 UNAUTHORIZED = (
     b'{"type":"about:blank","title":"Unauthorized","status":401,"detail":"The Authorization header must contain '
-    b'exactly one valid bearer token.","certainty":"not_done"}'
+    b'exactly one valid bearer token.","certainty":"not_done","code":"unauthorized"}'
 )
 
 WRONG = {

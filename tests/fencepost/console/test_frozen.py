@@ -8,10 +8,9 @@ from fencepost.console.causes import group_by_cause
 from fencepost.console.run_rows import run_rows
 from fencepost.console.words import without_commands
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.apply.freeze import Freeze
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.management.api.replies import DISKS_LOW, WORDS, sentence
-from fencepost.runner.management.forms.explain import waits_for_unfreeze
+from fencepost.runner.management.api.replies import refusal
+from fencepost.runner.management.forms.refusal_text import _ADVICE
 from tests.rigs import payouts
 from tests.rigs.console import console
 from tests.rigs.management import Voter
@@ -69,13 +68,10 @@ async def test_no_question_promises_a_run_that_the_freeze_refuses(act: str, more
 
 
 async def test_a_refusal_is_a_whole_sentence_without_its_command() -> None:
-    said = sentence("frozen", {})
-    assert without_commands(said) == "Refused: the cluster is frozen: nothing is started until somebody unfreezes it."
-    for words in (*WORDS.values(), DISKS_LOW, waits_for_unfreeze(Freeze(0, "olga"))):
-        command = words.find("`fencepost ")
-        assert command < 0 or words[:command].endswith("; "), (
-            f"a page leaves out the command, and half a sentence: {words}"
-        )
+    said = refusal("frozen", {}).detail
+    assert without_commands(said) == "Refused: the cluster is frozen, so no run can start."
+    for advice in _ADVICE.values():
+        assert without_commands(str(advice)) == (advice.summary if advice.command else str(advice))
 
 
 async def test_a_trigger_whose_run_is_skipped_at_once_is_not_done() -> None:

@@ -294,10 +294,10 @@ async def test_who_was_refused_is_on_the_trail_for_whom_it_concerns(
     async with asyncio.timeout(20):
         while len(await trail("operator")) < 3:  # noqa: ASYNC110 -- as above
             await asyncio.sleep(0.01)
-    own = (f"operator-{BOUND}", "POST /v1/freeze, 2 times from 127.0.0.1, at node1")
+    own = (f"operator-{BOUND}", "POST /v1/freeze: 2 rejected by node1, from 127.0.0.1")
     others = [
-        ("unknown", "management, once from 127.0.0.1, at node1"),
-        ("viewer", "POST /v1/freeze, once from 127.0.0.1, at node1"),
+        ("unknown", "management: 1 rejected by node1, from 127.0.0.1"),
+        ("viewer", "POST /v1/freeze: 1 rejected by node1, from 127.0.0.1"),
     ]
     assert sorted(await trail("operator")) == sorted([own, *others])
     assert await trail(f"operator-{BOUND}") == [own]

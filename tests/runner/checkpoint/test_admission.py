@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, Forfeit
-from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, owned_book, spec
+from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, owned_book, rendered_events, spec
 
 
 def test_claim_admit_accept_finish() -> None:
@@ -217,7 +217,7 @@ def test_attesting_one_attempt_says_nothing_of_its_worker() -> None:
     done = book.attest(run_id)
     assert done.detail == {"run_id": run_id, "attempt": 1, "state": "Quiesced", "run_state": "Quiesced"}
     assert not queries.is_retired(book.db, "w1", "a")
-    (newest,) = queries.events(book.db, run_id=run_id, limit=1)
+    (newest,) = rendered_events(book.db, run_id=run_id, limit=1)
     assert (newest.attempt, newest.why, newest.evidence) == (1, "attested by Rita", "host is gone (ticket 7)")
     second = book.materialise(2_000, name="other").detail["runs"][0]
     assert book.claim(second).kind == "claimed"
@@ -231,7 +231,7 @@ def test_a_refusal_names_the_processes_that_a_worker_saw_whatever_the_owner_note
     book.report(CannotTell, run_id, alive=True, evidence="alive now: process(es) 17687")
     book.lose(run_id, why="incarnation_replaced", evidence="the last poll lists it as accepted")
     refused = book.attest(run_id)
-    assert (refused.reason, "17687" in refused.detail["heard"]) == ("still_alive", True)
+    assert (refused.reason, "17687" in refused.detail["reports"][0]["message"]) == ("still_alive", True)
 
 
 @pytest.mark.parametrize("cancelled", [False, True])
@@ -255,7 +255,7 @@ def test_why_a_statement_holds_against_what_was_heard_stands_on_the_trail() -> N
     book.lose(run_id)
     assert book.attest(run_id, heard="a worker lists it").reason == "still_alive"
     assert book.attest(run_id, heard="a worker lists it", despite="that host was cut off").kind == "done"
-    told = [event.evidence or "" for event in queries.events(book.db, run_id=run_id, limit=2)]
+    told = [event.evidence or "" for event in rendered_events(book.db, run_id=run_id, limit=2)]
     assert any("that host was cut off" in each for each in told)
 
 

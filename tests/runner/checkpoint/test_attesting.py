@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.worker.protocol import Accept
 from tests.rigs import pairs
-from tests.rigs.checkpoint import Book, owned_book, spec
+from tests.rigs.checkpoint import Book, owned_book, rendered_events, spec
 
 EXPIRED_MS = 80_000  # no permit of these stories may be used any more
 
@@ -61,7 +61,7 @@ def test_all_of_a_lost_incarnation_is_quiesced_by_one_statement_and_told_run_by_
     for run_id in (unknown, cancelling):
         assert book.states(run_id) == ("Quiesced", "Quiesced")
         assert not book.run(run_id).holds_slot
-        (event,) = [e for e in queries.events(book.db, run_id=run_id, limit=9) if e.op == "attest" and e.attempt]
+        (event,) = [e for e in rendered_events(book.db, run_id=run_id, limit=9) if e.op == "attest" and e.attempt]
         assert (event.actor, event.why) == ("rita", "attested by Rita, with all of incarnation a")
         assert event.evidence == "the host burnt (ticket 7)"
     assert "incarnation:w1/a" in done.changed

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import ConfirmStopped
-from tests.rigs.checkpoint import SCHEDULE, Book, owned_book, spec
+from tests.rigs.checkpoint import SCHEDULE, Book, owned_book, rendered_events, spec
 
 
 def replacing(**changes: object) -> Book:
@@ -27,7 +27,7 @@ def slot(book: Book) -> str | None:
 
 
 def why(book: Book, run_id: str) -> list[tuple[str, str, str | None]]:
-    found = queries.events(book.db, run_id=run_id, limit=50)
+    found = rendered_events(book.db, run_id=run_id, limit=50)
     return [(e.op, e.run_state or e.to_state or "", e.why) for e in found if e.op in {"cancel", "displace"}]
 
 
@@ -131,7 +131,7 @@ def test_a_trigger_replaces_what_runs_too_and_is_replaced_by_the_next_instant() 
     manual = triggered.detail["run_id"]
     assert triggered.detail == {"run_id": manual, "state": "Pending", "reason": None, "cancelled": [first]}
     assert why(book, first) == [("cancel", "Cancelling", "cancel_previous: triggered with key k")]
-    assert queries.events(book.db, run_id=first, limit=1)[0].actor == "alice"
+    assert rendered_events(book.db, run_id=first, limit=1)[0].actor == "alice"
     result = due(book, 2_000)
     assert result.detail["displaced"] == [manual]
     assert book.run(manual).reason == "superseded"

@@ -52,7 +52,9 @@ def accepted(book: Book) -> set[str]:
 
 
 def trail(book: Book) -> list[tuple[str, str, str]]:
-    rows = book.db.execute("SELECT actor, op, to_state FROM events WHERE why LIKE 'credential%' ORDER BY revision")
+    rows = book.db.execute(
+        "SELECT actor, op, to_state FROM events WHERE fact ->> 'code' = 'credential' ORDER BY revision"
+    )
     return [tuple(each) for each in rows]
 
 

@@ -3,7 +3,7 @@
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
-from tests.rigs.checkpoint import Book, delivering, hook
+from tests.rigs.checkpoint import Book, delivering, hook, rendered_events
 from tests.rigs.rows import endpoint
 from tests.runner.checkpoint.test_delivering import answered, due, row, sent, tried
 
@@ -127,7 +127,7 @@ def test_the_trail_says_when_an_endpoint_fails_and_is_back() -> None:
     (probe,) = book.claimable()
     sent(book, probe)
     answered(book, probe, 200)
-    lines = [each for each in queries.events(book.db, run_id=None, limit=100) if each.op == "endpoint"]
+    lines = [each for each in rendered_events(book.db, run_id=None, limit=100) if each.op == "endpoint"]
     assert [(each.why, each.from_state, each.to_state) for each in lines] == [
         ("demo/ledger", "failing", "well"),
         ("demo/ledger", "well", "failing"),

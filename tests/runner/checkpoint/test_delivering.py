@@ -7,6 +7,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import CannotTell, Finish
 from tests.rigs.checkpoint import HOUR_MS, Book, delivering, hook, spec
 from tests.rigs.rows import endpoint
@@ -119,7 +120,7 @@ def test_a_late_answer_is_evidence_once_another_try_is_under_way() -> None:
     sent(book, run_id, 2)
     assert answered(book, run_id, 200).reason == "not_awaited"
     assert book.states(run_id) == ("Active", "Failed", "Admitted")
-    assert "finish Succeeded http_status=200" in book.attempt(run_id).evidence
+    assert "finish Succeeded http_status=200" in evidence_lines(book.attempt(run_id))
 
 
 def test_a_cancelled_try_that_is_lost_is_cancelled_without_anybody() -> None:

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.records import RunState, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
 from fencepost.worker.protocol import ConfirmStopped
-from tests.rigs.checkpoint import SCHEDULE, Book, owned_book, spec
+from tests.rigs.checkpoint import SCHEDULE, Book, owned_book, rendered_events, spec
 
 
 def policy(overlap: str, **changes: object) -> Book:
@@ -255,8 +255,8 @@ def test_a_skipped_range_names_the_one_run_that_was_in_its_way() -> None:
     assert blockers(book) == [(2_000, 2, first), (4_000, 1, second)]
     met = trigger(book).detail
     assert (met["state"], met["blocked_by"]) == ("Skipped", second)
-    (event,) = queries.events(book.db, run_id=met["run_id"], limit=2)
-    assert event.evidence == f"run {second} is open"
+    (event,) = rendered_events(book.db, run_id=met["run_id"], limit=2)
+    assert event.evidence == f"run {second} is unfinished"
 
 
 def test_where_no_run_has_the_slot_the_oldest_beside_it_is_named() -> None:

@@ -9,6 +9,7 @@ from fencepost.runner.checkpoint.apply import quota
 from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.forms.refusal_text import with_text_fields
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget
 from tests.rigs import rows
@@ -54,7 +55,7 @@ def test_a_namespace_takes_no_more_definitions_than_its_limit(book: Book, monkey
     assert store(book, named("a"), endpoints=(rows.endpoint(),)).kind == "done"
     refused = store(book, named("b"), named("c"))
     assert (refused.kind, refused.reason, refused.changed) == ("refused", "namespace_full", ())
-    assert refused.detail == {"holds": "demo has 2 of 3 definitions, and this adds 2"}
+    assert refused.detail == {"quota": {"namespace": "demo", "unit": "definitions", "used": 2, "limit": 3, "added": 2}}
     assert store(book, named("b")).kind == "done"
     assert store(book, named("b", target=LONG)).kind == "done", "an edit adds none"
     assert store(book, named("other", namespace="other")).kind == "done", "each namespace has its own"
@@ -70,7 +71,7 @@ def test_a_namespace_takes_no_more_bytes_than_its_limit(book: Book, monkeypatch:
     assert store(book, *(named(f"s{n}", target=LONG) for n in range(15))).kind == "done"
     refused = store(book, *(named(f"t{n}", target=LONG) for n in range(5)))
     assert (refused.kind, refused.reason) == ("refused", "namespace_full")
-    assert refused.detail == {"holds": "the definitions of demo take 0.8 of 1 MiB, and this adds 0.3"}
+    assert with_text_fields(refused.detail)["holds"] == "the definitions of demo take 0.8 of 1 MiB, and this adds 0.3"
     monkeypatch.setattr(quota, "MAX_DEFINITION_BYTES", 1_000)
     for n in range(14):
         assert store(book, named(f"s{n}")).kind == "done", "less is always taken, however much there is"

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import LARGEST, CommandTarget
-from tests.rigs.checkpoint import HOUR_MS, OTHER_SCHEDULE, SCHEDULE, Book, owned_book, spec
+from tests.rigs.checkpoint import HOUR_MS, OTHER_SCHEDULE, SCHEDULE, Book, owned_book, rendered_events, spec
 
 
 def dump(book: Book) -> list[str]:
@@ -247,7 +247,7 @@ def test_every_transition_leaves_an_event() -> None:
     book.cancel(run_id)
     trail = [
         (e.op, e.attempt, e.from_state, e.to_state, e.run_state)
-        for e in queries.events(book.db, run_id=run_id, limit=50)
+        for e in rendered_events(book.db, run_id=run_id, limit=50)
     ]
     assert trail[::-1] == [
         ("materialise", None, None, "Pending", None),

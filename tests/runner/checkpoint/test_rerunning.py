@@ -6,10 +6,9 @@ import pytest
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import idempotency_key
 from fencepost.worker.protocol import CannotTell, ConfirmStopped
-from tests.rigs.checkpoint import Book, owned_book
+from tests.rigs.checkpoint import Book, owned_book, rendered_events
 
 
 def rerun(book: Book, run_id: str, *, succeeded: bool = False) -> OpResult:
@@ -85,10 +84,10 @@ def test_a_word_that_comes_after_the_attestation_counts() -> None:
     attested(book, run_id)
     book.report(CannotTell, run_id, evidence="alive now: process(es) 20146", alive=True)
     refused = rerun(book, run_id)
-    assert (refused.reason, "20146" in refused.detail["heard"]) == ("still_alive", True)
+    assert (refused.reason, "20146" in refused.detail["reports"][0]["message"]) == ("still_alive", True)
     assert book.do(ops.Rerun(book.operation(), run_id, heard="a worker lists it")).reason == "still_alive"
     assert book.do(ops.Rerun(book.operation(), run_id, despite="20146 was ended")).kind == "done"
-    assert "20146 was ended" in (queries.events(book.db, run_id=run_id, limit=1)[0].why or "")
+    assert "20146 was ended" in (rendered_events(book.db, run_id=run_id, limit=1)[0].why or "")
 
 
 def test_a_success_is_not_forgotten() -> None:

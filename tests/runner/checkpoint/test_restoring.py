@@ -12,8 +12,9 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable, Served, Walk, claimable
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
 from fencepost.runner.ids import uuid7
+from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, ConfirmStopped, Finish, Forfeit
-from tests.rigs.checkpoint import HOUR_MS, Book, delivering, owned_book, spec
+from tests.rigs.checkpoint import HOUR_MS, Book, delivering, owned_book, rendered_events, spec
 
 
 def in_state(state: str, **changes: Any) -> tuple[Book, str]:
@@ -81,7 +82,7 @@ def test_reports_of_the_old_generation_are_evidence_and_those_of_the_new_one_cou
     assert book.report(ConfirmStopped, run_id, **stopped).reason == "generation_differs"
     assert book.finish(run_id).reason == "generation_differs"
     assert book.states(run_id) == ("Cancelling", "Cancelling")
-    evidence = book.attempt(run_id).evidence
+    evidence = evidence_lines(book.attempt(run_id))
     assert "finish Succeeded exit_code=0" in evidence
     assert "confirm_stopped" in evidence
     book.attest(run_id)
@@ -99,7 +100,7 @@ def test_what_was_launched_after_the_image_is_kept_as_evidence_of_the_place_made
         Finish, run_id, worker="w9", incarnation="z", ledger="w9-disk", succeeded=True, exit_code=0, ended_ms=1_500
     )
     assert (told.kind, book.states(run_id)) == ("evidence", ("Unknown", "Unknown"))
-    assert "finish Succeeded exit_code=0 by w9/z from another ledger" in book.attempt(run_id).evidence
+    assert "finish Succeeded exit_code=0 by w9/z from another ledger" in evidence_lines(book.attempt(run_id))
 
 
 def test_permits_and_fences_of_the_old_generation_get_nothing() -> None:
@@ -148,11 +149,11 @@ def test_a_restore_is_on_record_on_each_run_and_for_the_whole_and_can_follow_ano
     book, run_id = in_state("Admitted")
     book.now_ms = 7_000
     book.restore()
-    whole = next(e for e in queries.events(book.db, run_id=None, limit=9) if e.run_id is None)
+    whole = next(e for e in rendered_events(book.db, run_id=None, limit=9) if e.run_id is None)
     assert (whole.op, whole.actor, whole.from_state, whole.to_state, whole.evidence) == (
         *("restore", "olga", "generation 1", "generation 2", "all voters are gone (their disks are here)"),
     )
-    (of_run,) = queries.events(book.db, run_id=run_id, limit=1)
+    (of_run,) = rendered_events(book.db, run_id=run_id, limit=1)
     assert (of_run.op, of_run.from_state, of_run.to_state, of_run.run_state, of_run.why) == (
         *("restore", "Admitted", "Unknown", "Unknown", "generation 2"),
     )

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
+from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
 from fencepost.runner.owner.turn import Wants, read
 from fencepost.worker.protocol import CommandTarget
@@ -137,7 +138,7 @@ def test_what_people_ask_for_is_found_by_index_however_many_runs_are_kept() -> N
     book = owned_book()
     for statement, plan in plans(book, lambda: lists(book)).items():
         # A list of everything, newest first, reads as many rows as it returns, in the order of a key.
-        in_order = "WHERE" not in statement and "LIMIT" in statement
+        in_order = "WHERE" not in statement.removeprefix(SELECT_EVENTS) and "LIMIT" in statement
         walked = [part for part in scans(plan) if part != "SCAN tallies" and not in_order]
         assert walked == [], (statement, plan)
         assert "TEMP B-TREE" not in plan or "RIGHT PART" in plan or "LAST TERM" in plan, (statement, plan)

@@ -11,14 +11,14 @@ from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.transaction import MAX_EVIDENCE_CHARS
 from fencepost.runner.schedule_spec import PoolSpec, Retry
 from fencepost.worker.protocol import Accept
-from tests.rigs.checkpoint import Book, delivering, hook, owned_book, spec
+from tests.rigs.checkpoint import Book, delivering, hook, owned_book, rendered_events, spec
 from tests.rigs.rows import endpoint
 
 THIRD = "0190a0a0-0000-7000-8000-00000000000c"
 
 
 def trail(book: Book, run_id: str, op: str) -> list[tuple[int | None, str | None, str | None, str | None]]:
-    found = queries.events(book.db, run_id=run_id, limit=100)
+    found = rendered_events(book.db, run_id=run_id, limit=100)
     return [(e.attempt, e.to_state, e.why, e.evidence) for e in reversed(found) if e.op == op]
 
 
@@ -29,7 +29,7 @@ def test_one_line_tells_what_became_of_the_attempt_and_of_its_run_and_on_what_ev
     assert trail(book, run_id, "lose") == [
         (1, "Unknown", "worker_out_of_contact", "the last poll heard does not list it")
     ]
-    (newest,) = queries.events(book.db, run_id=run_id, limit=1)
+    (newest,) = rendered_events(book.db, run_id=run_id, limit=1)
     assert newest.run_state == "Unknown"
 
 
@@ -100,22 +100,22 @@ def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
         kind = type(make(book.operation())).__name__.lower()
         result = book.do(make(book.operation(principal=kind)))
         assert result.kind == "done", (kind, result)
-    told = {each.actor for each in queries.events(book.db, run_id=None, limit=1_000)}
+    told = {each.actor for each in rendered_events(book.db, run_id=None, limit=1_000)}
     assert {each.__name__.lower() for each in get_args(ops.Change)} <= told
 
 
 def test_of_refusals_the_newest_are_kept_and_nothing_else_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(machine, "MAX_REFUSALS", 3)
     book = owned_book()
-    before = queries.events(book.db, run_id=None, limit=100)
+    before = rendered_events(book.db, run_id=None, limit=100)
     for n in range(4):
         book.do(ops.Note((ops.Line("unknown", ops.REFUSED, f"a{n}"), ops.Line("tina", ops.REFUSED, f"b{n}"))))
     book.do(ops.Note((ops.Line("olga", "replace_voter", "node2"),)))
-    found = [each for each in queries.events(book.db, run_id=None, limit=100) if each not in before]
+    found = [each for each in rendered_events(book.db, run_id=None, limit=100) if each not in before]
     assert [(each.actor, each.op, each.why) for each in found] == [
         ("olga", "replace_voter", "node2"),
         ("tina", "refused", "b3"),
         ("unknown", "refused", "a3"),
         ("tina", "refused", "b2"),
     ]
-    assert len(queries.events(book.db, run_id=None, limit=100)) == len(before) + 4
+    assert len(rendered_events(book.db, run_id=None, limit=100)) == len(before) + 4

@@ -53,9 +53,9 @@ async def test_a_tenants_credential_is_told_what_its_namespace_holds(monkeypatch
     assert (await change(follower, "/v1/apply", first, 1, principal=TENANT)).status == 200
     refused = await change(follower, "/v1/apply", second, 2, principal=TENANT)
     assert refused.status == 409
-    assert decoded(refused)["detail"] == (
-        "Refused: a credential for some namespaces may store no more there; `fencepost delete` what is not needed, or have"
-        " it applied with a credential for all namespaces; demo has 1 of 1 definitions, and this adds 1."
+    assert (decoded(refused)["code"], decoded(refused)["holds"]) == (
+        "namespace_full",
+        "demo has 1 of 1 definitions, and this adds 1",
     )
     rehearsed = await owner.ask("POST", "/v1/apply", second, principal=TENANT, dry_run="true")
     assert (rehearsed.status, decoded(rehearsed)["detail"]) == (409, decoded(refused)["detail"])

@@ -109,7 +109,7 @@ async def test_a_rehearsal_is_of_one_definition() -> None:
     assert isinstance(verdicts, Read)
     assert verdicts.query(owner.db)
     await change(owner, "/v1/apply", {"schedules": [HOURLY | {"cron": "30 * * * *"}]}, 2)
-    with pytest.raises(Problem, match="was changed since"):
+    with pytest.raises(Problem, match="schedule changed while"):
         verdicts.query(owner.db)
 
 

@@ -33,7 +33,7 @@ async def test_a_run_that_goes_on_is_named_and_blocks_nothing() -> None:
     assert (row["blocked"], row["next"]["at"]) == (None, "2026-01-01T00:01:00Z")
     assert "because" not in (await upcoming(owner))[0]
     first, second = await upcoming(owner, explain="true")
-    says = f"skipped if a run is in the way: it still runs; `fencepost cancel {run_id}` would stop it"
+    says = f"skipped if a run is in the way: it is still running; to stop it, run `fencepost cancel {run_id}`"
     assert (first["skipped"], first["because"], second["because"]) == (None, says, None)
     assert (await upcoming(owner, explain="true", after="2027-01-01T00:00:00Z"))[0]["because"] is None
     await change(owner, "/v1/cancel", {"run_id": run_id}, 3)
@@ -44,9 +44,18 @@ async def test_a_run_that_goes_on_is_named_and_blocks_nothing() -> None:
 async def test_a_run_whose_end_nobody_can_confirm_blocks_its_schedule_and_next_promises_nothing(overlap: str) -> None:
     owner, live, run_id = await started(overlap=overlap)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
-    says = f"a run is in the way: it is Unknown; `fencepost show {run_id}` says how to resolve it"
+    says = f"a run is in the way: it is Unknown; see `fencepost show {run_id}`"
     row = await listed(owner)
-    assert (row["blocked"], row["next"]) == ({"why": "blocked", "run_id": run_id, "says": says}, None)
+    assert (row["blocked"], row["next"]) == (
+        {
+            "why": "blocked",
+            "run_id": run_id,
+            "says": says,
+            "summary": "a run is in the way: it is Unknown",
+            "command": f"fencepost show {run_id}",
+        },
+        None,
+    )
     assert plain(schedule_text.schedules([row])).endswith(f"\n\ndemo/tick: {says}")
     for query in ({}, {"explain": "true"}):
         assert [(each["skipped"], each["because"]) for each in await upcoming(owner, **query)] == [
@@ -59,7 +68,9 @@ async def test_a_stop_that_stays_unconfirmed_blocks_too() -> None:
     owner, live, run_id = await started()
     await change(owner, "/v1/cancel", {"run_id": run_id}, 3)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
-    assert "was cancelled, and its stop is not confirmed; `fencepost show" in (await listed(owner))["blocked"]["says"]
+    assert (
+        "was cancelled, and its stop is not confirmed; see `fencepost show" in (await listed(owner))["blocked"]["says"]
+    )
 
 
 async def test_side_by_side_only_as_many_uncertain_runs_as_may_go_on_block() -> None:
@@ -78,11 +89,11 @@ async def test_next_promises_no_run_of_a_disabled_schedule_nor_of_a_frozen_clust
     await change(owner, "/v1/freeze", {}, 2)
     waits = "waits for the unfreeze; then the latest one runs, up to 1 h late; `fencepost unfreeze` ends the freeze"
     assert [(each["skipped"], each["because"]) for each in await upcoming(owner)] == [("frozen", waits)] * 2
-    says = "the cluster is frozen since 2026-01-01T00:00:00Z by olga; `fencepost unfreeze` ends that"
+    says = "the cluster was frozen at 2026-01-01T00:00:00Z by olga; resume with `fencepost unfreeze`"
     rows = decoded(await owner.ask("GET", "/v1/schedules"))
     assert plain(schedule_text.schedules(rows)).endswith(f"\n\nNothing runs: {says}"), "said once for all"
     await change(owner, "/v1/disable", NAME, 3)
-    says = "disabled; `fencepost enable demo/tick` plans it again"
+    says = "disabled; resume it with `fencepost enable demo/tick`"
     assert [(each["skipped"], each["because"]) for each in await upcoming(owner)] == [("disabled", says)] * 2
     await change(owner, "/v1/unfreeze", {}, 4)
     await change(owner, "/v1/enable", NAME, 5)

@@ -101,7 +101,7 @@ async def test_a_run_that_no_program_can_be_called_for_says_so() -> None:
     await change(owner, "/v1/apply", {"schedules": [CALL]}, 1)
     run_id = decoded(await change(owner, "/v1/trigger", {"namespace": "demo", "name": "close"}, 2))["run_id"]
     waits = decoded(await owner.ask("GET", f"/v1/runs/{run_id}"))["waits_for"]
-    assert waits.startswith("a worker of pool default that has the task close, and has room")
+    assert waits.startswith("a worker of pool default that has the task close, and has a free slot")
     programs(live, contact("w1", tasks={"close": TaskForm("close", (Parameter("quarter"),))}))
     quarterly = CALL | {"call": {"task": "close", "args": {"quarter": 1}}}
     assert "warnings" not in decoded(await change(owner, "/v1/apply", {"schedules": [quarterly]}, 3))

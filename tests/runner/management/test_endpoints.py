@@ -103,7 +103,7 @@ async def test_an_endpoint_that_cannot_be_meant_is_refused(changes: dict[str, An
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"webhook": {"endpoint": "absent"}}, "endpoint that neither the file nor the cluster has"),
+        ({"webhook": {"endpoint": "absent"}}, "endpoint does not exist"),
         ({"overlap": "skip"}, "overlap: it goes with a command"),
         ({"catch_up": {}}, "catch_up: it goes with a command"),
         ({"on_unknown": "hold"}, "on_unknown: it goes with a command"),
@@ -134,14 +134,11 @@ async def test_show_tells_what_a_delivery_waits_for() -> None:
         assert isinstance(told, str)
         return told
 
-    assert (
-        await waits()
-        == "a worker of pool default that sends webhooks and has room; `fencepost status` lists the workers"
-    )
+    assert await waits() == "a worker of pool default that sends webhooks and has a free slot; see `fencepost status`"
     for run_id in runs[:2]:
         await _fail(live, owner, run_id, 410)
     assert await waits() == (
-        "endpoint demo/ledger: it answered 410 to two runs, and nothing more is sent to it; `fencepost endpoint enable demo/ledger` goes on"
+        "endpoint demo/ledger, which is disabled; resume with `fencepost endpoint enable demo/ledger`"
     )
 
 

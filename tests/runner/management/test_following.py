@@ -67,21 +67,21 @@ async def test_each_instant_says_what_it_waits_for_and_why_it_did_not_run() -> N
         ((what, says),) = await why(owner, name, "01:00", "01:00")
         assert (what, says) == (
             "waits",
-            f"waits for demo/tick: its run still runs; `fencepost cancel {one}` would stop it",
+            f"waits for demo/tick: its run is still running; to stop it, run `fencepost cancel {one}`",
         )
     live.commit(LoseOp(one, 1, "worker_out_of_contact"))
     ((what, says),) = await why(owner, "report", "01:00", "01:00")
-    assert says == f"waits for demo/tick: its run is Unknown; `fencepost show {one}` says how to resolve it"
+    assert says == f"waits for demo/tick: its run is Unknown; see `fencepost show {one}`"
     end(live, one, succeeded=True)
     assert [what for what, _ in await why(owner, "report", "01:00", "01:00")] == ["Pending"]
     ((what, says),) = await why(owner, "mail", "01:00", "01:00")
-    assert says.startswith("waits for demo/report: its run waits to be launched")
+    assert says.startswith("waits for demo/report: its run is waiting to start")
 
     plan(owner, live, 2)
     permit(owner, live, two := newest(owner, "tick"))
     end(live, two, succeeded=False)
     plan(owner, live, 3, Missed(NOW_MS + 3 * HOUR_MS, NOW_MS + 3 * HOUR_MS, 1, "missed_window"))
-    failed = f"it runs after demo/tick, and that run failed; `fencepost show {two}` says how"
+    failed = f"it runs after demo/tick, and that run failed; see `fencepost show {two}`"
     at = "2026-01-01T03:00:00Z"
     two_oclock, three, (what, says) = await why(owner, "report", "02:00", "04:00")
     assert two_oclock == ("not_succeeded", failed)
@@ -150,7 +150,7 @@ async def test_next_lists_what_waits_and_then_what_the_other_plans() -> None:
     permit(owner, live, one := newest(owner, "tick"))
     waits, comes = decoded(await owner.ask("GET", "/v1/next", **(NAME | {"name": "report"}), n="2"))
     assert (waits["at"], waits["skipped"]) == ("2026-01-01T01:00:00Z", None)
-    assert waits["because"].startswith("waits for demo/tick: its run still runs")
+    assert waits["because"].startswith("waits for demo/tick: its run is still running")
     assert (comes["at"], comes["skipped"]) == ("2026-01-01T02:00:00Z", None)
     assert comes["because"] == "once demo/tick has succeeded"
     live.commit(LoseOp(one, 1, "worker_out_of_contact"))
@@ -166,7 +166,7 @@ async def test_what_keeps_the_other_from_running_keeps_this_one_too() -> None:
     await change(owner, "/v1/disable", NAME, 2)
     rows = decoded(await owner.ask("GET", "/v1/schedules"))
     listed = {row["name"]: row for row in rows}
-    says = "it runs after demo/tick: disabled; `fencepost enable demo/tick` plans it again"
+    says = "it runs after demo/tick: disabled; resume it with `fencepost enable demo/tick`"
     assert (listed["mail"]["after"], listed["mail"]["blocked"]["says"]) == ("report", says)
     text = plain(schedule_text.schedules(rows))
     assert f"demo/mail: {says}" in text
@@ -195,8 +195,8 @@ async def test_what_cannot_follow_is_refused_in_words(dry_run: bool) -> None:
     asked = {"dry_run": "true"} if dry_run else {}
     for n, (schedule, words) in enumerate(
         [
-            (REPORT | {"after": "nobody"}, "runs after a schedule that neither the file nor the cluster has"),
-            ({**LOAD, "cron": None, "after": "mail"}, "would run after each other in a circle"),
+            (REPORT | {"after": "nobody"}, "names a schedule that does not exist"),
+            ({**LOAD, "cron": None, "after": "mail"}, "form a cycle"),
             (REPORT | {"exclude": ["sun"]}, "exclude: it goes with a calendar, and this schedule runs after 'tick'"),
         ],
         2,

@@ -22,7 +22,7 @@ async def test_a_freeze_shows_who_and_since_when_and_what_waits_for_its_end() ->
     assert shown["waits_for"].startswith("the unfreeze: frozen since 2026-01-01T00:00:05Z by olga")
     refused = await change(owner, "/v1/trigger", NAME, 4)
     assert (refused.status, decoded(refused)["reason"]) == (409, "frozen")
-    assert "`fencepost unfreeze` does" in decoded(refused)["detail"]
+    assert decoded(refused)["command"] == "fencepost unfreeze"
     assert decoded(await change(owner, "/v1/unfreeze", {}, 5))["frozen"] is False
     assert decoded(await owner.ask("GET", "/v1/status"))["frozen"] is None
     assert (await change(owner, "/v1/trigger", NAME, 6)).status == 200

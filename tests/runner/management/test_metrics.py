@@ -119,7 +119,7 @@ async def test_the_last_backup_that_somebody_told_of_has_an_age() -> None:
     assert datetime.fromisoformat(decoded(await owner.ask("GET", "/v1/status"))["backup"]).timestamp() == told_s
     assert (await told(owner))["fencepost_last_backup_timestamp_seconds"] == told_s
     (line,) = [each for each in decoded(await owner.ask("GET", "/v1/events")) if each["op"] == "backup"]
-    assert (line["actor"], line["why"]) == ("olga", "node2's tables up to entry 40")
+    assert (line["actor"], line["why"]) == ("olga", "from node2, up to log entry 40")
     for wrong in ({"voter": "a b", "applied_index": 1}, {"voter": "node2", "applied_index": 0}, {"voter": "node2"}):
         assert (await change(owner, "/v1/backup", wrong, 2)).status == 400
 

@@ -128,8 +128,8 @@ async def test_events_are_newest_first_and_only_of_ones_own_namespaces() -> None
     filled(voter)
     reply = await voter.ask("GET", "/v1/events", limit="2")
     assert decoded(reply) == [
-        {"revision": 91, "at": "2026-01-01T00:00:00.091000Z", "actor": "node1", "run_id": None, "schedule": None, "attempt": None, "op": "acquire", "from": None, "to": "Pending", "run_state": None, "why": None, "evidence": None},
-        {"revision": 90, "at": "2026-01-01T00:00:00.090000Z", "actor": "node1", "run_id": "r0x", "schedule": "other/tock", "attempt": None, "op": "trigger", "from": None, "to": "Pending", "run_state": None, "why": None, "evidence": None},
+        {"revision": 91, "at": "2026-01-01T00:00:00.091000Z", "actor": "node1", "run_id": None, "schedule": None, "attempt": None, "op": "acquire", "from": None, "to": "Pending", "run_state": None, "why": None, "evidence": None, "fact": None},
+        {"revision": 90, "at": "2026-01-01T00:00:00.090000Z", "actor": "node1", "run_id": "r0x", "schedule": "other/tock", "attempt": None, "op": "trigger", "from": None, "to": "Pending", "run_state": None, "why": None, "evidence": None, "fact": None},
     ]  # fmt: skip
     assert await ids(voter, "/v1/events", run_id="r0") == ["r0"]
     assert await ids(voter, "/v1/events", principal=TENANT) == ["r1", "r0"]
@@ -173,7 +173,7 @@ async def test_show_says_what_is_known_and_what_is_not() -> None:
     assert [event["op"] for event in shown["events"]] == ["trigger"]
     assert "its worker was out of contact" in shown["unknown_because"]
     assert "Not known: whether it was launched" in shown["unknown_because"]
-    assert "Evidence: pid 9 gone" in shown["unknown_because"]
+    assert any(each.startswith("Evidence: ") and "9 gone" in each for each in shown["uncertainty"])
     assert (decoded(await voter.ask("GET", "/v1/runs/r1")))["unknown_because"] is None
 
 
@@ -189,7 +189,7 @@ async def test_show_says_what_a_pending_run_waits_for() -> None:
     assert shown[0].startswith("a worker of pool default")
     assert shown[1] == "its turn: run r1 of the same schedule comes first"
     voter.db.execute("UPDATE pools SET capacity = 0")
-    assert decoded(await voter.ask("GET", "/v1/runs/r1"))["waits_for"] == "a place in pool default: 0 of 0 are taken"
+    assert decoded(await voter.ask("GET", "/v1/runs/r1"))["waits_for"] == "a slot in pool default: 0 of 0 are in use"
 
 
 @pytest.mark.parametrize(

@@ -63,7 +63,7 @@ async def test_the_list_says_what_stands_against_attesting() -> None:
     of = {"run_id": row["run_id"], "attempt": 1, "incarnation": "a4", "ledger": "l1"}
     live.commit(ReportOp("w1", CannotTell(**of, alive=True, evidence="alive now: process(es) 17687")))
     whys = {each["run_id"]: each["why"] for each in await unknown(owner)}
-    assert whys.pop(row["run_id"]) == "its worker was out of contact, and the last word heard says that it lives"
+    assert whys.pop(row["run_id"]) == "its worker was out of contact, and the job was last reported alive"
     assert set(whys.values()) == {"its worker was out of contact"}
 
 
@@ -119,7 +119,7 @@ async def test_another_list_is_refused_with_the_one_that_there_is() -> None:
     refused = await change(owner, WHOLE, LOST | {"attempts": read[1:]}, 9, principal=RECOVERY)
     told = decoded(refused)
     assert (refused.status, told["reason"], told["attempts"]) == (409, "list_changed", read)
-    assert "read the list again" in told["detail"]
+    assert told["code"] == "list_changed"
     stale = [row | {"row_revision": row["row_revision"] - 1} for row in read]
     refused = await change(owner, WHOLE, LOST | {"attempts": stale}, 10, principal=RECOVERY)
     assert (refused.status, decoded(refused)["reason"]) == (409, "row_changed")
@@ -133,7 +133,7 @@ async def test_an_incarnation_that_is_not_lost_yet_is_refused_in_words() -> None
     rows = rows_of(await unknown(owner))
     refused = await change(owner, WHOLE, LOST | {"attempts": rows}, 9, principal=RECOVERY)
     assert (refused.status, decoded(refused)["reason"]) == (409, "still_open")
-    assert "still awaited" in decoded(refused)["detail"]
+    assert decoded(refused)["code"] == "still_open"
 
 
 @pytest.mark.parametrize("path", ["/v1/attest", WHOLE])

@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.runner.checkpoint.ops import Line, Note
+from fencepost.runner.checkpoint.ops.management_ops import LineFields
 from tests.rigs.management import TENANT, cluster, decoded
 
 PATH = "/v1/voters/replace"
@@ -19,7 +20,7 @@ async def test_the_owner_has_the_named_disk_accepted_or_else_the_linked_one_and_
     assert decoded(reply) == {"voter": "node2", "disk_id": disk_id, "entry": 17}
     assert owner.node.replaced == [("node2", disk_id)]
     (note,) = owner.owner.ops
-    assert note == Note((Line("olga", "replace_voter", f"node2, by disk {disk_id}"),)), (
+    assert note == Note((Line("olga", "replace_voter", f"node2, by disk {disk_id}", LineFields("node2", disk_id)),)), (
         "the checkpoint has it on the trail"
     )
 

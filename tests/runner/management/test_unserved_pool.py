@@ -25,19 +25,19 @@ def test_show_says_that_no_worker_serves_the_pool_once_all_had_time_to_come() ->
             run_id = await triggered(one)
             plain = FakeWorker(one, pools=frozenset({"default"}))
             await plain.poll()
-            generic = "a worker of pool gpu that has room; `fencepost status` lists the workers"
+            generic = "a worker of pool gpu that has a free slot; see `fencepost status`"
             assert waits_for(one, run_id) == generic, "others may not have polled this owner yet"
             await asyncio.sleep(11)  # of simulated time: for ten of these seconds the owner still expects others
             assert waits_for(one, run_id) == (
                 "a worker that can take it: no connected worker serves pool gpu for namespace demo: start one that does,"
-                " or invite one with `fencepost worker add NAME --pools gpu`; `fencepost status` lists the workers"
+                " or invite one with `fencepost worker add NAME --pools gpu`; see `fencepost status`"
             )
             full = FakeWorker(one, "w2", "i2", "l2", slots=0, pools=frozenset({"gpu"}))
             await full.poll()
             assert waits_for(one, run_id) == generic
             assert waits_for(one, run_id, ["w2"]) == (
                 "a worker that can take it: all workers serving pool gpu for namespace demo are drained: w2;"
-                " run `fencepost undrain`; `fencepost status` lists the workers"
+                " run `fencepost undrain`; see `fencepost status`"
             )
             assert waits_for(one, run_id, ["w1"]) == generic
 

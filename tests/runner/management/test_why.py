@@ -55,7 +55,7 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
         before["says"]
         == "the schedule was created at 2026-01-01T00:00:00Z; another scheduler may have run earlier occurrences"
     )
-    waits = f"waits to be launched; `fencepost show {run_id}` says for what"
+    waits = f"is waiting to start; see `fencepost show {run_id}`"
     assert (ran["run_id"], ran["says"]) == (run_id, f"its run {waits}")
     replay = "`fencepost backfill demo/tick --from 2026-01-01T02:00:00Z --to 2026-01-01T0{}:00:00Z --include-skipped` would run"
     assert (skipped["run_id"], skipped["says"]) == (
@@ -68,7 +68,7 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
     assert text[0].split() == ["AT", "UNTIL", "TIMES", "WHAT", "WHY"]
     assert text[3].split()[:4] == ["2026-01-01T02:00:00Z", "2026-01-01T03:00:00Z", "2", "overlap"]
     await change(owner, "/v1/cancel", {"run_id": run_id}, 2)
-    cancelled = f"was cancelled; `fencepost show {run_id}` says by whom"
+    cancelled = f"was cancelled; see `fencepost show {run_id}`"
     assert [row["says"] for row in (await why(owner, "01:00:00", "02:00:00"))] == [
         f"its run {cancelled}",
         f"a run was in the way; it {cancelled}; {replay.format(2)} it",
@@ -86,7 +86,7 @@ async def test_what_keeps_the_schedule_from_running_is_said_of_all_that_is_to_co
     await change(owner, "/v1/disable", NAME, 4)
     rows = await why(owner, "01:00:00", "02:00:00")
     assert {(row["what"], row["says"]) for row in rows} == {
-        ("disabled", "disabled; `fencepost enable demo/tick` plans it again")
+        ("disabled", "disabled; resume it with `fencepost enable demo/tick`")
     }
     owner.clock.now_ms = NOW_MS + 2 * HOUR_MS
     await change(owner, "/v1/enable", NAME, 5)
@@ -97,7 +97,7 @@ async def test_what_keeps_the_schedule_from_running_is_said_of_all_that_is_to_co
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     (row,) = await why(owner, "03:00:00", "03:00:00")
     assert (row["what"], row["run_id"]) == ("blocked", run_id)
-    assert row["says"].endswith(f"it is Unknown; `fencepost show {run_id}` says how to resolve it")
+    assert row["says"].endswith(f"it is Unknown; see `fencepost show {run_id}`")
     await change(owner, "/v1/delete", NAME, 7)
     (row,) = await why(owner, "03:00:00", "03:00:00")
     assert (row["what"], row["says"][:10]) == ("deleted", "deleted at")
@@ -231,7 +231,7 @@ async def test_a_schedule_in_shadow_says_so_wherever_one_looks() -> None:
     was, _, comes = rows = await why(owner, "01:00:00", "03:00:00")
     assert words(rows) == ["shadow"] * 3
     assert was["says"] == "the schedule was in shadow then, and launched nothing"
-    assert comes["says"].startswith("in shadow: its instants are put on record and never run")
+    assert comes["says"].startswith("in shadow mode")
     (listed,) = decoded(await owner.ask("GET", "/v1/schedules"))
     assert (listed["shadow"], listed["blocked"]["why"]) == (True, "shadow")
     assert plain(schedule_text.schedules([listed])).split()[-1] == "shadow"

@@ -106,7 +106,7 @@ async def test_a_deleted_schedule_is_not_listed_its_runs_are_and_an_apply_revive
     for n, path in enumerate(("/v1/trigger", "/v1/enable", "/v1/disable"), 4):
         refused = await change(owner, path, NAME, n)
         assert (refused.status, decoded(refused)["reason"]) == (409, "schedule_deleted")
-        assert "apply it again to bring it back" in decoded(refused)["detail"]
+        assert "apply it again to restore it" in decoded(refused)["detail"]
     body = {"schedules": [TICK]}
     announced = decoded(await owner.ask("POST", "/v1/apply", body, dry_run="true"))
     assert (announced["revives"], announced["creates"], announced["unchanged"]) == (["demo/tick"], [], [])
@@ -142,4 +142,4 @@ async def test_a_one_shot_is_listed_with_its_instant_and_refused_in_words_once_i
     ):
         assert (reply.status, decoded(reply)["certainty"]) == (422, "not_done")
         assert "demo/tock" in decoded(reply)["detail"]
-        assert "longer ago than its catch-up window" in decoded(reply)["detail"]
+        assert "older than the catch-up window" in decoded(reply)["detail"]

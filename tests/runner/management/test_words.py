@@ -41,13 +41,13 @@ def test_known_and_not_known_depend_on_what_was_recorded() -> None:
     before = unknown_because(run, [attempt]) or ""
     assert "its permit was committed at 2026-01-01T00:00:00.010000Z" in before
     assert "Not known: whether it was launched, whether it is alive, and how it ended." in before
-    assert "pool default and the schedule's overlap slot stay reserved" in before
+    assert "pool default and the schedule's overlap slot, and is not retried" in before
     accepted = unknown_because(run, [replace(attempt, execution_id="pid 7", started_ms=NOW_MS)]) or ""
     assert "accepted it as pid 7, started at 2026-01-01T00:00:00Z" in accepted
     assert "whether it was launched" not in accepted
     restored = unknown_because(run, [replace(attempt, token=None, admitted_ms=None, reason=None)]) or ""
-    assert "no permit is on record" in restored
-    assert "no report came" in restored
+    assert "no permit was recorded" in restored
+    assert "no report was received" in restored
 
 
 def test_every_reason_has_words_and_an_unknown_reason_is_still_readable() -> None:
@@ -61,7 +61,10 @@ def test_each_sentence_ends_and_the_commands_are_whole() -> None:
     run, attempt = unknown()
     said = replace(attempt, evidence="2026-01-01T00:00:00Z lose accepted\n2026-01-01T00:00:01Z pid 9 gone")
     told = unknown_because(run, [said, replace(attempt, n=2), replace(attempt, n=3, state=AttemptState.FAILED)]) or ""
-    assert "Evidence: 2026-01-01T00:00:00Z lose accepted; 2026-01-01T00:00:01Z pid 9 gone. Attempt 2 on" in told
+    assert (
+        "Evidence: 2026-01-01T00:00:00Z accepted. Evidence: 2026-01-01T00:00:01Z report: pid 9 gone. Attempt 2 on"
+        in told
+    )
     words = "--row-revision 12 --config DIR/recovery.toml --attester NAME --statement TEXT --evidence TEXT"
     assert told.endswith(f"then say so: fencepost attest r1 1 {words} and fencepost attest r1 2 {words}")
     assert told.isprintable()
@@ -74,25 +77,25 @@ def test_what_a_pending_run_waits_for() -> None:
 
     def waits(run: Run = pending, slot: str | None = "r1", first: str = "r1", pool: Pool | None = free) -> str:
         told = waits_for(run, slot_run_id=slot, first_in_line=first, pool=pool, now_ms=NOW_MS)
-        return told or "nothing"
+        return told.summary if told else "nothing"
 
     assert waits(slot="r0") == "its turn: run r0 of the same schedule is not finished"
     assert waits(slot=None, first="r0") == "its turn: run r0 of the same schedule comes first"
-    assert waits(slot=None).startswith("a worker of pool default that has room")
-    assert waits(pool=None).startswith("a worker of pool default that has room")
-    told = waits_for(pending, slot_run_id="r1", first_in_line="r1", pool=free, now_ms=NOW_MS, shared=True) or ""
-    assert "that has room (the last free place is kept for a namespace that has none); " in told
-    assert waits(pool=full) == "a place in pool default: 2 of 2 are taken"
+    assert waits(slot=None).startswith("a worker of pool default that has a free slot")
+    assert waits(pool=None).startswith("a worker of pool default that has a free slot")
+    told = waits_for(pending, slot_run_id="r1", first_in_line="r1", pool=free, now_ms=NOW_MS, shared=True).summary
+    assert "that has a free slot (the last free slot is reserved for a namespace that has none)" in told
+    assert waits(pool=full) == "a slot in pool default: 2 of 2 are in use"
     later = replace(pending, not_before_ms=NOW_MS + 1_000)
-    assert waits(later, pool=full) == "the instant 2026-01-01T00:00:01Z, before which it is not claimed"
+    assert waits(later, pool=full) == "its next attempt, at 2026-01-01T00:00:01Z"
     assert waits(replace(pending, state=RunState.ACTIVE), slot="r0") == "nothing"
 
 
 def test_what_was_attested_stays_not_known() -> None:
     run, attempt = unknown()
     told = unknown_because(run, [replace(attempt, state=AttemptState.QUIESCED)]) or ""
-    assert told.startswith("Of attempt 1 a human attested that nothing is alive. Known: its permit was committed at ")
-    assert told.endswith("Not known, and not to become so: how it ended, and what it did.")
+    assert told.startswith("Attempt 1 has stopped: recovery staff attested to this. Known: its permit")
+    assert told.endswith("Its result and effects remain unknown.")
 
 
 def test_of_a_function_whose_process_is_dead_no_report_is_awaited() -> None:
@@ -101,17 +104,17 @@ def test_of_a_function_whose_process_is_dead_no_report_is_awaited() -> None:
     call = replace(run, needs="billing.close")
     told = unknown_because(call, [dead]) or ""
     assert (
-        "(incarnation a4) is unknown: its process is dead, and no report will come: only a person resolves it. " in told
+        "(incarnation a4) is unknown: its process is dead, and no report will come: it needs an attestation. " in told
     )
-    assert "Not known: how far it came, and whether something goes on that it began elsewhere." in told
-    assert "Make sure that nothing goes on that the function began elsewhere, then say so: fencepost attest" in told
+    assert "Not known: how far it got" in told
+    assert "external work started by the task has stopped, then say so: fencepost attest" in told
     assert "fencepost attest r1 1 --row-revision" in told
     proving = unknown_because(replace(call, on_unknown="prove"), [dead]) or ""
-    assert "only a person resolves it, or the next start of its machine. " in proving
+    assert "it needs an attestation or a reboot of its host. " in proving
     released = unknown_because(replace(call, on_unknown="release"), [replace(dead, released=True)]) or ""
     assert "no report will come. " in released
     for other in (unknown_because(call, [replace(dead, last_word=None)]), unknown_because(run, [dead])):
-        assert "A report of its worker would still resolve it" in (other or "")
+        assert "A report from its worker can still resolve this" in (other or "")
 
 
 def test_an_isolated_task_is_explained_like_a_command() -> None:
@@ -125,10 +128,10 @@ def test_the_worker_is_started_again_first_where_that_can_still_tell() -> None:
     run, attempt = unknown()
     lost, first = (
         replace(attempt, reason="worker_out_of_contact"),
-        "If its worker does not run, start that again first: ",
+        "If its worker is down, restart it first: ",
     )
     told = unknown_because(run, [lost]) or ""
-    assert told.index(first) < told.index("make sure on the worker's host") < told.index("fencepost attest")
+    assert told.index(first) < told.index("verify on the worker's host") < told.index("fencepost attest")
     assert first in (unknown_because(replace(run, needs=REMOTE, endpoint="jobs"), [lost]) or "")
     came_back, call = replace(lost, last_word="gone"), replace(run, needs="billing.close")
     for cannot_tell in ((run, came_back), (run, attempt), (call, lost), (replace(run, endpoint="ledger"), lost)):
@@ -139,4 +142,4 @@ def test_no_report_resolves_what_a_restore_left_open() -> None:
     run, attempt = unknown()
     restored = unknown_because(run, [replace(attempt, reason="restored", worker="", incarnation="")]) or ""
     assert "Attempt 1 is unknown: the cluster was restored from a backup" in restored
-    assert "kept as evidence and resolves nothing: make sure on the worker's host" in restored
+    assert "kept as evidence but cannot resolve the run: verify on the worker's host" in restored

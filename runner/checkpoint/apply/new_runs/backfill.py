@@ -9,6 +9,7 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
@@ -72,7 +73,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
     made: list[str] = []
     for at_ms, verdict in chosen.items():
         if op.force and verdict.launch is Launch.POSSIBLE:
-            made.append(enqueue(commit, schedule, at_ms, "forced", replace(cause, why=f"forced: {verdict.reason}")))
+            made.append(enqueue(commit, schedule, at_ms, "forced", replace(cause, fact=Fact("forced", verdict.reason))))
         else:
             made.append(enqueue(commit, schedule, at_ms, "backfill" if has_rules else None, cause))
     if made:

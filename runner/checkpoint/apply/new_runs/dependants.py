@@ -1,6 +1,7 @@
 """Schedules that run after another one: the command in which a planned run ends decides what becomes of theirs."""
 
 from fencepost.models.common import Launch
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
@@ -48,12 +49,12 @@ def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
     if against is not None:
         insert_skip(commit, schedule, (at_ms, at_ms, 1), against)
         return ()
-    why = f"run {run.run_id} succeeded"
+    fact = Fact("after", run_id=run.run_id)
     if run.backlog in BACKFILLED:
-        enqueue(commit, schedule, at_ms, "backfill", Cause(commit.voter, "after", why))
+        enqueue(commit, schedule, at_ms, "backfill", Cause(commit.voter, "after", fact=fact))
         _count(commit, schedule)
         return ()
-    return _place(commit, schedule, at_ms, why, delayed=run.backlog is not None)
+    return _place(commit, schedule, at_ms, fact, delayed=run.backlog is not None)
 
 
 def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
@@ -64,7 +65,7 @@ def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool
     return verdict.launch is Launch.POSSIBLE or (verdict.record is not None and verdict.reason != NOT_SUCCEEDED)
 
 
-def _place(commit: Commit, schedule: Schedule, at_ms: int, why: str, *, delayed: bool) -> tuple[str, ...]:
+def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool) -> tuple[str, ...]:
     """Do with an instant what the overlap policy says; its window and its deadline count from now.
 
     Earlier runs make way for it, later ones do not. While the cluster is frozen none does: what runs goes on.
@@ -73,7 +74,11 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, why: str, *, delayed:
     cancelled: tuple[str, ...] = ()
     if slot.stops_others:
         stays = commit.head.frozen or slot_queue.has_later(commit.tables, schedule_id, at_ms)
-        displaced = Displaced(schedule.slot_run_id) if stays else make_way(commit, schedule, commit.voter, why)
+        displaced = (
+            Displaced(schedule.slot_run_id)
+            if stays
+            else make_way(commit, schedule, commit.voter, Fact("superseded", run_id=fact.run_id))
+        )
         slot, cancelled = slot.cleared(displaced), displaced.cancelled
     place = slot.place(caught_up=False)
     if place.skipped is not None:
@@ -87,7 +92,7 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, why: str, *, delayed:
         counts_from_ms=commit.now_ms,
         backlog=place.backlog,
     )
-    insert_run(commit, planned_run(commit, schedule, at_ms, placement), Cause(commit.voter, "after", why))
+    insert_run(commit, planned_run(commit, schedule, at_ms, placement), Cause(commit.voter, "after", fact=fact))
     _count(commit, schedule)
     return cancelled
 

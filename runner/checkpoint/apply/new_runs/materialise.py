@@ -7,6 +7,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import replace
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
@@ -121,7 +122,9 @@ def _make_way(commit: Commit, planning: _Planning, op: Materialise) -> Displaced
     first_ms = next((at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms)), None)
     if first_ms is None:
         return None
-    displaced = make_way(commit, planning.schedule, commit.voter, f"{instant_text(first_ms)} fell due")
+    displaced = make_way(
+        commit, planning.schedule, commit.voter, Fact("superseded", scheduled_for=instant_text(first_ms))
+    )
     planning.slot = planning.slot.cleared(displaced)
     return displaced
 
@@ -235,9 +238,10 @@ def insert_skip(
         blocked_by: the run that was in the way.
     """
     first_ms, last_ms, count = skipped
-    until = "" if count == 1 else f" to {instant_text(last_ms)}, {count} in all"
-    why = f"{reason} {schedule.spec.namespace}/{schedule.spec.name} {instant_text(first_ms)}{until}"
-    line = commit.event(Cause(commit.voter, "materialise", why), to_state=RunState.SKIPPED.value)
+    fact = Fact("skipped", reason, schedule.spec.namespace, schedule.spec.name, scheduled_for=instant_text(first_ms))
+    if count != 1:
+        fact = replace(fact, until=instant_text(last_ms), count=count)
+    line = commit.event(Cause(commit.voter, "materialise", fact=fact), to_state=RunState.SKIPPED.value)
     commit.cache.insert_skip(replace(_range_of(commit, schedule, skipped, reason, blocked_by), line_ordinal=line))
     commit.note(f"skip:{schedule.schedule_id}.{first_ms}")
     commit.cache.count(schedule.schedule_id, RunState.SKIPPED, count)

@@ -1,5 +1,6 @@
 """Deliveries that somebody asks for once more: those that have ended, and instants that were missed."""
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
@@ -60,7 +61,7 @@ def _again(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a run's schedule stays, as a tombstone at least"
     until_ms = commit.now_ms + window_ms(schedule.spec) + 1
-    cause = Cause(op.operation.principal, "redeliver", f"until {instant_text(until_ms - 1)}")
+    cause = Cause(op.operation.principal, "redeliver", fact=Fact("redelivered", until=instant_text(until_ms - 1)))
     result = reopened(commit, run, history, runs_of.Reopen(until_ms), cause)
     assert result.kind == "done", "a delivery that has ended can be opened again"
     return None

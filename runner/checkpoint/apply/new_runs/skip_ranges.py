@@ -10,6 +10,7 @@ from itertools import groupby, pairwise
 
 from msgspec.structs import replace
 
+from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import SkipSlice
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
@@ -54,8 +55,9 @@ def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause:
     for n, (first_ms, last_ms, count) in enumerate(parts):
         rest = replace(skip, first_ms=first_ms, last_ms=last_ms, count=count, revision=commit.revision)
         if n:
-            why = f"{skip.reason} {skip.namespace}/{skip.schedule} {instant_text(first_ms)}, {count} in all"
-            line = commit.event(replace(cause, why=why), to_state=RunState.SKIPPED.value)
+            first = instant_text(first_ms)
+            fact = Fact("skipped", skip.reason, skip.namespace, skip.schedule, scheduled_for=first, count=count)
+            line = commit.event(replace(cause, fact=fact), to_state=RunState.SKIPPED.value)
             rest = replace(rest, line_revision=commit.revision, line_ordinal=line)
         commit.cache.insert_skip(rest)
         commit.note(f"skip:{skip.schedule_id}.{first_ms}")

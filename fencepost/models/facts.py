@@ -1,0 +1,75 @@
+"""The structured content of audit events and attempt reports.
+
+Voters store these too, so never rename a code or a field, and set a new field only under a new cluster version.
+"""
+
+from msgspec import Struct
+
+
+class Fact(Struct, frozen=True, omit_defaults=True):
+    """A stable code with the fields that apply to it. Clients must tolerate unknown codes.
+
+    Attributes:
+        reason: a reason code that refines `code`.
+        name: of the schedule, endpoint, credential, pool or voter.
+        keys: the keys of a definition that changed.
+        limits: the new limit of each pool.
+        run_id: the run that caused or blocked the change.
+        key: idempotency key of a manual trigger.
+        token: fencing token.
+        index: Raft log index.
+        consumed: the worker had consumed the launch permit.
+        same_ledger: present if another worker or incarnation reported; whether it has the attempt's ledger.
+        polled: the worker had polled the current owner.
+        poll: sequence number of its last poll.
+        phase: of the attempt in that poll; absent if the poll did not list it.
+        request: the listener, or the method and route, of rejected requests.
+        despite: the stated reason for overriding a report that the job is alive.
+        message: untrusted text from a worker, job or endpoint.
+        at: when a report was recorded.
+        text: a report as a sentence, without `message`; its wording may change.
+    """
+
+    code: str
+    reason: str | None = None
+    namespace: str | None = None
+    name: str | None = None
+    keys: tuple[str, ...] | None = None
+    limits: dict[str, int] | None = None
+    role: str | None = None
+    pools: tuple[str, ...] | None = None
+    namespaces: tuple[str, ...] | None = None
+    invited_by: str | None = None
+    host: str | None = None
+    run_id: str | None = None
+    attempt: int | None = None
+    key: str | None = None
+    scheduled_for: str | None = None
+    until: str | None = None
+    count: int | None = None
+    voter: str | None = None
+    disk_id: str | None = None
+    epoch: int | None = None
+    generation: int | None = None
+    index: int | None = None
+    token: int | None = None
+    worker: str | None = None
+    incarnation: str | None = None
+    execution_id: str | None = None
+    exit_code: int | None = None
+    http_status: int | None = None
+    ended_at: str | None = None
+    consumed: bool | None = None
+    same_ledger: bool | None = None
+    polled: bool | None = None
+    poll: int | None = None
+    phase: str | None = None
+    request: str | None = None
+    address: str | None = None
+    attester: str | None = None
+    statement: str | None = None
+    evidence: str | None = None
+    despite: str | None = None
+    message: str | None = None
+    at: str | None = None
+    text: str | None = None

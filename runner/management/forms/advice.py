@@ -1,0 +1,14 @@
+"""An explanation kept apart from its fix, so that a client without a command line can omit the CLI advice."""
+
+from typing import NamedTuple
+
+
+class Advice(NamedTuple):
+    """A problem and its fix. In `fix`, `{}` stands for the command."""
+
+    summary: str
+    fix: str = ""
+    command: str | None = None
+
+    def __str__(self) -> str:
+        return f"{self.summary}; {self.fix.format(f'`{self.command}`')}" if self.fix else self.summary

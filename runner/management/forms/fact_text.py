@@ -1,0 +1,121 @@
+"""Renders stored facts as text for responses. Nothing here is replicated, so the wording can change freely."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.records import Attempt, Event
+from fencepost.runner.checkpoint.states.evidence import decode_report, is_structured, reports_of
+from fencepost.runner.checkpoint.tables.events import fact_of
+from fencepost.runner.checkpoint.text_template import fill
+
+LOSS_REASONS: Final = {
+    "worker_out_of_contact": "its worker was out of contact",
+    "cannot_tell": "its worker cannot tell what became of it",
+    "not_held": "its worker does not hold it (any more)",
+    "incarnation_replaced": "its worker was started again and cannot observe it any more",
+    "stop_deadline": "its worker did not confirm the stop in time",
+    "restored": "the cluster was restored from a backup, and what happened since that was taken is not known",
+}
+# Released clients parse the names and identifiers in `why`, so those templates are inherited unchanged.
+_WHY: Final = legacy_text.EVENT_WHY | {
+    "backup": "from {voter}, up to log entry {index}",
+    "clock_accepted": "clock change accepted",
+    "forced": "forced: {reason}",
+    "refused": "{request}: {count} rejected by {voter}[, from {address}]",
+    "replace_voter": "{voter}, new disk {disk_id}",
+    "rerun": "[liveness check overridden: {despite}]",
+    "rerun:restored": "[liveness check overridden: {despite}; ]forced: restored",
+    "resumed": "monitored by {worker}/{incarnation}",
+    "schedule:pause_expired": "{namespace}/{name}, pause expired",
+}
+_EVIDENCE: Final = legacy_text.EVENT_EVIDENCE | {
+    "attested": "{statement} ({evidence})[; liveness check overridden: {despite}]",
+    "blocked": "run {run_id} is unfinished",
+    "credential:invitation": "only the invitation created by {invited_by}",
+    "credential:invitation_used": "rejected host {host}: the invitation was already used",
+    "credential:older_token": "only the previous token",
+    "endpoint_state:delivered": "delivery {run_id} succeeded",
+    "endpoint_state:failed": "{count} consecutive attempts failed, most recently for {run_id}",
+    "failed": "[exit code {exit_code}, ]ended {ended_at}[; {message}]",
+    "stopped": "[exit code {exit_code}, ]ended {ended_at}[; {message}]",
+    "stopped:not_consumed": "permit never consumed[; {message}]",
+}
+_REPORTS: Final = {
+    "accepted": "the worker reported that the job started",
+    "attested": "attested by {attester}: " + _EVIDENCE["attested"],
+    "failed": "the worker reported a failure[ (exit code {exit_code})][ (HTTP {http_status})]",
+    "forfeited": "the worker reported that the job never started",
+    "handed_over": "the worker shut down and left the job running",
+    "quiet": "the worker found no process of the job",
+    "stopped": "the worker confirmed that the job stopped",
+    "succeeded": "the worker reported success",
+}
+_PUBLIC: Final = (
+    *("code", "reason", "namespace", "name", "keys", "role", "pools", "namespaces", "run_id", "key", "scheduled_for"),
+    *("until", "count", "voter", "disk_id", "epoch", "generation", "index", "token", "worker", "incarnation"),
+    *("exit_code", "http_status", "ended_at", "request", "address", "attester"),
+)
+"""The fields shown to a principal that may not read evidence."""
+
+
+def describe_event(event: Event, *, with_evidence: bool = True) -> tuple[Fact | None, str | None, str | None]:
+    """Return an event's fact, `why` and `evidence`. Text stored under cluster version 1 is returned unchanged."""
+    fact, why, evidence = fact_of(event), event.why, event.evidence
+    if fact is not None and event.fact is not None:
+        fact = _with_poll_message(fact)
+        why = legacy_text.event_text(_WHY, fact) or why
+        evidence = "; ".join(filter(None, (evidence, legacy_text.event_text(_EVIDENCE, fact)))) or None
+    if with_evidence:
+        return fact and _without_prefix(fact), why, evidence
+    return fact and Fact(**{name: getattr(fact, name) for name in _PUBLIC}), why, None
+
+
+def describe_reports(attempt: Attempt) -> list[Fact]:
+    """Return an attempt's reports, oldest first, each with its `text`."""
+    return [describe_report(each) for each in reports_of(attempt)]
+
+
+def describe_report(report: Fact) -> Fact:
+    """Return a report with its `text`."""
+    text = loss_reason(report.reason) if report.code == "lost" else fill(_REPORTS.get(report.code, "report"), report)
+    if report.same_ledger is not None:
+        text += f" (from {report.worker}/{report.incarnation}{'' if report.same_ledger else ', with another ledger'})"
+    return replace(_without_prefix(_with_poll_message(report)), text=text)
+
+
+def report_sentence(report: Fact) -> str:
+    """Return a report's time, text and message on one line."""
+    return " ".join(fill("{at} {text}[: {message}]", describe_report(report)).split())
+
+
+def loss_reason(reason: str | None) -> str:
+    """Explain why an outcome cannot be confirmed, as a clause."""
+    return LOSS_REASONS.get(reason, reason.replace("_", " ")) if reason else "no report was received"
+
+
+def evidence_lines(attempt: Attempt) -> str:
+    """Return the reports in the line format of the `evidence` field, which released clients parse."""
+
+    def convert(line: str) -> str:
+        report = _with_poll_message(decode_report(line))
+        return f"{report.at} {legacy_text.report_line(report, is_delivery=attempt.timeout_ms is not None)}"
+
+    return "\n".join(convert(line) if is_structured(line) else line for line in attempt.evidence.split("\n"))
+
+
+def _with_poll_message(fact: Fact) -> Fact:
+    if fact.polled is None:
+        return fact
+    if not fact.polled:
+        return replace(fact, message=f"worker {fact.worker} has not polled since this owner took over")
+    listed = "does not list it" if fact.phase is None else f"lists it as {fact.phase}"
+    return replace(fact, message=f"the last poll, number {fact.poll} of incarnation {fact.incarnation}, {listed}")
+
+
+def _without_prefix(fact: Fact) -> Fact:
+    if fact.code != "lost" or fact.message is None:
+        return fact
+    return replace(fact, message=fact.message.removeprefix(legacy_text.UNKNOWN_PREFIX))

@@ -1,0 +1,161 @@
+"""The message for each reason code with which a change is refused."""
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+import msgspec
+
+from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
+from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint import legacy_text
+from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
+from fencepost.runner.management.forms.advice import Advice
+from fencepost.runner.management.forms.fact_text import report_sentence
+
+_ADVICE: Final = {
+    "already_ran": Advice(
+        "another schedule already ran, or may have run, the same target at this past `at`",
+        "use a later time, or apply with --force to run it again",
+    ),
+    "at_has_passed": Advice(
+        "every `at` time is older than the catch-up window (1 h by default) or was already planned", "use a later time"
+    ),
+    "credential_exists": Advice(
+        "a credential with this name exists", "choose another name, or renew it with {}", "fencepost credential rotate"
+    ),
+    "drained_together": Advice(
+        "all instances that share this credential are drained",
+        "pass the name before the slash to {}",
+        "fencepost undrain",
+    ),
+    "endpoint_used": Advice(
+        "the endpoint is still in use", "delete the schedule or change its endpoint, and cancel unfinished deliveries"
+    ),
+    "frozen": Advice("the cluster is frozen, so no run can start", "resume with {}", "fencepost unfreeze"),
+    "has_dependants": Advice("other schedules depend on this one", "delete them or change their `after` first"),
+    "has_succeeded": Advice("the run succeeded", "to repeat it, pass --succeeded, or --delivered for a webhook"),
+    "illegal_move": Advice("the current state does not allow this"),
+    "in_shadow": Advice(
+        "the schedule is in shadow mode, so another scheduler runs it", "start one run now with {}", "fencepost trigger"
+    ),
+    "invitation_ended": Advice("the invitation has expired", "create another with {}", "fencepost credential rotate"),
+    "invitation_used": Advice(
+        "another host has used this invitation", "if that host is not yours, run {}", "fencepost credential revoke"
+    ),
+    "is_delivery": Advice("the run is a webhook delivery", "send it again with {}", "fencepost redeliver"),
+    "key_before_restore": Advice(
+        "this Idempotency-Key predates a restore, so the change may already have been made",
+        "check the current state, and use a new key only if the change is still needed",
+    ),
+    "key_reused": Advice("this Idempotency-Key was used for another request", "use a new key"),
+    "key_too_old": Advice("this Idempotency-Key is too old to detect a duplicate", "use a new key"),
+    "list_changed": Advice(
+        "the attestable attempts of this incarnation have changed", "review them again with {}", "fencepost unknown"
+    ),
+    "malformed_plan": Advice("occurrences must be unique and in chronological order"),
+    "may_have_run": Advice(
+        "this result was restored from a backup, so the run may have run again since",
+        "check its effects, then use --force",
+    ),
+    "namespace_full": Advice(
+        "the namespace has reached its quota",
+        "apply with a cluster-wide credential, or remove unused definitions with {}",
+        "fencepost delete",
+    ),
+    "no_delivery": Advice("the run is not a webhook delivery", "run it again with {}", "fencepost rerun"),
+    "no_predecessor": Advice(
+        "`after` names a schedule that does not exist in this namespace", "see {}", "fencepost schedules"
+    ),
+    "no_such_attempt": Advice("the run has no such attempt", "see {}", "fencepost show"),
+    "no_such_credential": Advice(
+        "there is no such shared credential",
+        "edit file-based credentials in the voters' configuration, or see {}",
+        "fencepost credentials",
+    ),
+    "no_such_endpoint": Advice("there is no such endpoint", "see {}", "fencepost endpoints"),
+    "no_such_invitation": Advice("the invitation is invalid", "create another with {}", "fencepost credential rotate"),
+    "no_such_run": Advice("there is no such run", "see {}", "fencepost runs"),
+    "no_such_schedule": Advice("there is no such schedule", "see {}", "fencepost schedules"),
+    "not_ended": Advice("the run has not finished", "see {}", "fencepost show"),
+    "not_yet": Advice(
+        "the range includes occurrences that are not planned yet",
+        "choose an earlier end, and leave later ones to the catch-up policy",
+    ),
+    "nothing_to_attest": Advice(
+        "this incarnation has no Unknown or unresolved attempts", "see {}", "fencepost unknown"
+    ),
+    "other_kind": Advice(
+        "a schedule and a notification rule cannot share a name",
+        "choose another name, or remove the existing one with {}",
+        "fencepost delete",
+    ),
+    "out_of_range": Advice("a number or timestamp is out of range"),
+    "permit_unused": Advice(
+        "the worker may still use its permit to launch the job", "attest once the permit has expired"
+    ),
+    "role_not_yours": Advice(
+        "your role cannot manage this credential",
+        "recovery staff manage recovery credentials, and operators manage all others",
+    ),
+    "row_changed": Advice("the attempt has changed since it was read", "review it again before attesting"),
+    "runs_after": Advice(
+        "the schedule runs after another schedule and has no calendar of its own",
+        "backfill the upstream schedule, pass --include-skipped to run what only this one missed, or run it now with {}",
+        "fencepost trigger",
+    ),
+    "runs_after_itself": Advice(
+        f"the dependencies form a cycle or a chain longer than {MAX_CHAIN}", "give one of the schedules a `cron`"
+    ),
+    "schedule_deleted": Advice("the schedule was deleted", "apply it again to restore it"),
+    "stale_plan": Advice("the schedule changed while the request was being prepared", "try again"),
+    "still_alive": Advice(
+        "the job may still be running", "stop it first, or explain with --despite-evidence TEXT why the report is wrong"
+    ),
+    "still_open": Advice(
+        "some attempts of this incarnation may still be reported", "attest once all of them are Unknown or unresolved"
+    ),
+    "still_stopping": Advice("the worker may still confirm the stop", "attest only once the attempt is unresolved"),
+    "terminal": Advice("the run has already finished"),
+    "too_many": Advice(
+        f"the limit is {MAX_SCHEDULES} schedules and {MAX_POOLS} pools per apply, and {MAX_WAITING} occurrences per backfill",
+        "split the request",
+    ),
+    "too_many_attempts": Advice(
+        f"one attestation covers at most {MAX_ATTESTED} attempts", "attest some individually first"
+    ),
+    "too_many_credentials": Advice(
+        "the cluster has reached its credential limit", "remove unused ones with {}", "fencepost credential revoke"
+    ),
+    "too_many_dependants": Advice(
+        f"more than {MAX_DEPENDANTS} schedules would depend on this one", "make some depend on another schedule"
+    ),
+    "too_many_instants": Advice(f"`at` accepts at most {MAX_WAITING} times", "move the rest to another schedule"),
+    "uncertain": Advice("the job may still be running", "for evidence and next steps, see {}", "fencepost show"),
+    "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
+    "unknown_pool": Advice("the schedule's pool does not exist", "add a [[pool]] or name an existing one"),
+    "until_has_passed": Advice("--until is in the past", "give a future time"),
+    "value_taken": Advice("another credential has this token", "join again"),
+}
+_SUBJECTS: Final = ("schedule", "endpoint", "pool", "run_id", "state", "scheduled_for", "ran_as")
+_NOTES: Final = {"heard": "last report: {}", "after": "the permit expires at {}", "holds": "{}"}
+
+
+def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
+    """Return the problem, with the values from `detail`, and its fix."""
+    advice, detail = _ADVICE.get(reason, Advice(reason.replace("_", " "))), with_text_fields(detail)
+    subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
+    notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
+    return advice._replace(summary="; ".join([advice.summary + (f" ({subjects})" if subjects else ""), *notes]))
+
+
+def with_text_fields(detail: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Add the `heard` and `holds` sentences, which a refusal stores as `reports` and `quota` from cluster version 2."""
+    if "quota" in detail:
+        return {**detail, "holds": legacy_text.quota_usage(**detail["quota"])}
+    if "reports" in detail:
+        reports = msgspec.convert(detail["reports"], list[Fact])
+        lines = [f"{each.run_id} {each.attempt}: {report_sentence(each)}" for each in reports]
+        return {**detail, "heard": "; ".join(filter(None, (detail["heard"], *lines)))}
+    return detail
