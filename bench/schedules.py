@@ -92,7 +92,7 @@ def _takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
 
 def _aimed(filled: Filled) -> NextFireTimes:
     fire_times = NextFireTimes()
-    fire_times.line_up(queries.enabled_ids(filled.db))
+    fire_times.queue_all(queries.enabled_ids(filled.db))
     while not fire_times.complete:
         fire_times.take(_rows(filled, fire_times.wanted(filled.now_ms)))
     return fire_times

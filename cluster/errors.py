@@ -73,7 +73,7 @@ class Unfit(Exception):
 
 
 @contextmanager
-def naming_what_helps(*, alone: bool) -> Iterator[None]:
+def advising_restore(*, alone: bool) -> Iterator[None]:
     """For a single voter, make `Unfit` errors advise a restore instead of a disk replacement."""
     try:
         yield

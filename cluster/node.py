@@ -12,7 +12,7 @@ from typing import Final, Self, TypeVar
 
 import structlog
 
-from fencepost.cluster.errors import Applied, NotApplied, Why, naming_what_helps
+from fencepost.cluster.errors import Applied, NotApplied, Why, advising_restore
 from fencepost.cluster.messages import Hello
 from fencepost.cluster.ports import (
     Clock,
@@ -29,7 +29,7 @@ from fencepost.cluster.raft.proposals import Answer, Outcome
 from fencepost.cluster.raft.pysyncobj_audit import check_library
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
-from fencepost.cluster.snapshot.copy import Altered, OpenCopy
+from fencepost.cluster.snapshot.copy import CorruptDatabase, OpenCopy
 from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, check_identity, read_identity, require_disk
@@ -93,7 +93,7 @@ class Node:
             undo.callback(lock.release)
             identity = read_identity(data_dir)
             check_identity(identity, data_dir, name=name, cluster_id=cluster_id, members=members)
-            with naming_what_helps(alone=len(identity.members) == 1):
+            with advising_restore(alone=len(identity.members) == 1):
                 checkpoint_db_schema.inspect(data_dir / checkpoint_db_schema.FILE_NAME, identity)
                 log = LogStore(data_dir / raft_db_schema.FILE_NAME)
                 undo.callback(log.close)
@@ -128,9 +128,9 @@ class Node:
                 for flush in self._replica.step():
                     await self._flusher.run(flush)
             self._publish()
-            await self._pause()
+            await self._wait_for_tick()
 
-    async def _pause(self) -> None:
+    async def _wait_for_tick(self) -> None:
         """Wait for an event, or until the next tick is due; always give other tasks a turn."""
         rest_s = self._replica.due_mono_s - self._now_s()
         if rest_s <= 0 or self._wake.is_set():
@@ -157,9 +157,9 @@ class Node:
         can_read = self._reading is not None and not self._replica.lacks(self._reading)
         if (now, leader) != (self._seen, self._seen_leader) or can_read:
             self._seen, self._seen_leader, self._reading = now, leader, None
-            self._ring()
+            self._notify_waiters()
 
-    def _ring(self) -> None:
+    def _notify_waiters(self) -> None:
         """Wake every task that waits for a change."""
         changed, self._changed = self._changed, asyncio.Event()
         changed.set()
@@ -171,7 +171,7 @@ class Node:
         """
         self._closing = True
         self._wake.set()
-        self._ring()
+        self._notify_waiters()
         async with self._ticking:
             await self._flusher.close()  # a cancelled tick's flush may still be running
             self._replica.close()
@@ -184,9 +184,9 @@ class Node:
         """Encode the handshake for a new link. `nonce` is 16 fresh random bytes; `life` identifies this process."""
         return self._replica.hello(nonce, life)
 
-    def objection(self, hello: Hello) -> str | None:
+    def hello_rejection(self, hello: Hello) -> str | None:
         """Return why the sender of a hello is rejected, for both voters' logs, or None."""
-        return self._replica.objection(hello)
+        return self._replica.hello_rejection(hello)
 
     def connected(self, link: Link) -> None:
         """Register a link after its handshake, replacing any older link to the same peer."""
@@ -210,7 +210,7 @@ class Node:
         self._replica.refused(peer)
         self._wake.set()
 
-    def turned_away(self, peer: str, why: str) -> None:
+    def rejected_by(self, peer: str, why: str) -> None:
         """Record why a peer rejected this voter's handshake, for `status()`."""
         self._refusals[peer] = why
 
@@ -230,7 +230,7 @@ class Node:
             NotApplied: the command is in no log and never will be; retrying is safe.
             OutcomeUnknown: timeout, loss of leadership or shutdown; the command may or may not be applied.
         """
-        return await self._answered(lambda answer: self._replica.propose(command, answer, within_s, version))
+        return await self._submit_and_wait(lambda answer: self._replica.propose(command, answer, within_s, version))
 
     async def barrier(self) -> int:
         """Commit a no-op in the current term and return the index applied with it.
@@ -243,7 +243,7 @@ class Node:
             NotApplied: this voter does not lead, or its queue is full.
             OutcomeUnknown: leadership ended.
         """
-        return (await self._answered(self._replica.barrier)).index
+        return (await self._submit_and_wait(self._replica.barrier)).index
 
     async def replace(self, name: str, disk_id: str, within_s: float = math.inf) -> int:
         """Replace a voter's disk and return the index of the configuration entry.
@@ -263,7 +263,9 @@ class Node:
         if disk is not None and disk.disk_id == disk_id:
             return disk.since
         _log.warning("replacing a disk", voter=name, disk=disk_id)
-        return (await self._answered(lambda answer: self._replica.replace(name, disk_id, answer, within_s))).index
+        return (
+            await self._submit_and_wait(lambda answer: self._replica.replace(name, disk_id, answer, within_s))
+        ).index
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a read-only query on a consistent view of this voter's committed state.
@@ -296,7 +298,7 @@ class Node:
             job.add_done_callback(_close_copy)
             raise
         except (sqlite3.Error, OSError) as error:
-            if isinstance(error, Altered):
+            if isinstance(error, CorruptDatabase):
                 self._replica.distrust(str(error))
             raise NotApplied(Why.NO_COPY, str(error)) from error
 
@@ -377,7 +379,7 @@ class Node:
         electable = 1 < able > len(status.voters) // 2
         return status.role == "leader" or (status.leader is None and electable)
 
-    async def _answered(self, ask: Callable[[Answer], None]) -> Applied:
+    async def _submit_and_wait(self, ask: Callable[[Answer], None]) -> Applied:
         future: asyncio.Future[Applied] = asyncio.get_running_loop().create_future()
 
         def answer(outcome: Outcome) -> None:

@@ -32,7 +32,7 @@ class SharedCredentials:
     async def run(self) -> NoReturn:
         """Sync until cancelled. `known` is set after the first load."""
         while True:
-            left_s = await self._look()
+            left_s = await self._reload()
             self.known.set()
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left_s):
@@ -53,9 +53,9 @@ class SharedCredentials:
             self._caught_up_s = self._clock.mono_s()
             await self._node.read(lambda _: None)
             if self._changed.is_set():
-                await self._look()
+                await self._reload()
 
-    async def _look(self) -> float | None:
+    async def _reload(self) -> float | None:
         """Reload the credentials; return the seconds until the next expiry check, or None."""
         self._changed.clear()
         rows, reached_ms = await self._node.read(lambda db: (credentials.listed(db), queries.head(db).now_ms))

@@ -41,7 +41,7 @@ class Runner:
         """Run until cancelled. If a component fails, the others are cancelled and an `ExceptionGroup` is raised."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._ownership.run())
-            group.create_task(self._ticker.run(self._loop.look))
+            group.create_task(self._ticker.run(self._loop.request_turn))
 
     async def stand_down(self, why: str) -> None:
         """Give up ownership for shutdown (see `Ownership.stand_down`). Afterwards, only `owner` is meaningful."""
@@ -87,9 +87,9 @@ class Runner:
         """
         return await self._loop.submit(batch)
 
-    def look(self) -> None:
+    def request_turn(self) -> None:
         """Ask the loop for a turn."""
-        self._loop.look()
+        self._loop.request_turn()
 
     async def read_output(
         self, worker: str, of: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
@@ -143,7 +143,7 @@ class Runner:
         heard = [
             one
             for one in owned.workers
-            if served_s - one.served_s < self._timing.contact_s and one.serves_place(pool, namespace)
+            if served_s - one.served_s < self._timing.contact_s and one.serves_scope(pool, namespace)
         ]
         if target is None:
             found = unserved(pool, namespace, [one.worker for one in heard], drained)

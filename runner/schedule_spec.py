@@ -18,7 +18,7 @@ LATENESS_MS: Final = 60_000
 """An occurrence up to this late always runs, regardless of the catch-up policy."""
 
 
-_CALLED: Final = MappingProxyType(
+_FILE_KEYS: Final = MappingProxyType(
     {
         "calendars": "calendar",
         "deadline_s": "deadline",
@@ -245,4 +245,4 @@ def window_ms(spec: ScheduleSpec) -> int:
 def changed_keys(old: ScheduleSpec, new: ScheduleSpec) -> list[str]:
     """Return the schedule file keys whose values differ between two definitions."""
     keys = [key for key in new.__struct_fields__ if getattr(new, key) != getattr(old, key)]
-    return [_CALLED.get(key, key) for key in keys if key != "schedule_id"]
+    return [_FILE_KEYS.get(key, key) for key in keys if key != "schedule_id"]

@@ -7,7 +7,7 @@ from typing import Final
 
 import aiohttp
 
-from fencepost.cluster.http.aiohttp_server import hush_aiohttp
+from fencepost.cluster.http.aiohttp_server import redact_aiohttp_logs
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
 from fencepost.tls.faults import words_for
@@ -89,7 +89,7 @@ class RelayClient:
         if voter not in self._urls:
             raise Unreachable(f"no address is configured for {voter}")
         try:
-            async with self._opened().request(
+            async with self._get_session().request(
                 request.method,
                 self._urls[voter].rstrip("/") + PATH,
                 data=request.body,
@@ -104,7 +104,7 @@ class RelayClient:
         except (aiohttp.ClientError, TimeoutError, ConnectionError) as error:
             raise ReplyLost(f"the response from {voter} was lost ({type(error).__name__})") from None
         if RELAYED not in response.headers:
-            raise _not_relayed(voter, response.status)
+            raise _listener_error(voter, response.status)
         kept = {name: response.headers[name] for name in _KEPT_HEADERS if name in response.headers}
         return Reply(response.status, body, response.content_type, kept)
 
@@ -112,7 +112,7 @@ class RelayClient:
         """Send a summary of rejected requests to the owner; return whether it was accepted within `reply_s`."""
         headers = {"Authorization": f"Bearer {self.token.decode('ascii')}"}
         try:
-            async with self._opened().post(
+            async with self._get_session().post(
                 self._urls[voter].rstrip("/") + REFUSALS_PATH,
                 data=summary,
                 headers=headers,
@@ -129,9 +129,9 @@ class RelayClient:
         if session is not None:
             await session.close()
 
-    def _opened(self) -> aiohttp.ClientSession:
+    def _get_session(self) -> aiohttp.ClientSession:
         if self._session is None:
-            hush_aiohttp()
+            redact_aiohttp_logs()
             self._session = aiohttp.ClientSession(
                 # One connection per request: a reused one could close mid-request and leave the outcome unknown.
                 connector=aiohttp.TCPConnector(force_close=True, ssl=self._tls or True),
@@ -190,7 +190,7 @@ async def _bounded_body(response: aiohttp.ClientResponse, voter: str) -> bytes:
     return bytes(body)
 
 
-def _not_relayed(voter: str, status: int) -> Unreachable | ReplyLost:
+def _listener_error(voter: str, status: int) -> Unreachable | ReplyLost:
     """Classify a response that came from the other voter's listener instead of its relay handler."""
     if status in _BUSY:
         return Unreachable(f"the cluster listener of {voter} is overloaded (HTTP {status})")

@@ -56,7 +56,7 @@ def cluster_routes(
         return Reply(body=msgspec.json.encode({**msgspec.to_builtins(node.status()), "program": program}))
 
     async def table(request: Request) -> Reply:
-        return await _table(node, table_names, request)
+        return await _serve_table_page(node, table_names, request)
 
     async def refused(request: Request) -> Reply:
         await refusals(request.body)
@@ -71,11 +71,11 @@ def cluster_routes(
     ]
 
 
-async def _table(node: Readable, table_names: Collection[str], request: Request) -> Reply:
+async def _serve_table_page(node: Readable, table_names: Collection[str], request: Request) -> Reply:
     name = request.params["table"]
     if name not in table_names:
         raise Problem(404, "Not Found", f"Unknown table {name!r}; known: {', '.join(sorted(table_names))}.", "not_done")
-    limit = _limit(request)
+    limit = _parse_limit(request)
 
     def query(db: sqlite3.Connection) -> tuple[int, Page]:
         # Read both without yielding, so that the index matches the rows.
@@ -100,7 +100,7 @@ async def _table(node: Readable, table_names: Collection[str], request: Request)
     )
 
 
-def _limit(request: Request) -> int:
+def _parse_limit(request: Request) -> int:
     text = request.query.get("limit", str(DEFAULT_ROWS))
     if not (text.isascii() and text.isdigit() and len(text) <= len(str(MAX_ROWS)) and 1 <= int(text) <= MAX_ROWS):
         raise Problem(400, "Bad Request", f"`limit` must be a number from 1 to {MAX_ROWS}.", "not_done")

@@ -94,12 +94,12 @@ def _decode_cursor(cursor: str, length: int) -> tuple[Value, ...]:
         key = _KEY.decode(packed)
     except (UnicodeError, binascii.Error, msgspec.MsgspecError) as error:
         raise BadCursor("not a cursor") from error
-    if len(key) != length or any(isinstance(value, int) and not _is_stored(value) for value in key):
+    if len(key) != length or any(isinstance(value, int) and not _fits_int64(value) for value in key):
         raise BadCursor("a cursor of another table")
     return tuple(value[0] if isinstance(value, tuple) else value for value in key)
 
 
-def _is_stored(value: int) -> bool:
+def _fits_int64(value: int) -> bool:
     return -(1 << 63) <= value < 1 << 63
 
 

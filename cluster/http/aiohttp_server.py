@@ -23,7 +23,7 @@ from aiohttp.http_exceptions import HttpProcessingError, LineTooLong
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.http.load_limits import too_busy
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, headers_too_large, unauthorized, unreadable
-from fencepost.cluster.http.strangers import Strangers
+from fencepost.cluster.http.protocol_errors import ProtocolErrorLog
 
 LINGER_S: Final = 2.0
 LINGER_MAX_BYTES: Final = 16 << 20
@@ -33,7 +33,7 @@ HEAD_S: Final = 10.0
 IDLE_S: Final = 75.0
 """Keep-alive timeout. It exceeds that of reverse proxies, which would otherwise reuse closed connections."""
 LOG_PAUSE_S: Final = 60.0
-MOST_SHAKING: Final = 256
+MAX_HANDSHAKES: Final = 256
 """Concurrent TLS handshakes. This many cannot starve the loop, even if all reach their costliest step at once."""
 
 _AUTHORIZATION: Final = re.compile(rb"^authorization:[ \t]*([^\r\n]*)", re.IGNORECASE | re.MULTILINE)
@@ -81,24 +81,24 @@ class GuardedServer(web.Server):
             max_slow_of_one: slow connections per credential.
         """
         super().__init__(answer)
-        hush_aiohttp()
+        redact_aiohttp_logs()
         self._fail_stop = fail_stop
         self._max_header_bytes = max_header_bytes
         self._max_connections = max_connections
         self._max_slow_of_one = max_slow_of_one
         self._slow: dict[str, dict[GuardedConnection, None]] = {}  # by caller, oldest first
         self._held: set[GuardedConnection] = set()
-        self._shaking: dict[GuardedConnection, None] = {}  # oldest first
+        self._handshakes: dict[GuardedConnection, None] = {}  # oldest first
         self._waiting: dict[GuardedConnection, None] = {}  # longest-waiting first
-        self._told_at = -LOG_PAUSE_S
+        self._logged_at = -LOG_PAUSE_S
         self.is_known = is_known
-        self.strangers = Strangers(self._loop.time)
+        self.protocol_errors = ProtocolErrorLog(self._loop.time)
 
     def admits(self, connection: "GuardedConnection") -> bool:
         """Admit a connection, evicting the longest-waiting one if needed. Return False if all are held."""
         if len(self._held) + len(self._waiting) >= self._max_connections:
             oldest = next(iter(self._waiting), None)
-            self._tell(turned_away=oldest is None)
+            self._log_full(turned_away=oldest is None)
             if oldest is None:
                 return False
             del self._waiting[oldest]
@@ -106,18 +106,18 @@ class GuardedServer(web.Server):
         self._waiting[connection] = None
         return True
 
-    def shake(self, connection: "GuardedConnection") -> None:
+    def begin_handshake(self, connection: "GuardedConnection") -> None:
         """Track a new TLS handshake, and abort the oldest one if there are too many."""
-        self._shaking[connection] = None
-        if len(self._shaking) > MOST_SHAKING:
-            oldest = next(iter(self._shaking))
-            self.has_shaken(oldest)
-            self._tell(turned_away=False)
+        self._handshakes[connection] = None
+        if len(self._handshakes) > MAX_HANDSHAKES:
+            oldest = next(iter(self._handshakes))
+            self.end_handshake(oldest)
+            self._log_full(turned_away=False)
             oldest.drop()
 
-    def has_shaken(self, connection: "GuardedConnection") -> None:
+    def end_handshake(self, connection: "GuardedConnection") -> None:
         """Stop tracking a connection's handshake. Idempotent."""
-        self._shaking.pop(connection, None)
+        self._handshakes.pop(connection, None)
 
     def hold(self, connection: "GuardedConnection") -> None:
         """Protect an open connection from eviction."""
@@ -125,7 +125,7 @@ class GuardedServer(web.Server):
             del self._waiting[connection]
             self._held.add(connection)
 
-    def let_go(self, connection: "GuardedConnection") -> None:
+    def release(self, connection: "GuardedConnection") -> None:
         """Make a held connection evictable again."""
         if connection in self._held:
             self._held.remove(connection)
@@ -134,7 +134,7 @@ class GuardedServer(web.Server):
     @contextmanager
     def slowed(self, connection: "GuardedConnection", caller: str) -> Iterator[None]:
         """Count a connection as slow and evictable while its authenticated caller sends or reads."""
-        self.let_go(connection)
+        self.release(connection)
         if connection in self._waiting:  # it made progress, so move it to the back
             self._waiting[connection] = self._waiting.pop(connection)
         slow = self._slow.setdefault(caller, {})
@@ -152,15 +152,15 @@ class GuardedServer(web.Server):
 
     def forget(self, connection: "GuardedConnection") -> None:
         """Stop tracking a closed connection. Idempotent."""
-        self.has_shaken(connection)
+        self.end_handshake(connection)
         self._held.discard(connection)
         self._waiting.pop(connection, None)
 
-    def _tell(self, *, turned_away: bool) -> None:
+    def _log_full(self, *, turned_away: bool) -> None:
         """Log that the server is full, once a minute."""
         now = self._loop.time()
-        if now - self._told_at >= LOG_PAUSE_S:
-            self._told_at = now
+        if now - self._logged_at >= LOG_PAUSE_S:
+            self._logged_at = now
             event = "connections rejected" if turned_away else "waiting connections dropped for new ones"
             _log.warning(event, open=self._max_connections, answering=len(self._held))
 
@@ -197,17 +197,17 @@ class GuardedConnection(web.RequestHandler):
         self._head = b""
         self._head_deadline: asyncio.TimerHandle | None = None
 
-    def arrive(self, wire: asyncio.Transport, *, shakes: bool = False) -> bool:
+    def reserve_slot(self, wire: asyncio.Transport, *, shakes: bool = False) -> bool:
         """Reserve a connection slot before any TLS handshake; return False if the server is full."""
         if not self._server.admits(self):
             return False
         if shakes:
-            self._server.shake(self)
+            self._server.begin_handshake(self)
         self._wire = wire
         self._head_deadline = self._loop.call_later(HEAD_S, self.drop)
         return True
 
-    def leave(self) -> None:
+    def release_slot(self) -> None:
         """Release the connection slot. Idempotent."""
         self._server.forget(self)
         self._end_head_deadline()
@@ -215,12 +215,12 @@ class GuardedConnection(web.RequestHandler):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Serve, or answer 503 if the server is full: the links to other voters need descriptors too."""
         assert isinstance(transport, asyncio.Transport)
-        self._server.has_shaken(self)
-        if self._wire is not None or self.arrive(transport):
+        self._server.end_handshake(self)
+        if self._wire is not None or self.reserve_slot(transport):
             super().connection_made(transport)
             return
         self._refused = True
-        transport.write(_turned_away(too_busy()))
+        transport.write(_raw_response(too_busy()))
         transport.close()
 
     @contextmanager
@@ -256,7 +256,7 @@ class GuardedConnection(web.RequestHandler):
 
     def connection_lost(self, exc: BaseException | None) -> None:
         self._gone.set()
-        self.leave()
+        self.release_slot()
         super().connection_lost(exc)
 
     async def finish_response(
@@ -265,7 +265,7 @@ class GuardedConnection(web.RequestHandler):
         """Send the response. The connection is evictable while the client reads it."""
         caller, self._caller = self._caller, None
         if caller is None:
-            self._server.let_go(self)
+            self._server.release(self)
             return await super().finish_response(request, resp, start_time)
         with self._server.slowed(self, caller):
             return await super().finish_response(request, resp, start_time)
@@ -285,14 +285,14 @@ class GuardedConnection(web.RequestHandler):
         self._refused = True
         too_large = isinstance(exc, LineTooLong) or "Too many headers" in exc.message
         is_tls = self._head.startswith(_CLIENT_HELLO)
-        self._server.strangers.note(
+        self._server.protocol_errors.note(
             request.remote or "?", SPEAKS_TLS if is_tls else TOO_LARGE if too_large else UNREADABLE
         )
         if too_large:
             problem = headers_too_large(self.max_field_size)
         else:
             problem = unreadable() if self._server.is_known(_AUTHORIZATION.findall(self._head)) else unauthorized()
-        return _LastAnswer(problem, self._linger)
+        return _LingeringResponse(problem, self._linger)
 
     def _watch_head(self) -> None:
         """Run the header deadline while headers are incomplete. Other limits apply afterwards."""
@@ -321,7 +321,7 @@ class GuardedConnection(web.RequestHandler):
             self.force_close()
 
 
-def _turned_away(problem: Problem) -> bytes:
+def _raw_response(problem: Problem) -> bytes:
     body = problem.body()
     head = [f"HTTP/1.1 {problem.status} {problem.title}", f"Content-Type: {CONTENT_TYPE}"]
     head += [f"{name}: {value}" for name, value in problem.headers.items()]
@@ -329,7 +329,7 @@ def _turned_away(problem: Problem) -> bytes:
     return "\r\n".join(head).encode("ascii") + body
 
 
-class _LastAnswer(web.Response):
+class _LingeringResponse(web.Response):
     """A final response that lingers until the client stops sending."""
 
     def __init__(self, problem: Problem, linger: Callable[[], Awaitable[None]]) -> None:
@@ -344,7 +344,7 @@ class _LastAnswer(web.Response):
         await self._linger()
 
 
-class _Hushed(logging.Filter):
+class _RedactingFilter(logging.Filter):
     """Replaces aiohttp's log records, which may quote a request, with redacted ones."""
 
     def filter(self, record: logging.LogRecord) -> bool:
@@ -353,10 +353,10 @@ class _Hushed(logging.Filter):
         return False
 
 
-_HUSHED: Final = _Hushed()
+_REDACTING_FILTER: Final = _RedactingFilter()
 
 
-def hush_aiohttp() -> None:
+def redact_aiohttp_logs() -> None:
     """Keep request contents out of aiohttp's logs. Idempotent."""
     for name in _AIOHTTP_LOGGERS:
-        logging.getLogger(f"aiohttp.{name}").addFilter(_HUSHED)
+        logging.getLogger(f"aiohttp.{name}").addFilter(_REDACTING_FILTER)

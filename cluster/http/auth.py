@@ -61,7 +61,7 @@ class Bearers:
 
     def __init__(self, entries: Iterable[tuple[Principal, bytes]]) -> None:
         """Load the local credentials; raises like `keep`."""
-        self._kept: dict[bytes, Principal] = {}
+        self._local: dict[bytes, Principal] = {}
         self._shared: dict[bytes, Principal] = {}
         self.catch_up: Callable[[], Awaitable[None]] | None = None
         self.keep(entries)
@@ -83,7 +83,7 @@ class Bearers:
                     "give each a credential file of its own"
                 )
             holders[digest] = principal
-        self._kept = holders
+        self._local = holders
         self.share(self._shared)
 
     def share(self, holders: Mapping[bytes, Principal]) -> None:
@@ -91,15 +91,15 @@ class Bearers:
 
         Local principals override those of the same name.
         """
-        own = {principal.name for principal in self._kept.values()}
+        own = {principal.name for principal in self._local.values()}
         self._shared = dict(holders)
         others = {digest: principal for digest, principal in holders.items() if principal.name not in own}
-        self._holders = others | self._kept
+        self._holders = others | self._local
 
     @property
     def own(self) -> tuple[Principal, ...]:
         """The distinct principals in this voter's configuration."""
-        return tuple(dict.fromkeys(self._kept.values()))
+        return tuple(dict.fromkeys(self._local.values()))
 
     async def recognise(self, authorization: Sequence[bytes]) -> Principal | None:
         """Authenticate; on failure, refresh the replicated credentials and retry, in case the token is new."""

@@ -21,14 +21,14 @@ from aiohttp import web
 from fencepost.cluster.errors import FailStop, NotApplied, Unfit
 from fencepost.cluster.http.access import Access
 from fencepost.cluster.http.aiohttp_server import GuardedConnection, GuardedServer
+from fencepost.cluster.http.allowed_hosts import check_host_and_origin
 from fencepost.cluster.http.auth import ANYONE, Bearers, Principal
-from fencepost.cluster.http.certified import demand_certificate
+from fencepost.cluster.http.client_certificates import require_certificate
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits, RequestLimiter
-from fencepost.cluster.http.own_names import demand_own
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, nothing_done, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
-from fencepost.cluster.http.tls_end import TlsEnds
+from fencepost.cluster.http.tls_protocol import TlsProtocolFactory
 
 BODY_S: Final = 15.0
 
@@ -165,7 +165,7 @@ def bound(name: str, host: str, port: int) -> Iterator[sockets.socket]:
         # Listening at once: two sockets may be bound to one port as long as neither listens.
         socket = sockets.create_server(address, family=family)
     except OSError as error:
-        raise Unfit(_bind_fault(name, host, port, error)) from None
+        raise Unfit(_bind_error_text(name, host, port, error)) from None
     with socket:
         yield socket
 
@@ -196,7 +196,7 @@ class Listener:
             access: the permissions of each route, by method and path.
             max_body_bytes: a longer body gets 413.
             max_header_bytes: a longer request line or header gets 431.
-            names: allowed host names; see `own_names.demand_own`.
+            names: allowed host names; see `allowed_hosts.check_host_and_origin`.
             refused: called for each 401 or 403 response.
             tls: None for plain HTTP. If it verifies client certificates, voters and workers must present one.
         """
@@ -232,7 +232,7 @@ class Listener:
             max_connections=self._limits.connections,
             max_slow_of_one=self._limits.requests_of_one,
         )
-        ends = http if self._tls is None else TlsEnds(http, self._tls)
+        ends = http if self._tls is None else TlsProtocolFactory(http, self._tls)
         server = await asyncio.get_running_loop().create_server(ends, sock=self._socket, backlog=ACCEPTED_AT_ONCE)
         self._socket.listen(QUEUE)
         self._http, self._server = http, server
@@ -271,7 +271,9 @@ class Listener:
         except NotApplied as fault:
             answer = nothing_done(fault)
         except Exception as error:  # noqa: BLE001 - the one middleware: a fault in a handler must not end the listener
-            _log.error("handler failed", listener=self._name, error=type(error).__name__, where=_where(error))
+            _log.error(
+                "handler failed", listener=self._name, error=type(error).__name__, where=_traceback_locations(error)
+            )
             answer = Problem(500, "Internal Server Error", "Internal error; see this voter's log.", "unknown")
         if request.writer.output_size > 0:
             raise ConnectionAbortedError("cannot send a response after a WebSocket upgrade")
@@ -288,7 +290,7 @@ class Listener:
             self._refused(Refusal(None, request.remote, self._name))
             raise unauthorized()
         try:
-            return await self._serve_known(request, principal)
+            return await self._serve_authenticated(request, principal)
         except Problem as problem:
             if problem.status == HTTPStatus.FORBIDDEN:
                 self._refused(Refusal(principal.account, request.remote, self._route_of(request)))
@@ -302,10 +304,10 @@ class Listener:
             return self._name
         return f"{route.method} {route.path}"
 
-    async def _serve_known(self, request: web.BaseRequest, principal: Principal) -> web.StreamResponse:
-        demand_own(_all(request, b"host"), _all(request, b"origin"), self._names)
+    async def _serve_authenticated(self, request: web.BaseRequest, principal: Principal) -> web.StreamResponse:
+        check_host_and_origin(_header_values(request, b"host"), _header_values(request, b"origin"), self._names)
         if self._tls is not None and self._tls.verify_mode is not ssl.CERT_NONE:
-            demand_certificate(request.get_extra_info("peercert"), principal)
+            require_certificate(request.get_extra_info("peercert"), principal)
         (access, route), params = self._table.find(request.method, request.rel_url.raw_path)
         access.demand(principal)
         connection = request.protocol
@@ -337,7 +339,7 @@ def _response(reply: Reply) -> web.Response:
     return web.Response(status=reply.status, body=body, headers={**reply.headers, "Content-Type": reply.content_type})
 
 
-def _all(request: web.BaseRequest, wanted: bytes) -> list[str]:
+def _header_values(request: web.BaseRequest, wanted: bytes) -> list[str]:
     """Return the value of each header of a name, given in lower case."""
     return [value.decode("latin-1") for name, value in request.raw_headers if name.lower() == wanted]
 
@@ -358,7 +360,7 @@ async def _serve_socket(request: web.BaseRequest, route: SocketRoute, principal:
     return socket
 
 
-def _where(error: Exception) -> list[str]:
+def _traceback_locations(error: Exception) -> list[str]:
     """Return where an error was raised, without its text, which may quote a header or a body."""
     frames = traceback.extract_tb(error.__traceback__)[-8:]
     return [f"{frame.filename}:{frame.lineno} {frame.name}" for frame in frames]
@@ -370,7 +372,7 @@ def _problem_response(problem: Problem) -> web.Response:
     )
 
 
-def _bind_fault(name: str, host: str, port: int, error: OSError) -> str:
+def _bind_error_text(name: str, host: str, port: int, error: OSError) -> str:
     if error.errno == errno.EADDRINUSE:
         return f"{name} listener: {host}:{port} is in use; stop the other process or choose another port under [listen]"
     reason = error.strerror or type(error).__name__

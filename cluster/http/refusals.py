@@ -5,9 +5,9 @@ from dataclasses import dataclass
 from operator import itemgetter
 from typing import Final
 
-MOST_KEPT: Final = 64
-MOST_NAMED: Final = 32
-MOST_TOLD: Final = 8
+MAX_KINDS_PER_CALLER: Final = 64
+MAX_AUTHENTICATED: Final = 32
+MAX_UNAUTHENTICATED: Final = 8
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,16 +37,16 @@ class Refusals:
         self._of: dict[str | None, Counter[Refusal]] = {}
 
     def note(self, refusal: Refusal, count: int = 1) -> None:
-        """Count a rejection. Beyond `MOST_KEPT` distinct ones per caller, address and route are dropped."""
+        """Count a rejection. Beyond `MAX_KINDS_PER_CALLER` distinct ones per caller, address and route are dropped."""
         kinds = self._of.setdefault(refusal.caller, Counter())
-        is_kept = refusal in kinds or len(kinds) < MOST_KEPT
+        is_kept = refusal in kinds or len(kinds) < MAX_KINDS_PER_CALLER
         kinds[refusal if is_kept else Refusal(refusal.caller, None, ANY_PATH)] += count
 
     def take(self) -> list[tuple[Refusal, int]]:
         """Return and reset the counts: authenticated callers, unauthenticated ones, then a total of the rest.
 
-        It lists `MOST_NAMED` authenticated entries, with each credential's most frequent before any second one, and
-        `MOST_TOLD` unauthenticated entries.
+        It lists `MAX_AUTHENTICATED` authenticated entries, with each credential's most frequent before any second one, and
+        `MAX_UNAUTHENTICATED` unauthenticated entries.
         """
         strangers = self._of.pop(None, Counter[Refusal]()).most_common()
         ranked = [
@@ -56,5 +56,8 @@ class Refusals:
         ]
         known = [(refusal, -less) for _, less, refusal in sorted(ranked, key=itemgetter(0, 1))]
         self._of.clear()
-        told, others = known[:MOST_NAMED] + strangers[:MOST_TOLD], known[MOST_NAMED:] + strangers[MOST_TOLD:]
+        told, others = (
+            known[:MAX_AUTHENTICATED] + strangers[:MAX_UNAUTHENTICATED],
+            known[MAX_AUTHENTICATED:] + strangers[MAX_UNAUTHENTICATED:],
+        )
         return [*told, (OTHERS, sum(count for _, count in others))] if others else told

@@ -83,7 +83,7 @@ def read_configuration(db: sqlite3.Connection, identity: Identity) -> Configurat
     )
 
 
-def note_change(db: sqlite3.Connection, index: int, change: Change) -> None:
+def store_change(db: sqlite3.Connection, index: int, change: Change) -> None:
     """Store the change that the entry at an index makes, inside the caller's transaction."""
     before = [(name, disk_id, INITIAL_INDEX) for name, disk_id in sorted(change.before.items())]
     db.executemany("INSERT OR IGNORE INTO cluster_disk VALUES (?, ?, ?)", before)

@@ -32,28 +32,28 @@ class LeaderView:
     queued: bool = False
 
 
-def why_not(name: str, disk_id: str, leader: LeaderView) -> str | None:
+def replacement_error(name: str, disk_id: str, leader: LeaderView) -> str | None:
     """Return why the disk cannot be assigned to the voter now, with the fix; None if it can."""
     return (
-        _of_the_voter(name, leader)
-        or _of_others(name, leader)
-        or _of_the_disk(name, disk_id, leader)
-        or _of_the_majority(name, leader)
+        _check_target_voter(name, leader)
+        or _check_no_other_replacement(name, leader)
+        or _check_new_disk(name, disk_id, leader)
+        or _check_majority(name, leader)
     )
 
 
-def change_to(name: str, disk_id: str, leader: LeaderView) -> bytes:
+def replacement_entry(name: str, disk_id: str, leader: LeaderView) -> bytes:
     """Return the configuration entry, without its type byte, that assigns the disk to the voter.
 
     Raises:
         NotApplied: a precondition fails; the message has the cause and fix.
     """
-    if (why := why_not(name, disk_id, leader)) is not None:
+    if (why := replacement_error(name, disk_id, leader)) is not None:
         raise NotApplied(Why.NO_REPLACEMENT, why)
     return encode_change(Change(name, disk_id, leader.configuration.disk_ids()))
 
 
-def _of_the_voter(name: str, leader: LeaderView) -> str | None:
+def _check_target_voter(name: str, leader: LeaderView) -> str | None:
     if name not in leader.members:
         return f"unknown voter {name}; the voters are {', '.join(sorted(leader.members))}"
     if name == leader.own:
@@ -61,7 +61,7 @@ def _of_the_voter(name: str, leader: LeaderView) -> str | None:
     return None
 
 
-def _of_others(name: str, leader: LeaderView) -> str | None:
+def _check_no_other_replacement(name: str, leader: LeaderView) -> str | None:
     disks = {each: disk for each in sorted(leader.members) if (disk := leader.configuration.disk(each)) is not None}
     for each, disk in disks.items():
         if disk.since > leader.applied_index:
@@ -71,7 +71,7 @@ def _of_others(name: str, leader: LeaderView) -> str | None:
     return "another replacement is queued; retry in a moment" if leader.queued else None
 
 
-def _of_the_disk(name: str, disk_id: str, leader: LeaderView) -> str | None:
+def _check_new_disk(name: str, disk_id: str, leader: LeaderView) -> str | None:
     if leader.configuration.retired(name, disk_id):
         return f"disk {disk_id} of {name} was replaced earlier and cannot be reused; prepare a new one"
     if leader.linked.get(name) != disk_id:
@@ -79,7 +79,7 @@ def _of_the_disk(name: str, disk_id: str, leader: LeaderView) -> str | None:
     return None
 
 
-def _of_the_majority(name: str, leader: LeaderView) -> str | None:
+def _check_majority(name: str, leader: LeaderView) -> str | None:
     others = {leader.own, *leader.counting} - {name}
     needed = len(leader.members) // 2 + 1
     if len(others) >= needed:

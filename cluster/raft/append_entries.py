@@ -37,14 +37,14 @@ def check_append(append: Append, log: LogStore) -> Accepted | Conflict:
     """
     if append.prev_index > log.last_index:
         return Conflict(log.last_index + 1)
-    append = _from_start(append, log)
+    append = _without_compacted(append, log)
     if append.prev_index < log.first_index:  # compacted entries are committed, so they match
         return Accepted(None, (), append.prev_index + len(append.entries), log.commit_index)
     if log.entry(append.prev_index).term != append.prev_term:
         if append.prev_index <= log.commit_index:
             raise FailStop(f"the leader contradicts committed entry {append.prev_index}")
         return Conflict(_start_of_term(log, append.prev_index))
-    held = _held(append, log)
+    held = _count_present(append, log)
     first_fresh = append.prev_index + 1 + held
     fresh = tuple(
         Entry(command, index, term) for index, (term, command) in enumerate(append.entries[held:], start=first_fresh)
@@ -61,7 +61,7 @@ def check_append(append: Append, log: LogStore) -> Accepted | Conflict:
     )
 
 
-def _from_start(append: Append, log: LogStore) -> Append:
+def _without_compacted(append: Append, log: LogStore) -> Append:
     """Drop the batch's entries before the log's start, unless the whole batch precedes it."""
     compacted = log.first_index - append.prev_index
     if not 0 < compacted <= len(append.entries):
@@ -70,7 +70,7 @@ def _from_start(append: Append, log: LogStore) -> Append:
     return Append(append.commit_index, log.first_index, term, append.entries[compacted:])
 
 
-def _held(append: Append, log: LogStore) -> int:
+def _count_present(append: Append, log: LogStore) -> int:
     """Count the batch's leading entries that the log already has, by index and term."""
     for count, (term, _) in enumerate(append.entries):
         index = append.prev_index + 1 + count

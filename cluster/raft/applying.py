@@ -15,9 +15,9 @@ MAX_ENTRIES_PER_TICK: Final = 256
 MAX_BYTES_PER_TICK: Final = 32 << 10
 """About 10 ms of work, since a tick delays heartbeats. The entry that reaches the limit is still applied."""
 
-MAX_LATER_S: Final = 2.0
-MAX_LATER_ENTRIES: Final = 2000
-MAX_LATER_BYTES: Final = 2 << 20
+MAX_DEFERRED_S: Final = 2.0
+MAX_DEFERRED_ENTRIES: Final = 2000
+MAX_DEFERRED_BYTES: Final = 2 << 20
 """These limits keep a new leader's backlog to about 0.4 s of work.
 
 The time limit suffices in steady state, where the leader applies each entry first, but not while a follower catches up.
@@ -25,7 +25,7 @@ Bytes measure the cost of large commands, and the entry count that of small ones
 """
 
 
-class Applying:
+class ApplyScheduler:
     """Decides which committed entries to apply in each tick."""
 
     def __init__(
@@ -41,12 +41,12 @@ class Applying:
 
         Args:
             now_s: monotonic clock.
-            patience: the fraction of `MAX_LATER_S` and `MAX_LATER_BYTES` to use. It differs between voters, so that
+            patience: the fraction of `MAX_DEFERRED_S` and `MAX_DEFERRED_BYTES` to use. It differs between voters, so that
                 they rarely apply at the same time and one can always acknowledge promptly.
             alone: this is a single-voter cluster.
         """
         self._log, self._checkpoint, self._now_s = log, checkpoint, now_s
-        self._later_s, self._later_bytes = patience * MAX_LATER_S, patience * MAX_LATER_BYTES
+        self._later_s, self._later_bytes = patience * MAX_DEFERRED_S, patience * MAX_DEFERRED_BYTES
         self._counted, self._bytes, self._since_s = 0, 0, 0.0
         self._wanted, self._alone = 0, alone
         self._gave_way = False
@@ -56,14 +56,14 @@ class Applying:
         committed = self._committed
         applied, tried = self._checkpoint.applied_index, self._checkpoint.tried
         if tried and applied < committed < applied + tried:
-            self._checkpoint.take_back()  # apply the committed prefix alone; committing the rest may depend on it
+            self._checkpoint.roll_back_trial()  # apply the committed prefix alone; committing the rest may depend on it
         elif tried:
             return self._log.after(applied, committed - applied)  # the batch and any trailing no-ops, or none
-        if not self.pending(follows=follows) or self._gives_way(follows=follows):
+        if not self.pending(follows=follows) or self._yields_to_ack(follows=follows):
             return ()
-        return self._some(applied, committed)
+        return self._next_batch(applied, committed)
 
-    def _gives_way(self, *, follows: bool) -> bool:
+    def _yields_to_ack(self, *, follows: bool) -> bool:
         """Whether to skip applying so that new entries are acknowledged first; never twice in a row."""
         self._gave_way = follows and not self._gave_way and self._log.last_index > self._log.synced_index
         return self._gave_way
@@ -102,12 +102,12 @@ class Applying:
             self._counted, self._bytes, self._since_s = applied, 0, self._now_s()
         for entry in self._log.after(self._counted, committed - self._counted):
             content = entry.command[:1] == REGULAR or entry.command == NO_OP
-            self._bytes += len(entry.command) if content else MAX_LATER_BYTES
+            self._bytes += len(entry.command) if content else MAX_DEFERRED_BYTES
             self._counted = entry.index
-        few = committed - applied < MAX_LATER_ENTRIES and self._bytes < self._later_bytes
+        few = committed - applied < MAX_DEFERRED_ENTRIES and self._bytes < self._later_bytes
         return few and self._now_s() < self._since_s + self._later_s
 
-    def _some(self, applied: int, committed: int) -> Iterable[Entry]:
+    def _next_batch(self, applied: int, committed: int) -> Iterable[Entry]:
         """Yield one tick's worth of entries, so that a long replay cannot delay heartbeats."""
         size = 0
         for entry in self._log.after(applied, min(MAX_ENTRIES_PER_TICK, committed - applied)):

@@ -12,9 +12,9 @@ import structlog
 from fencepost.cluster.errors import FailStop, NotApplied, Why
 from fencepost.cluster.messages import Frame, Matched, Piece, PieceKept
 from fencepost.cluster.ports import Clock, Identity
+from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.peers import Peers
 from fencepost.cluster.raft.pysyncobj_shim import Post
-from fencepost.cluster.raft.trust import Trust
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.snapshot.compaction import Bounds, start_of_log
 from fencepost.cluster.snapshot.copy import NAMELESS, Copy, OpenCopy, make_open_copy
@@ -36,11 +36,11 @@ MAX_UNSAVED_BYTES: Final = 2 << 20
 
 A commit writes each changed page once: about 12 KiB per run if all runs belong to different schedules.
 """
-MOST_GIVEN: Final = 2  # backup copies open at once
+MAX_OPEN_BACKUPS: Final = 2  # backup copies open at once
 PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a long time
 
 
-def _holds_space(made: Future[OpenCopy]) -> bool:
+def _is_still_open(made: Future[OpenCopy]) -> bool:
     return not made.cancelled() and made.exception() is None and not made.result().file.closed
 
 
@@ -64,7 +64,7 @@ class Maintenance:
         bounds: Bounds,
         disk_space: DiskSpace,
         peers: Peers,
-        trust: Trust,
+        trust: IntegrityMonitor,
     ) -> None:
         self.installed = 0
         self._log, self._checkpoint, self._voter = log, checkpoint, voter
@@ -76,7 +76,7 @@ class Maintenance:
         self._now_s = clock.mono_s
         self._backfill: Future[None] | None = None
         self._copying: Future[OpenCopy] | None = None
-        self._given: list[Future[OpenCopy]] = []
+        self._backups: list[Future[OpenCopy]] = []
         checkpoint.path.with_name(NAMELESS).unlink(missing_ok=True)  # left by a killed process
         self._saved_mono_s = clock.mono_s()
         self._not_before_mono_s = clock.mono_s()
@@ -90,16 +90,16 @@ class Maintenance:
         Raises:
             FailStop: the disk failed.
         """
-        self._take_backfill()
+        self._finish_wal_checkpoint()
         if self._disk_space.full:
             self._receiver.give_up()
             return
         copy = self._receiver.checked()
-        if copy is not None and not self._sender.copying and self._backfill is None and not self._copies:
+        if copy is not None and not self._sender.copying and self._backfill is None and not self._backup_in_progress:
             self._install(copy)
 
-    def _take_backfill(self) -> None:
-        if self._backfill is not None and self._backfill.done() and self._checkpoint.at_rest():
+    def _finish_wal_checkpoint(self) -> None:
+        if self._backfill is not None and self._backfill.done() and self._checkpoint.request_idle():
             done, self._backfill, self._looked_at = self._backfill, None, None
             try:
                 done.result()
@@ -108,9 +108,9 @@ class Maintenance:
             if not self._disk_space.full:
                 self._log.finish_wal()
                 self._checkpoint.finish_wal()
-                self._compact()
+                self._compact_log()
 
-    def _compact(self) -> None:
+    def _compact_log(self) -> None:
         pin = self._sender.pin
         durable = self._checkpoint.durable_index
         start = start_of_log(self._log.entries, durable if pin is None else min(pin, durable), self._bounds)
@@ -122,11 +122,11 @@ class Maintenance:
         Discard it while the voters' state digests disagree: installing one side's state would destroy the evidence of
         which side is wrong.
         """
-        stale = not self._trust.helps(copy.index) or self._voter.role == "leader"
+        stale = not self._trust.wants_snapshot(copy.index) or self._voter.role == "leader"
         if stale or self._trust.dispute is not None:
             self._receiver.done()
             return
-        self._checkpoint.stop_reading()
+        self._checkpoint.stop_scan()
         if not self._checkpoint.finish_wal():
             return  # a reader holds the WAL; the next tick tries again
         self._log.sync()  # a doubt may have come up since the last write
@@ -155,19 +155,19 @@ class Maintenance:
             raise NotApplied(Why.NO_COPY, why)
         if not self._disk_space.has(size + LOW_BYTES - RESERVE_BYTES):
             raise NotApplied(Why.NO_COPY, f"not enough space in the data directory for a copy of {size >> 20} MiB")
-        if self._copies:
+        if self._backup_in_progress:
             raise NotApplied(Why.NO_COPY, "another copy is in progress")
-        self._given = [each for each in self._given if _holds_space(each)]
-        if len(self._given) >= MOST_GIVEN:
-            why = f"{MOST_GIVEN} other backups are still downloading and use disk space; wait for them or cancel them"
+        self._backups = [each for each in self._backups if _is_still_open(each)]
+        if len(self._backups) >= MAX_OPEN_BACKUPS:
+            why = f"{MAX_OPEN_BACKUPS} other backups are still downloading and use disk space; wait for them or cancel them"
             raise NotApplied(Why.NO_COPY, why)
         self._checkpoint.commit()
         self._copying = self._executor.submit(make_open_copy, self._checkpoint.path)
-        self._given.append(self._copying)
+        self._backups.append(self._copying)
         return self._copying
 
     @property
-    def _copies(self) -> bool:
+    def _backup_in_progress(self) -> bool:
         return self._copying is not None and not self._copying.done()
 
     # ---- within a tick
@@ -180,7 +180,7 @@ class Maintenance:
         message, current = frame.message, frame.term == self._voter.term
         match message:
             case Piece():
-                fresh = self._trust.helps(message.index) and message.term <= frame.term
+                fresh = self._trust.wants_snapshot(message.index) and message.term <= frame.term
                 fits = self._disk_space.has(message.total - message.offset)
                 if current and fresh and fits and self._voter.leader == peer and self._voter.role == "follower":
                     answer = self._receiver.take(peer, message)
@@ -200,15 +200,15 @@ class Maintenance:
     def after_commit(self) -> None:
         """Start any work that is due. Runs after the tick's commit and before its messages are sent."""
         self._save()
-        self._trust.read_on()
+        self._trust.advance_scan()
         if self._voter.role == "leader" and self._trust.dispute is None:
-            self._send()
+            self._send_snapshots()
         else:
             self._sender.stop()
         ends = self._log.last_index, self._checkpoint.applied_index
         if self._backfill is None and ends != self._looked_at and self._now_s() >= self._not_before_mono_s:
             self._looked_at, self._not_before_mono_s = ends, self._now_s() + PERIOD_S
-            if self._due():
+            if self._wal_checkpoint_due():
                 self._backfill = self._executor.submit(self._copy_wals)
 
     def _save(self) -> None:
@@ -219,12 +219,12 @@ class Maintenance:
         elif (
             (gathered >= MAX_UNSAVED_BYTES or now_s >= self._saved_mono_s + MAX_UNSAVED_S)
             and not self._disk_space.full
-            and self._checkpoint.at_rest()
+            and self._checkpoint.request_idle()
         ):
             self._checkpoint.commit()
             self._saved_mono_s = now_s
 
-    def _send(self) -> None:
+    def _send_snapshots(self) -> None:
         """Send a snapshot to each peer that needs one, if both disks have space."""
         saved, last = self._checkpoint.durable_index, self._log.last_index
         able, first, path = self._peers.able(), self._log.first_index, self._checkpoint.path
@@ -237,9 +237,9 @@ class Maintenance:
         self._sender.lead(lagging, matched, saved, last, may_copy=may_copy)
         self._sender.pieces(lambda peer, piece: self._post(peer, self._voter.term, piece))
         if self._sender.altered is not None:
-            self._trust.lose(self._sender.altered)
+            self._trust.mark_corrupt(self._sender.altered)
 
-    def _due(self) -> bool:
+    def _wal_checkpoint_due(self) -> bool:
         sizes = wal.size(self._log_path), wal.size(self._checkpoint.path)
         if not self._disk_space.has(sum(sizes) - MOVABLE_BYTES):
             return False

@@ -10,7 +10,7 @@ from fencepost.cluster.ports import Link, PeerClock, PeerStatus
 
 _ALONE: Final = 1 << 32  # more than any version: a lone voter has no peer to wait for
 
-MAX_LEAP: Final = 1 << 32  # largest plausible term jump: over a century at one election per second
+MAX_TERM_JUMP: Final = 1 << 32  # largest plausible term jump: over a century at one election per second
 
 
 @dataclass(slots=True)
@@ -98,7 +98,7 @@ class Peers:
         """Return the connected peers that consider their tables corrupt. They cannot lead and need a snapshot."""
         return frozenset(peer for peer, state in self._states.items() if state.doubts)
 
-    def heirs(self) -> tuple[str, ...]:
+    def transfer_targets(self) -> tuple[str, ...]:
         """Return the linked peers that can take leadership over."""
         return tuple(peer for peer in self.able() if not self._states[peer].doubts)
 
@@ -136,7 +136,7 @@ def implausible(frame: Frame, term: int, role: str, last_index: int) -> str | No
     Adopting a huge term would exhaust the term range, and no follower can acknowledge an entry beyond the leader's log.
     `term`, `role` and `last_index` are the receiver's.
     """
-    if frame.term - term > MAX_LEAP:
+    if frame.term - term > MAX_TERM_JUMP:
         return f"sent term {frame.term}, but the current term is {term}"
     match frame.message:
         case Matched(index=index) if role == "leader" and frame.term == term and index > last_index:

@@ -112,7 +112,7 @@ class Progress:
         self.next_index = max(self.next_index, self.matched + 1)
         self._window.acknowledged(index)
 
-    def contradicted(self, hint: int) -> None:
+    def handle_conflict(self, hint: int) -> None:
         """Lower `next_index` to a conflict's hint, but never to or below the match index."""
         self.next_index = max(self.matched + 1, 2, min(self.next_index, hint))
         self._window.clear()
@@ -170,7 +170,7 @@ class Followers:
             case Matched(index=index):
                 progress.acknowledged(index)
             case Conflict(next_index=hint):
-                progress.contradicted(hint)
+                progress.handle_conflict(hint)
             case Alive():
                 pass
         return self.counts(peer)

@@ -122,7 +122,7 @@ class Proposals:
         waiting, self._queued = self._queued, deque()
         for proposal in waiting:
             if proposal.expires_mono_s <= now_mono_s:
-                self._settle(proposal, lambda: NotApplied(Why.EXPIRED))
+                self._record_outcome(proposal, lambda: NotApplied(Why.EXPIRED))
             else:
                 self._queued.append(proposal)
         rest = (*(proposal for _, proposal in self._pending.values()), *self._queued)
@@ -146,7 +146,7 @@ class Proposals:
 
     def failed(self, proposal: Proposal, fault: str) -> None:
         """Refuse a proposal that failed its trial."""
-        self._settle(proposal, lambda: NotApplied(Why.FAILED_TRIAL, fault))
+        self._record_outcome(proposal, lambda: NotApplied(Why.FAILED_TRIAL, fault))
 
     def applied(self, entry: Entry, result: object) -> None:
         """Record an entry's result, for `settle` to deliver once the tick has committed.
@@ -160,26 +160,26 @@ class Proposals:
         term, proposal = pending
         if term != entry.term:
             raise FailStop(f"entry {entry.index} has term {entry.term}, a pending proposal has {term}")
-        self._settle(proposal, lambda: Applied(entry.index, entry.term, result))
+        self._record_outcome(proposal, lambda: Applied(entry.index, entry.term, result))
 
     def leadership_lost(self) -> None:
         """Answer every pending proposal as unknown: the next leader may commit its entry or drop it."""
         for _, proposal in self._pending.values():  # in the order of the log: indices only grow
-            self._settle(proposal, lambda: OutcomeUnknown("leadership ended with the command pending"))
+            self._record_outcome(proposal, lambda: OutcomeUnknown("leadership ended with the command pending"))
         self._pending.clear()
 
     def refuse(self, why: Why) -> None:
         """Refuse every queued proposal: it will never be appended."""
         self.held = False
         for proposal in self._queued:
-            self._settle(proposal, lambda: NotApplied(why))
+            self._record_outcome(proposal, lambda: NotApplied(why))
         self._queued.clear()
         self._queued_barrier = None
 
     def abandon(self) -> None:
         """Make all pending and undelivered outcomes unknown, after a tick was interrupted before its commit."""
         for _, proposal in self._pending.values():
-            self._settle(proposal, OutcomeUnknown)
+            self._record_outcome(proposal, OutcomeUnknown)
         self._pending.clear()
         self._settled = [(proposal, OutcomeUnknown) for proposal, _ in self._settled]
 
@@ -190,7 +190,7 @@ class Proposals:
             for answer in proposal.answers:
                 answer(outcome())
 
-    def _settle(self, proposal: Proposal, outcome: Callable[[], Outcome]) -> None:
+    def _record_outcome(self, proposal: Proposal, outcome: Callable[[], Outcome]) -> None:
         self._bytes -= len(proposal.command)
         self._settled.append((proposal, outcome))
 
@@ -220,7 +220,7 @@ def append_queued(proposals: Proposals, log: LogStore, checkpoint: CheckpointSto
         return
     with checkpoint.trial() as trial:
         for proposal in proposals.take():
-            if (fault := trial.fault(proposal.command)) is None:
+            if (fault := trial.try_apply(proposal.command)) is None:
                 append(proposal)
             else:
                 proposals.failed(proposal, fault)

@@ -123,7 +123,7 @@ class NoPoller:
 
 
 @contextmanager
-def borrowed(clock: Clock, randomness: Randomness, journal: JournalAdapter | None = None) -> Iterator[None]:
+def patched_library(clock: Clock, randomness: Randomness, journal: JournalAdapter | None = None) -> Iterator[None]:
     """Temporarily replace PySyncObj's module-level clock, randomness, journal factory and poller.
 
     Wrap every library call in this, so that voters in one process never share a clock.

@@ -59,7 +59,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
     _SyncObj__newAppendEntriesTime = 0.0  # the library inspects every attribute before it sets this one
 
     def __init__(self, own: PeerNode, peers: Sequence[PeerNode], timing: Timing, post: Post) -> None:
-        """Call this inside `pysyncobj_shim.borrowed`, which supplies the log."""
+        """Call this inside `pysyncobj_shim.patched_library`, which supplies the log."""
         self._transport = TransportAdapter(post)
         super().__init__(own, peers, conf=library_settings(timing), nodeClass=PeerNode, transport=self._transport)
 

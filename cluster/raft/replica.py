@@ -14,7 +14,7 @@ from typing import Final, TypeVar
 from fencepost.cluster.entry import CONFIGURE
 from fencepost.cluster.errors import FailStop, NotApplied, Why, must_succeed
 from fencepost.cluster.membership.configuration import Configuration
-from fencepost.cluster.membership.disk_replacement import LeaderView, change_to
+from fencepost.cluster.membership.disk_replacement import LeaderView, replacement_entry
 from fencepost.cluster.membership.voting_rights import VotingRights
 from fencepost.cluster.messages import (
     PROTOCOL_VERSION,
@@ -33,20 +33,20 @@ from fencepost.cluster.messages import (
 )
 from fencepost.cluster.ports import Clock, Identity, Leadership, Link, PeerClock, Randomness, Status, Timing
 from fencepost.cluster.raft.cluster_version import check_version, offer_raise
+from fencepost.cluster.raft.integrity import IntegrityMonitor
 from fencepost.cluster.raft.maintenance import Maintenance
 from fencepost.cluster.raft.outbox import Outbox
 from fencepost.cluster.raft.peers import Peers, implausible
 from fencepost.cluster.raft.proposals import Answer, Proposals
-from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, borrowed
-from fencepost.cluster.raft.rest import Rest
+from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, patched_library
 from fencepost.cluster.raft.status import status_of
-from fencepost.cluster.raft.trust import Trust
+from fencepost.cluster.raft.tick_timer import TickTimer
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from fencepost.cluster.snapshot.copy import OpenCopy
-from fencepost.cluster.snapshot.installer import settle_pair
+from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
-from fencepost.cluster.storage.disk_space import DiskSpace, FreeBytes, boundless
+from fencepost.cluster.storage.disk_space import DiskSpace, FreeBytes, unlimited_space
 from fencepost.cluster.storage.raft_db import LogStore
 
 STATUS_PERIOD_S: Final = 1.0
@@ -73,7 +73,7 @@ class Replica:
         timing: Timing,
         executor: Executor,
         bounds: Bounds = DEFAULT_BOUNDS,
-        free_bytes: FreeBytes = boundless,
+        free_bytes: FreeBytes = unlimited_space,
         tzdata: str = "",
     ) -> None:
         """Take ownership of the stores. The caller shuts down the executor after `close()`.
@@ -81,7 +81,7 @@ class Replica:
         Raises:
             Unfit: the checkpoint does not match the log; both are unchanged.
         """
-        settle_pair(log, checkpoint, alone=len(identity.members) == 1)
+        recover_stores(log, checkpoint, alone=len(identity.members) == 1)
         self.identity: Final = identity
         self.urgent, self.refused_frames = False, 0
         self._log, self._checkpoint, self._clock, self._randomness = log, checkpoint, clock, randomness
@@ -90,11 +90,11 @@ class Replica:
         self._peers = Peers([member for member in identity.members if member != identity.name], tzdata)
         self._outbox = Outbox(self._peers.links, clock)
         self._proposals, self._disk_space = Proposals(), DiskSpace(free_bytes, checkpoint.reusable_bytes)
-        self._trust = Trust(identity, log, checkpoint, clock, executor)
+        self._trust = IntegrityMonitor(identity, log, checkpoint, clock, executor)
         self._status_due_mono_s = clock.mono_s()
-        self._cut_short = self._flushing = self._closed = False
+        self._interrupted = self._flushing = self._closed = False
         self._broken: FailStop | None = None
-        with borrowed(clock, randomness, JournalAdapter(log)):
+        with patched_library(clock, randomness, JournalAdapter(log)):
             self._voter = Voter(
                 name=identity.name,
                 members=sorted(identity.members),
@@ -119,13 +119,13 @@ class Replica:
             peers=self._peers,
             trust=self._trust,
         )
-        self._rest = Rest(timing, clock.mono_s())
+        self._timer = TickTimer(timing, clock.mono_s())
 
     # ---- events, which queue for the next tick
 
     def connected(self, link: Link) -> None:
         """Register a link after its handshake, replacing any older link to the same peer."""
-        self._put(lambda: self._take_link(link))
+        self._queue_event(lambda: self._accept_link(link))
 
     def received(self, link: Link, frame: bytes) -> None:
         """Queue an incoming frame, or drop it if it is malformed or from another session."""
@@ -135,30 +135,32 @@ class Replica:
             self.refused_frames += 1
             return
         came_mono_s = self._clock.mono_s()
-        self._inbox.append(lambda: self._take_frame(link, read, came_mono_s))
+        self._inbox.append(lambda: self._handle_frame(link, read, came_mono_s))
         self.urgent = self.urgent or self._is_urgent(link.peer, read)
 
     def disconnected(self, link: Link) -> None:
         """Report that a link has closed."""
-        self._put(lambda: self._drop_link(link))
+        self._queue_event(lambda: self._drop_link(link))
 
     def refused(self, peer: str) -> None:
         """Report that a peer refused a new TCP connection, which suggests that its process is dead."""
-        self._put(lambda: None if peer in self._peers.links else self._voter.refused(peer))  # unless it reconnected
+        self._queue_event(
+            lambda: None if peer in self._peers.links else self._voter.refused(peer)
+        )  # unless it reconnected
 
     def distrust(self, why: str) -> None:
-        """Mark this voter's tables as corrupt (`cluster/raft/trust.py`). Operators see `why`."""
-        self._put(lambda: self._trust.lose(why))
+        """Mark this voter's tables as corrupt (`cluster/raft/integrity.py`). Operators see `why`."""
+        self._queue_event(lambda: self._trust.mark_corrupt(why))
 
     def resign(self) -> None:
         """Step down at the next tick, as leader or candidate."""
-        self._put(self._voter.resign)
+        self._queue_event(self._voter.resign)
 
     def transfer_leadership(self) -> None:
         """Begin a leadership transfer at the next tick, if this voter leads then."""
-        self._put(self._voter.leader_transfer.begin)
+        self._queue_event(self._voter.leader_transfer.begin)
 
-    def _put(self, event: Callable[[], None]) -> None:
+    def _queue_event(self, event: Callable[[], None]) -> None:
         self._inbox.append(event)
         self.urgent = True
 
@@ -198,12 +200,12 @@ class Replica:
             NotApplied: as for `propose`, or the disk cannot be replaced now.
         """
         self._refuse_unless_leading()
-        change = change_to(name, disk_id, self.leader_view(queued=self._proposals.configuring))
+        change = replacement_entry(name, disk_id, self.leader_view(queued=self._proposals.configuring))
         self._proposals.offer(change, answer, self._clock.mono_s() + within_s, CONFIGURE)
         self.urgent = True
 
     def _refuse_unless_leading(self) -> None:
-        if self._closed or (self._cut_short and not self._flushing):
+        if self._closed or (self._interrupted and not self._flushing):
             raise NotApplied(Why.CLOSED, "the voter is closed")
         if self._disk_space.full:
             raise NotApplied(Why.STORE_FULL, str(self._disk_space.trouble))
@@ -216,7 +218,7 @@ class Replica:
     def due_mono_s(self) -> float:
         """When the next tick is due; a past time means immediately."""
         unfinished = self._voter.unfinished and not self._disk_space.full
-        return float("-inf") if self.urgent or self._proposals.queued or unfinished else self._rest.until_mono_s
+        return float("-inf") if self.urgent or self._proposals.queued or unfinished else self._timer.until_mono_s
 
     def tick(self) -> None:
         """Run `step` to completion, flushing inline."""
@@ -235,22 +237,22 @@ class Replica:
         """
         if self._broken is not None:
             raise self._broken
-        if self._cut_short or self._closed:
-            raise FailStop("an earlier tick was interrupted" if self._cut_short else "the voter is closed")
-        self._cut_short, self.urgent, began_s = True, False, self._clock.mono_s()
+        if self._interrupted or self._closed:
+            raise FailStop("an earlier tick was interrupted" if self._interrupted else "the voter is closed")
+        self._interrupted, self.urgent, began_s = True, False, self._clock.mono_s()
         with must_succeed("tick"):
-            self._disk_space.look()
+            self._disk_space.refresh()
             self._maintenance.before_tick()
             self._proposals.expire(self._clock.mono_s())
-            with borrowed(self._clock, self._randomness):
+            with patched_library(self._clock, self._randomness):
                 while self._inbox:
                     self._inbox.popleft()()
                 self._send_periodic_status()
-                self._act()
-            if not self._log.claims_unsynced:
+                self._tick_voter()
+            if not self._log.term_or_vote_unsynced:
                 self._outbox.release_early(self._checkpoint.applied_index)
             full = self._disk_space.full
-            assert not (full and self._log.claims_unsynced), "a full voter has changed its term or vote"
+            assert not (full and self._log.term_or_vote_unsynced), "a full voter has changed its term or vote"
             if not full and self._log.write():  # on a full disk only a doubt can be pending, and it can wait
                 self._flushing = True
                 yield self._log.flush
@@ -258,33 +260,33 @@ class Replica:
                 self._log.flushed()
             self._maintenance.after_commit()
             if self._checkpoint.pausing:
-                self._checkpoint.at_rest()  # clears the pause once no trial is open
+                self._checkpoint.request_idle()  # clears the pause once no trial is open
             self._outbox.release(self._checkpoint.applied_index)
-        self._cut_short = False
-        self._rest.begin(began_s, self._instants())
+        self._interrupted = False
+        self._timer.begin(began_s, self._deadlines())
         with must_succeed("answering"):
             self._proposals.settle()
 
-    def _instants(self) -> tuple[float, ...]:
+    def _deadlines(self) -> tuple[float, ...]:
         """Return the deadlines at which a tick is needed even without an event.
 
         Background results, disk space checks and the periodic `VoterStatus` have none; the fallback tick covers them.
         """
-        return self._proposals.due_mono_s, *(() if self._disk_space.full else self._voter.instants())
+        return self._proposals.due_mono_s, *(() if self._disk_space.full else self._voter.deadlines())
 
-    def _act(self) -> None:
+    def _tick_voter(self) -> None:
         """Tick the voter or, on a full disk, step down and reject proposals without writing."""
         if self._disk_space.full:
             self._voter.resign()  # and skip its tick; the first one after recovery sees a stall
             self._proposals.refuse(Why.STORE_FULL)
         else:
-            if self._trust.steps_back:
+            if self._trust.must_not_lead:
                 self._voter.resign()
             ready = self._peers.may_stand(self._log.term, self._log.last_index, self._voting_rights.named)
-            may_stand = ready and not self._trust.steps_back
-            self._voter.tick(may_stand=may_stand, able=self._peers.heirs, rest_s=self._rest.length_s)
+            may_stand = ready and not self._trust.must_not_lead
+            self._voter.tick(may_stand=may_stand, able=self._peers.transfer_targets, rest_s=self._timer.length_s)
 
-    def _take_link(self, link: Link) -> None:
+    def _accept_link(self, link: Link) -> None:
         stranger = None if self._peers.knows(link) else f"{link.peer} is not a member of this cluster"
         if (why := stranger or self._voting_rights.refusal(link.peer, link.disk_id)) is not None:
             link.close(why)
@@ -309,7 +311,7 @@ class Replica:
         answers = (self._voter.role, self._voter.term, Matched(whole)) == ("leader", frame.term, frame.message)
         return not answers or followers.linked.get(peer) != (whole, whole + 1) or not followers.counts(peer)
 
-    def _take_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
+    def _handle_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
         """Dispatch a frame unless its link was superseded. An impossible frame closes the link."""
         if not self._peers.current(link):
             return
@@ -343,7 +345,7 @@ class Replica:
         self._trust.compare(self.identity.name, self._trust.digests(), self._voter.leader)
         if self._voter.role == "leader":
             offer_raise(self._proposals, self._checkpoint, self._peers, self._voter.followers.counting)
-            self._trust.ask(self._proposals)
+            self._trust.propose_comparison(self._proposals)
         for link in list(self._peers.links.values()):
             if (why := self._voting_rights.refusal(link.peer, link.disk_id)) is not None:
                 self._drop_link(link)
@@ -364,7 +366,7 @@ class Replica:
 
     def catch_up(self) -> int:
         """Ask the next ticks to apply all committed entries for a reader; return the index to wait for."""
-        self._checkpoint.at_rest()
+        self._checkpoint.request_idle()
         return self._voter.applying.catch_up()
 
     def lacks(self, index: int) -> bool:
@@ -400,12 +402,12 @@ class Replica:
         if self._closed:
             return
         self._closed = True
-        if self._cut_short or self._broken is not None:
+        if self._interrupted or self._broken is not None:
             self._proposals.abandon()
         else:
             self._proposals.leadership_lost()
             with suppress(FailStop):  # the next startup replays unsaved entries
-                self._checkpoint.take_back()
+                self._checkpoint.roll_back_trial()
                 if not self._disk_space.full:
                     self._checkpoint.commit()
         self._proposals.refuse(Why.CLOSED)
@@ -450,7 +452,7 @@ class Replica:
             )
         )
 
-    def objection(self, hello: Hello) -> str | None:
+    def hello_rejection(self, hello: Hello) -> str | None:
         """Return why the sender of a hello is rejected, for both voters' logs, or None.
 
         An unassigned disk may connect and replicate, but never displaces the assigned disk's link.

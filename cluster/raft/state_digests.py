@@ -33,21 +33,21 @@ class DigestComparison:
             self._digests.setdefault(index, {})[voter] = digest
         for index in sorted(self._digests)[:-MAX_INDICES]:
             del self._digests[index]
-        self._compare(leader)
+        self._check_divergence(leader)
 
     def forget(self, voter: str) -> None:
         """Drop a voter's digests, because it may have rebuilt its state."""
         for digests in self._digests.values():
             digests.pop(voter, None)
 
-    def _compare(self, leader: str | None) -> None:
+    def _check_divergence(self, leader: str | None) -> None:
         self.dispute = None
         for index in sorted(self._digests):
             digests = self._digests[index]
             if len(set(digests.values())) < 2 or self._name not in digests:  # noqa: PLR2004 - a difference takes two
                 continue
-            others = _others(digests, self._name)
-            if is_odd(digests, self._name, voters=len(self._members), leader=leader):
+            others = _differing_voters(digests, self._name)
+            if has_diverged(digests, self._name, voters=len(self._members), leader=leader):
                 raise FailStop(
                     f"this voter has diverged: its state differs from that of {others} at entry {index};"
                     " move checkpoint.db away to rebuild it from a complete log, or replace this voter's disk"
@@ -93,11 +93,11 @@ class ContentsComparison:
             most, count = Counter(found.values()).most_common(1)[0]
             if count <= len(self._members) // 2:
                 self.dispute = (
-                    f"the tables on this disk differ from those of {_others(found, self._name)} as of entry {index}, and"
+                    f"the tables on this disk differ from those of {_differing_voters(found, self._name)} as of entry {index}, and"
                     " there is no majority for either; start the other voters, or replace the corrupt disk"
                 )
             elif most != found[self._name]:
-                return f"its rows at entry {index} differ from those of {_others(found, self._name)}"
+                return f"its rows at entry {index} differ from those of {_differing_voters(found, self._name)}"
         return None
 
     def forget(self, voter: str) -> None:
@@ -106,7 +106,7 @@ class ContentsComparison:
             digests.pop(voter, None)
 
 
-def is_odd(digests: Mapping[str, bytes], name: str, *, voters: int, leader: str | None) -> bool:
+def has_diverged(digests: Mapping[str, bytes], name: str, *, voters: int, leader: str | None) -> bool:
     """Return whether a voter must stop because of the digests at one index.
 
     It must if a majority of all voters has another digest. If no majority is possible any more, whatever the missing
@@ -123,7 +123,7 @@ def is_odd(digests: Mapping[str, bytes], name: str, *, voters: int, leader: str 
     return not undecided and leader is not None and digests.get(leader, mine) != mine
 
 
-def _others(digests: Mapping[str, bytes], name: str) -> str:
+def _differing_voters(digests: Mapping[str, bytes], name: str) -> str:
     """Return the comma-separated voters whose digest differs from that of `name`."""
     return ", ".join(sorted(voter for voter, digest in digests.items() if digest != digests[name]))
 

@@ -23,7 +23,7 @@ from fencepost.cluster.messages import (
 )
 from fencepost.cluster.ports import Clock, Timing
 from fencepost.cluster.raft.append_entries import check_append
-from fencepost.cluster.raft.applying import Applying
+from fencepost.cluster.raft.applying import ApplyScheduler
 from fencepost.cluster.raft.elections import Elections, VoterView
 from fencepost.cluster.raft.leader_transfer import NO_QUORUM, LeaderTransfer
 from fencepost.cluster.raft.progress import Followers
@@ -71,7 +71,7 @@ class CommitNotifier:
 class Voter(RaftCore):
     """Turns messages and time into log entries, responses and applied commands.
 
-    Call it inside `pysyncobj_shim.borrowed`, from one thread, without re-entry. The caller holds outgoing messages
+    Call it inside `pysyncobj_shim.patched_library`, from one thread, without re-entry. The caller holds outgoing messages
     until `log.sync()` returns.
     """
 
@@ -88,7 +88,7 @@ class Voter(RaftCore):
         clock: Clock,
         timing: Timing,
     ) -> None:
-        """Call this inside `pysyncobj_shim.borrowed`, which gives the library its log."""
+        """Call this inside `pysyncobj_shim.patched_library`, which gives the library its log."""
         self._log, self._checkpoint, self._voting_rights = log, checkpoint, voting_rights
         self._proposals, self._post = proposals, post
         self._now_s, self._timing = clock.mono_s, timing
@@ -99,7 +99,7 @@ class Voter(RaftCore):
         self.followers = Followers(list(self._nodes), voting_rights)
         self._notifier = CommitNotifier(timing.commit_delay_s)
         patience = 1 - 0.5 * own.rank / len(members)
-        self.applying = Applying(log, checkpoint, clock.mono_s, patience, alone=not peers)
+        self.applying = ApplyScheduler(log, checkpoint, clock.mono_s, patience, alone=not peers)
         log.set_commit(max(log.commit_index, checkpoint.applied_index))
         super().__init__(own, peers, timing, post)
         self.applied_index = checkpoint.applied_index
@@ -116,7 +116,7 @@ class Voter(RaftCore):
             return self._checkpoint.applied_index < self._log.last_index
         return self.applying.pending(follows=self._follows)
 
-    def instants(self) -> tuple[float, ...]:
+    def deadlines(self) -> tuple[float, ...]:
         """Return the deadlines at which a tick is needed even without an event.
 
         For a leader: heartbeat, commit notification, step-down and transfer retry. Otherwise: election and deferred
@@ -173,18 +173,18 @@ class Voter(RaftCore):
             case Vote():
                 self._on_vote(peer, term)
             case Matched() | Conflict() | Alive():
-                self._on_answer(peer, term, message)
+                self._on_append_response(peer, term, message)
             case WouldVote() if not self._voting_rights.named(name):
                 pass
             case _:
                 for answer in self._elections.take(self._view, name, term, message):
-                    self._answer(peer, answer)
+                    self._send(peer, answer)
 
     # ---- following (hazards A, S, R, M)
 
     def _on_append(self, leader: PeerNode, term: int, append: Append) -> None:
         if term < self.term:
-            self._answer(leader, Alive())  # its frame carries our term, so the stale leader steps down
+            self._send(leader, Alive())  # its frame carries our term, so the stale leader steps down
             return
         if term > self.term:
             self._set_term(term, None)
@@ -194,11 +194,11 @@ class Voter(RaftCore):
         self.note_leader(leader.id)
         verdict = check_append(append, self._log)
         if isinstance(verdict, Conflict):
-            self._answer(leader, verdict)
+            self._send(leader, verdict)
             return
         self._log.take(verdict.fresh, verdict.truncate_from)
         self._log.note_matched(term, verdict.matched, append.commit_index)
-        self._answer(leader, Matched(verdict.matched))
+        self._send(leader, Matched(verdict.matched))
         self.commit_index = max(verdict.commit_index, self.commit_index)
         self._log.set_commit(self.commit_index)
 
@@ -207,11 +207,11 @@ class Voter(RaftCore):
         if verdict is None:
             return
         if term > self.term:
-            self._adopt(term)
+            self._adopt_term(term)
         if isinstance(verdict, Vote):
             self._set_term(term, candidate.id)
             self._postpone_election()
-        self._answer(candidate, verdict)
+        self._send(candidate, verdict)
 
     # ---- leading (hazards B, C, D, F)
 
@@ -220,9 +220,9 @@ class Voter(RaftCore):
         if is_candidate and self._voting_rights.named(voter.id) and self._elections.count_vote(voter.id, term):
             self._become_leader()
 
-    def _on_answer(self, peer: PeerNode, term: int, answer: Matched | Conflict | Alive) -> None:
+    def _on_append_response(self, peer: PeerNode, term: int, answer: Matched | Conflict | Alive) -> None:
         if term > self.term:
-            self._adopt(term)
+            self._adopt_term(term)
         if self.role != "leader" or term != self.term:
             return  # hazard B: it answers an earlier leadership
         if self.followers.answered(peer.id, answer):
@@ -241,7 +241,7 @@ class Voter(RaftCore):
         self._notifier.sent(self._log.last_index, self.commit_index)
         for name in self.followers.linked:
             for batch in self.followers[name].batches(self._log):
-                self._answer(self._nodes[name], batch)
+                self._send(self._nodes[name], batch)
 
     def _send_if_due(self) -> None:
         """Send if the log grew, the commit index moved, or a peer needs other entries."""
@@ -257,14 +257,14 @@ class Voter(RaftCore):
 
     # ---- terms, states, time (hazard G)
 
-    def _adopt(self, term: int) -> None:
+    def _adopt_term(self, term: int) -> None:
         self._set_term(term, None)
         self._become_follower()
         self.leader_node = None
 
     def _leadership_ended(self) -> None:
         self._postpone_election()
-        self._checkpoint.take_back()
+        self._checkpoint.roll_back_trial()
         self._proposals.leadership_lost()
 
     def _postpone_election(self) -> None:
@@ -282,7 +282,7 @@ class Voter(RaftCore):
         if step.pre_vote is not None:
             self.leader_node = None
             for peer in self._nodes.values():
-                self._answer(peer, step.pre_vote)
+                self._send(peer, step.pre_vote)
 
     def _transfer_leadership(self, able: Collection[str]) -> None:
         matched = {name: self.followers[name].matched for name in self.followers.counting.intersection(able)}
@@ -290,7 +290,7 @@ class Voter(RaftCore):
         if target is NO_QUORUM:
             self.resign()
         elif target is not None:
-            self._answer(self._nodes[target], TimeoutNow())
+            self._send(self._nodes[target], TimeoutNow())
 
     def resign(self) -> None:
         """Step down as leader or candidate, and let another voter win."""
@@ -323,5 +323,5 @@ class Voter(RaftCore):
         self.commit_index = self._log.commit_index
         self.applied_index = self._checkpoint.applied_index
 
-    def _answer(self, peer: PeerNode, message: Consensus) -> None:
+    def _send(self, peer: PeerNode, message: Consensus) -> None:
         self._post(peer.id, self.term, message)

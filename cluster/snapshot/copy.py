@@ -22,7 +22,7 @@ class Unsound(Exception):
     """A snapshot or backup image is invalid. The caller adds the file name to the message."""
 
 
-class Altered(sqlite3.DatabaseError):
+class CorruptDatabase(sqlite3.DatabaseError):
     """The live database is corrupt, so no valid copy can be made."""
 
 
@@ -72,8 +72,8 @@ def make_copy(source: Path, target: Path) -> Copy:
             copy.execute("PRAGMA synchronous = OFF")  # the copy is only sent and deleted
             live.backup(copy)
             copy.execute("PRAGMA journal_mode = DELETE")  # everything in one file
-        if not PageSums(source).agree_with(target):
-            raise Altered("a copy failed checksum verification")
+        if not PageSums(source).matches_copy(target):
+            raise CorruptDatabase("a copy failed checksum verification")
     return Copy(target, int(index), int(term), target.stat().st_size, _sha256(target))
 
 

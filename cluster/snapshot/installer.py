@@ -16,7 +16,7 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 
 Step = Callable[[], None]
-MOST_NAMED: Final = 10
+MAX_LOGGED_INDICES: Final = 10
 
 _log = structlog.get_logger("cluster.snapshot")
 
@@ -36,7 +36,7 @@ def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tup
             fsync.sync_folder(checkpoint.path.parent)
 
     return (
-        lambda: log.note_install(copy.index, copy.term),
+        lambda: log.record_install_intent(copy.index, copy.term),
         checkpoint.give_way,
         rename,
         lambda: log.start_at(copy.index, copy.term),
@@ -44,7 +44,7 @@ def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tup
     )
 
 
-def settle_pair(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = False) -> None:
+def recover_stores(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = False) -> None:
     """At startup, complete or discard an interrupted installation, and check that the two stores match.
 
     Entries are applied only once synced, so a checkpoint ahead of the log belongs to another log. The exception is a
@@ -63,9 +63,9 @@ def settle_pair(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = Fal
         _discard(log, checkpoint, alone=alone)
     index, term = checkpoint.applied_index, checkpoint.applied_term
     if log.altered:
-        _leave_out_altered(log, index, term, alone=alone)
+        _drop_corrupt_entries(log, index, term, alone=alone)
     behind = any(altered <= index for altered in log.altered)
-    noted = log.noted_install()
+    noted = log.pending_install()
     fits = index <= log.last_index and log.entry(index).term == term
     ahead = not fits and noted != (index, term)
     if ahead and (log.entitled or index <= log.commit_index or term > log.term):
@@ -90,7 +90,7 @@ def settle_pair(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = Fal
     elif behind or not fits:
         log.start_at(index, term)
     elif noted is not None:
-        log.forget_install()
+        log.clear_install_intent()
 
 
 def _discard(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None:
@@ -104,9 +104,9 @@ def _discard(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None
     checkpoint.discard(None if alone else (log.first_index, log.entries[0].term))
 
 
-def _leave_out_altered(log: LogStore, index: int, term: int, *, alone: bool) -> None:
+def _drop_corrupt_entries(log: LogStore, index: int, term: int, *, alone: bool) -> None:
     lost = sorted(altered for altered in log.altered if altered > index)
     if alone and lost:
         raise Unfit(f"entry {lost[0]} of raft.db is corrupt, and no other voter has it; check the disk, and {RESTORE}")
-    _log.error("log entries are corrupt", indices=sorted(log.altered)[:MOST_NAMED], count=len(log.altered))
-    log.leave_out_altered(index, term)
+    _log.error("log entries are corrupt", indices=sorted(log.altered)[:MAX_LOGGED_INDICES], count=len(log.altered))
+    log.drop_corrupt_entries(index, term)

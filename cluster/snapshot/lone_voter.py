@@ -2,17 +2,17 @@
 
 from pathlib import Path
 
-from fencepost.cluster.errors import RESTORE, FailStop, Unfit, naming_what_helps
+from fencepost.cluster.errors import RESTORE, FailStop, Unfit, advising_restore
 from fencepost.cluster.ports import Identity, StateMachine
-from fencepost.cluster.snapshot.installer import settle_pair
+from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import Tables
 from fencepost.cluster.storage.raft_db import LogStore
 
 
-@naming_what_helps(alone=True)
-def whole_tables(data_dir: Path, identity: Identity, machine: StateMachine) -> Tables:
+@advising_restore(alone=True)
+def fully_applied_tables(data_dir: Path, identity: Identity, machine: StateMachine) -> Tables:
     """Apply all remaining log entries and return the tables.
 
     A single voter is its own majority, so every entry on its disk is committed, even after a kill. The voter can still
@@ -26,7 +26,7 @@ def whole_tables(data_dir: Path, identity: Identity, machine: StateMachine) -> T
         path = data_dir / checkpoint_db_schema.FILE_NAME
         checkpoint = CheckpointStore(path, identity, machine, log.first_index)
         try:
-            settle_pair(log, checkpoint, alone=True)
+            recover_stores(log, checkpoint, alone=True)
             if log.trouble is not None:
                 raise Unfit(f"{data_dir}: {log.trouble}")
             if log.doubt is not None:

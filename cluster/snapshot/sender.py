@@ -14,7 +14,7 @@ import structlog
 from fencepost.cluster.messages import Piece, PieceKept
 from fencepost.cluster.ports import Clock
 from fencepost.cluster.snapshot.compaction import Bounds
-from fencepost.cluster.snapshot.copy import OUTGOING, Altered, Copy, make_copy
+from fencepost.cluster.snapshot.copy import OUTGOING, Copy, CorruptDatabase, make_copy
 
 MAX_BACKOFF_STALLS: Final = 30  # maximum backoff in multiples of `stall_s`: five minutes
 
@@ -104,19 +104,19 @@ class SnapshotSender:
                 del self._transfers[name]
                 self._back_off(name)
         for name in lagging:
-            if name not in self._transfers and self._now_s() >= self._not_before(name):
+            if name not in self._transfers and self._now_s() >= self._retry_at_s(name):
                 self._transfers[name] = _Transfer(self._now_s())
         if not self._transfers:
-            self._discard()
-        elif may_copy and self._job is None and self._copy is None and self._wanted:
+            self._delete_copy()
+        elif may_copy and self._job is None and self._copy is None and self._needs_copy:
             self._pin = saved
             self._job = self._executor.submit(make_copy, self._source, self._target)
 
     @property
-    def _wanted(self) -> bool:
+    def _needs_copy(self) -> bool:
         return any(transfer.goal is None for transfer in self._transfers.values())
 
-    def _not_before(self, name: str) -> float:
+    def _retry_at_s(self, name: str) -> float:
         rest = self._backoffs.get(name)
         return self._not_before_mono_s if rest is None else max(self._not_before_mono_s, rest.until_mono_s)
 
@@ -147,13 +147,13 @@ class SnapshotSender:
             descriptor = os.open(self._copy.path, os.O_RDONLY)
             try:
                 for name, transfer in self._transfers.items():
-                    self._fill(name, transfer, self._copy, descriptor, post)
+                    self._fill_window(name, transfer, self._copy, descriptor, post)
             finally:
                 os.close(descriptor)
         except OSError as error:
             self._failed(error)
 
-    def _fill(
+    def _fill_window(
         self, name: str, transfer: _Transfer, copy: Copy, descriptor: int, post: Callable[[str, Piece], None]
     ) -> None:
         size = self._bounds.piece_bytes
@@ -187,7 +187,7 @@ class SnapshotSender:
         self._collect()
         self._transfers.clear()
         self._backoffs.clear()
-        self._discard()
+        self._delete_copy()
 
     def _collect(self) -> None:
         """Collect the result of the background copy, if it has finished."""
@@ -196,7 +196,7 @@ class SnapshotSender:
         job, self._job, self.altered = self._job, None, None
         try:
             self._copy = job.result()
-        except Altered as error:
+        except CorruptDatabase as error:
             self.altered = str(error)
             self._failed(error)
         except (sqlite3.Error, OSError) as error:
@@ -209,10 +209,10 @@ class SnapshotSender:
         """Log a copy that failed, and try again later: a full disk must not stop a leader."""
         _log.warning("snapshot failed", error=str(error))
         self._transfers.clear()
-        self._discard()
+        self._delete_copy()
         self._not_before_mono_s = self._now_s() + self._bounds.stall_s
 
-    def _discard(self) -> None:
+    def _delete_copy(self) -> None:
         if self._copy is not None:
             self._copy = None
             self._target.unlink(missing_ok=True)

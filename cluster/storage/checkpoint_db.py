@@ -37,9 +37,15 @@ from fencepost.cluster.membership import configuration
 from fencepost.cluster.membership.configuration import Configuration
 from fencepost.cluster.ports import Identity, StateMachine
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
-from fencepost.cluster.storage.checkpoint_db_file import CHANGED, is_put_aside, look, put_aside, remove_wal
+from fencepost.cluster.storage.checkpoint_db_file import (
+    CHANGED,
+    is_quarantined,
+    quarantine_file,
+    remove_wal,
+    verify_file,
+)
 from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION, VOID
-from fencepost.cluster.storage.contents import ContentsReading
+from fencepost.cluster.storage.contents import ContentsScan
 from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unusable
 
 DIGEST_EVERY: Final = 256  # all voters keep digests at these multiples, so they have indices to compare
@@ -74,7 +80,7 @@ class Trial:
     def __len__(self) -> int:
         return len(self._passed)
 
-    def fault(self, command: bytes) -> str | None:
+    def try_apply(self, command: bytes) -> str | None:
         """Apply the next command speculatively; return its error, or None if it passed.
 
         No-op, version and configuration entries always pass, because they are applied only after commit.
@@ -143,21 +149,21 @@ class CheckpointStore:
         """
         self._machine, self.path, self._identity = machine, path, identity
         self._log_start = log_start
-        self._begun, self._held_back, self._trial = False, False, None
+        self._in_transaction, self._needs_flush, self._trial = False, False, None
         self.unsaved_bytes = 0
         self.pausing = False
-        self.reading: ContentsReading | None = None
+        self.reading: ContentsScan | None = None
         self.cluster_version, self.configuration = BASE_VERSION, Configuration()
         self.kept_digests: deque[IndexedDigest] = deque(maxlen=DIGESTS_KEPT)
-        self._noting = Lock()
-        if log_start > INITIAL_INDEX and not path.is_file() and not is_put_aside(path):
-            raise self._too_old("the file is missing")
+        self._checksum_lock = Lock()
+        if log_start > INITIAL_INDEX and not path.is_file() and not is_quarantined(path):
+            raise self._cannot_rebuild_error("the file is missing")
         self._open()
 
     def _open(self, void_at: tuple[int, int] | None = None) -> None:
         self._machine.forget()
-        found = look(self.path, self._identity, self._connect)
-        self._sums, self.altered, self.believed = found.sums, found.altered, found.believed
+        found = verify_file(self.path, self._identity, self._connect)
+        self._checksums, self.altered, self.believed = found.sums, found.altered, found.believed
         self._db = self._connect()
         try:
             self._load(void_at)
@@ -168,9 +174,9 @@ class CheckpointStore:
         self.kept_digests.clear()  # they describe the previous file
 
     def _connect(self) -> sqlite3.Connection:
-        return open_writer(self.path, "NORMAL", create=self._log_start == INITIAL_INDEX or is_put_aside(self.path))
+        return open_writer(self.path, "NORMAL", create=self._log_start == INITIAL_INDEX or is_quarantined(self.path))
 
-    def _too_old(self, what: str) -> Unfit:
+    def _cannot_rebuild_error(self, what: str) -> Unfit:
         return Unfit(
             f"{self.path}: {what} and cannot be rebuilt, because raft.db is compacted up to entry"
             f" {self._log_start}; {REPLACE_DISK}"
@@ -178,9 +184,9 @@ class CheckpointStore:
 
     def _load(self, void_at: tuple[int, int] | None) -> None:
         try:
-            if not checkpoint_db_schema.is_made(self._db):
-                if self._log_start > INITIAL_INDEX and not is_put_aside(self.path):
-                    raise self._too_old("the file is empty")
+            if not checkpoint_db_schema.tables_exist(self._db):
+                if self._log_start > INITIAL_INDEX and not is_quarantined(self.path):
+                    raise self._cannot_rebuild_error("the file is empty")
                 self._create(void_at)
             row = checkpoint_db_schema.read(self.path, self._db, self._identity)
         except UNREADABLE as error:
@@ -192,15 +198,15 @@ class CheckpointStore:
                 f" {self._machine.version}; start a newer release"
             )
         if self.applied_index < self._log_start:
-            if not is_put_aside(self.path):
-                raise self._too_old(f"the file stops at entry {self.applied_index}")
+            if not is_quarantined(self.path):
+                raise self._cannot_rebuild_error(f"the file stops at entry {self.applied_index}")
             self.altered = True  # a crash interrupted `discard`
         elif not self.altered:
             with must_succeed("upgrading the schema of checkpoint.db"):
                 self._db.execute("BEGIN IMMEDIATE")
                 self._machine.complete(self._db)
                 self._db.execute("COMMIT")
-                self._sums.note()
+                self._checksums.record_commits()
         self.configuration = configuration.read_configuration(self._db, self._identity)
 
     def _create(self, void_at: tuple[int, int] | None) -> None:
@@ -211,7 +217,7 @@ class CheckpointStore:
         if void_at is not None:
             checkpoint_db_schema.make_void(self._db, *void_at)
         self._db.execute("COMMIT")
-        self._sums.note()
+        self._checksums.record_commits()
 
     def discard(self, void_at: tuple[int, int] | None) -> None:
         """Replace a corrupt file with empty tables.
@@ -224,7 +230,7 @@ class CheckpointStore:
         """
         self._db.close()
         with must_succeed("moving the corrupt checkpoint.db aside"):
-            put_aside(self.path, is_needed=void_at is not None)
+            quarantine_file(self.path, is_needed=void_at is not None)
             self._open(void_at)
 
     @property
@@ -243,7 +249,7 @@ class CheckpointStore:
         if entry.index != self.applied_index + 1:
             raise FailStop(f"entry {entry.index} cannot be applied after {self.applied_index}")
         with must_succeed(f"applying entry {entry.index}"):
-            result, packed = self._result_of(entry)
+            result, packed = self._apply_or_reuse_trial(entry)
             step = _packed.encode((self.digest, entry.index, entry.term, entry.command, packed))
             self.digest = hashlib.sha256(step).digest()
         self.applied_index, self.applied_term = entry.index, entry.term
@@ -251,13 +257,13 @@ class CheckpointStore:
         if entry.index % DIGEST_EVERY == 0:
             self.kept_digests.append((entry.index, self.digest))
         if entry.command == COMPARE and not self._trial:
-            self.stop_reading()
+            self.stop_scan()
             self.commit()
             with suppress(Unfit, sqlite3.Error):  # the next comparison entry retries
-                self.reading = ContentsReading(self.path, entry.index)
+                self.reading = ContentsScan(self.path, entry.index)
         return result
 
-    def _result_of(self, entry: Entry) -> PackedResult:
+    def _apply_or_reuse_trial(self, entry: Entry) -> PackedResult:
         if self._trial:
             tried = self._trial.take(entry.command)
             if not self._trial:
@@ -268,24 +274,24 @@ class CheckpointStore:
         return packed_result(self._apply_command(entry.command, entry.index))
 
     def _begin(self) -> None:
-        if not self._begun:
+        if not self._in_transaction:
             self._db.execute("BEGIN")
-            self._begun = True
+            self._in_transaction = True
 
     def _apply_command(self, command: bytes, index: int) -> object:
         if command in {NO_OP, COMPARE}:
             return None
         if command[:1] == RAISE:
-            return self._raise_to(raised_to(command))
+            return self._raise_version(raised_to(command))
         if command[:1] == CONFIGURE:
             change = decode_change(command[len(CONFIGURE) :])
-            configuration.note_change(self._db, index, change)
+            configuration.store_change(self._db, index, change)
             self.configuration = self.configuration.after(index, change)
             return [change.name, change.disk_id]
-        self._held_back = True
+        self._needs_flush = True
         return self._machine.apply(self._db, command[1:])
 
-    def _raise_to(self, version: int) -> int:
+    def _raise_version(self, version: int) -> int:
         if version > self._machine.version:
             raise FailStop(
                 f"cluster version {version} is required, but this release supports only {self._machine.version}; upgrade it"
@@ -301,26 +307,26 @@ class CheckpointStore:
             FailStop: the commit failed.
         """
         assert not self._trial, "a trial may still be rolled back"
-        if not self._begun:
+        if not self._in_transaction:
             return
         self.write()
-        with must_succeed("writing checkpoint.db"), self._noting:
+        with must_succeed("writing checkpoint.db"), self._checksum_lock:
             if self.unsaved_bytes > 0:
                 self._db.execute(
                     "UPDATE cluster_applied SET applied_index = ?, applied_term = ?, digest = ?",
                     (self.applied_index, self.applied_term, self.digest),
                 )
             self._db.execute("COMMIT")
-            self._begun, self.unsaved_bytes = False, 0
-            self._sums.note()
+            self._in_transaction, self.unsaved_bytes = False, 0
+            self._checksums.record_commits()
 
     def write(self) -> None:
         """Flush the state machine's cached rows to the tables; raise `FailStop` on failure."""
-        if self._held_back:
+        if self._needs_flush:
             with must_succeed("writing checkpoint.db"):
                 self._machine.flush(self._db)
             self._machine.committed()
-            self._held_back = False
+            self._needs_flush = False
 
     @property
     def supported_version(self) -> int:
@@ -335,7 +341,7 @@ class CheckpointStore:
     def trial(self) -> Iterator[Trial]:
         """Start the trial of a batch. It stays open until `apply()` has consumed every command that passed.
 
-        Reads and commits are not allowed meanwhile. `take_back()` undoes the trial.
+        Reads and commits are not allowed meanwhile. `roll_back_trial()` undoes the trial.
         """
         self._begin()
         self.write()
@@ -355,7 +361,7 @@ class CheckpointStore:
         """How many entries have passed their trial and are not applied yet."""
         return len(self._trial or ())
 
-    def take_back(self) -> None:
+    def roll_back_trial(self) -> None:
         """Undo the trial: its entries may never be committed; if they are, this voter applies them again."""
         if self._trial:
             with must_succeed("rolling back a trial"):
@@ -381,7 +387,7 @@ class CheckpointStore:
             raise FailStop("a query has changed the checkpoint's tables")
         return result
 
-    def at_rest(self) -> bool:
+    def request_idle(self) -> bool:
         """Return True if no trial is open; otherwise reserve a trial-free tick after the current trial."""
         self.pausing = self.tried > 0
         return not self.pausing
@@ -402,11 +408,11 @@ class CheckpointStore:
         """
         self.commit()
         with must_succeed("writing checkpoint.db"):
-            self._sums.note()
-            self._sums.sync()
+            self._checksums.record_commits()
+            self._checksums.sync()
             complete, emptied = wal.finish(self._db)
             if emptied:
-                self._sums.emptied()
+                self._checksums.compact()
         if complete:
             self.durable_index = self.applied_index
         return emptied
@@ -418,13 +424,13 @@ class CheckpointStore:
             sqlite3.Error, OSError: the disk failed.
         """
         with closing(open_reader(self.path)) as reader:
-            with self._noting:  # this reader holds back later frames, whose checksums may not be recorded yet
+            with self._checksum_lock:  # this reader holds back later frames, whose checksums may not be recorded yet
                 reader.execute("BEGIN")
                 reader.execute("SELECT 1 FROM cluster_applied").fetchone()
-            self._sums.sync()
+            self._checksums.sync()
             wal.backfill(self.path)
 
-    def stop_reading(self) -> None:
+    def stop_scan(self) -> None:
         """Stop the contents scan, which pins the WAL. Idempotent."""
         if self.reading is not None:
             self.reading.stop()
@@ -446,10 +452,12 @@ class CheckpointStore:
 
     def close(self) -> None:
         """Close the file; entries that were not committed to it are applied again after the next start."""
-        self.stop_reading()
+        self.stop_scan()
         try:
-            self._sums.note()
-            self._sums.sync()
+            self._checksums.record_commits()
+            self._checksums.sync()
         except OSError:
-            self._sums.path.unlink(missing_ok=True)  # stale checksums would miss the pages that SQLite copies on close
+            self._checksums.path.unlink(
+                missing_ok=True
+            )  # stale checksums would miss the pages that SQLite copies on close
         self._db.close()

@@ -20,7 +20,7 @@ CHANGED: Final = "checkpoint.db.changed"
 
 
 @dataclass(frozen=True, slots=True)
-class Look:
+class Verification:
     """The result of verifying checkpoint.db.
 
     Attributes:
@@ -33,7 +33,7 @@ class Look:
     believed: bool
 
 
-def look(path: Path, identity: Identity, connect: Callable[[], sqlite3.Connection]) -> Look:
+def verify_file(path: Path, identity: Identity, connect: Callable[[], sqlite3.Connection]) -> Verification:
     """Checkpoint the WAL and verify every page. `connect` creates the file if it is missing.
 
     Blocks: while reading the whole file, at least a second per GiB.
@@ -47,30 +47,30 @@ def look(path: Path, identity: Identity, connect: Callable[[], sqlite3.Connectio
         sums = PageSums(path)
         believed = not sums.path.exists()
         with closing(connect()) as db:
-            if checkpoint_db_schema.is_made(db):
+            if checkpoint_db_schema.tables_exist(db):
                 checkpoint_db_schema.read(path, db, identity)
-            sums.note()
+            sums.record_commits()
             sums.sync()
             complete, _ = wal.finish(db)
         if not complete:  # another process reads it
-            sums.go_on()
-        return Look(sums, altered=complete and not sums.check(), believed=believed)
+            sums.load_unverified()
+        return Verification(sums, altered=complete and not sums.check(), believed=believed)
     except (*UNREADABLE, OSError) as error:
         raise unusable(path, error) from error
 
 
-def is_put_aside(path: Path) -> bool:
+def is_quarantined(path: Path) -> bool:
     """Whether a corrupt file was moved aside and no snapshot has replaced it yet."""
     return path.with_name(CHANGED).exists()
 
 
-def put_aside(path: Path, *, is_needed: bool) -> None:
+def quarantine_file(path: Path, *, is_needed: bool) -> None:
     """Rename a closed, corrupt file if it `is_needed` as the only local copy of its rows; otherwise delete it.
 
     Raises:
         OSError: the disk failed.
     """
-    if is_needed and not is_put_aside(path):
+    if is_needed and not is_quarantined(path):
         path.replace(path.with_name(CHANGED))
     else:
         path.unlink()

@@ -35,7 +35,7 @@ def create(
     db.execute("INSERT INTO cluster_applied VALUES (1, ?, ?, ?, ?, ?, 0, ?)", row)
 
 
-def create_anew(db: sqlite3.Connection, identity: Identity, version: int) -> None:
+def reset_for_new_cluster(db: sqlite3.Connection, identity: Identity, version: int) -> None:
     """Turn a database of state machine tables into a new cluster's checkpoint, in one transaction.
 
     Any previous cluster's metadata is dropped.
@@ -52,7 +52,7 @@ def make_void(db: sqlite3.Connection, index: int, term: int) -> None:
     db.execute("UPDATE cluster_applied SET applied_index = ?, applied_term = ?, digest = ?", (index, term, VOID))
 
 
-def is_made(db: sqlite3.Connection) -> bool:
+def tables_exist(db: sqlite3.Connection) -> bool:
     """Whether the tables exist; a crash while they were created leaves none."""
     return db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'cluster_applied'").fetchone() is not None
 
@@ -87,7 +87,7 @@ def inspect(path: Path, identity: Identity) -> None:
         return
     try:
         with unchanged(path) as db:
-            if is_made(db):
+            if tables_exist(db):
                 read(path, db, identity)
     except UNREADABLE as error:
         raise unusable(path, error) from error

@@ -17,12 +17,12 @@ from typing import Final
 
 from fencepost.cluster.storage.sqlite import open_reader
 
-ROWS_AT_ONCE: Final = 250  # bounds memory use: a row can be 64 KiB
+ROWS_PER_BATCH: Final = 250  # bounds memory use: a row can be 64 KiB
 SLICE_BYTES: Final = 1 << 21
 """Row text hashed per slice; about 20 ms of CPU time."""
 
 
-class ContentsReading:
+class ContentsScan:
     """Hashes a read snapshot of the file without blocking its writer. It pins the WAL until stopped.
 
     Attributes:
@@ -36,7 +36,7 @@ class ContentsReading:
         self._db.execute("BEGIN")
         self._db.execute("SELECT 1 FROM cluster_applied").fetchone()  # the snapshot begins with the first read
         self._sum = hashlib.blake2b(digest_size=32)
-        self._texts = self._read()
+        self._texts = self._all_rows()
         self._stopped, self._busy = False, Lock()
 
     def read_on(self) -> tuple[int, bytes] | None:
@@ -69,7 +69,7 @@ class ContentsReading:
             self._db.close()
             self._busy.release()
 
-    def _read(self) -> Iterator[bytes]:
+    def _all_rows(self) -> Iterator[bytes]:
         named = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite_%' ORDER BY name"
         for (name,) in self._db.execute(named).fetchall():
             yield from self._rows_of(name.decode())
@@ -85,12 +85,12 @@ class ContentsReading:
         while after is not None:
             marks = ", ".join("CAST(? AS TEXT)" if isinstance(part, bytes) else "?" for part in after)
             behind = f"WHERE ({keys}) > ({marks})" if after else ""
-            some = f'SELECT {row} AS line, {keys} FROM "{table}" {behind} ORDER BY {keys} LIMIT {ROWS_AT_ONCE}'
+            some = f'SELECT {row} AS line, {keys} FROM "{table}" {behind} ORDER BY {keys} LIMIT {ROWS_PER_BATCH}'
             (text,) = self._db.execute(f"SELECT group_concat(line, char(10)) FROM ({some})", after).fetchone()
             if text is None:
                 return
             if not after:
                 yield table.encode()
             yield text
-            end = f'SELECT {keys} FROM "{table}" {behind} ORDER BY {keys} LIMIT 1 OFFSET {ROWS_AT_ONCE - 1}'
+            end = f'SELECT {keys} FROM "{table}" {behind} ORDER BY {keys} LIMIT 1 OFFSET {ROWS_PER_BATCH - 1}'
             after = self._db.execute(end, after).fetchone()

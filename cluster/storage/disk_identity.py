@@ -68,7 +68,7 @@ def _copy_tables(tables: Tables, target: Path, identity: Identity) -> None:
     try:
         with closing(open_reader(tables.path)) as source, closing(open_writer(target, "FULL", create=True)) as copy:
             source.backup(copy)
-            checkpoint_db_schema.create_anew(copy, identity, tables.version)
+            checkpoint_db_schema.reset_for_new_cluster(copy, identity, tables.version)
             copy.execute("PRAGMA journal_mode = DELETE")  # everything in one file
     except UNREADABLE as error:
         raise unusable(target, error) from error

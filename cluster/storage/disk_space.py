@@ -31,7 +31,7 @@ def free_bytes_of(folder: Path) -> FreeBytes:
     return free
 
 
-def boundless() -> int:
+def unlimited_space() -> int:
     """Always report enough free space, for tests and tools."""
     return 2 * (RESERVE_BYTES + RECOVERY_BYTES)
 
@@ -48,9 +48,9 @@ class DiskSpace:
         """Run the first check. `reusable_bytes` reports the free pages in checkpoint.db, which never shrinks."""
         self._free_bytes, self._reusable_bytes = free_bytes, reusable_bytes
         self.full = self.low = False
-        self.look()
+        self.refresh()
 
-    def look(self) -> None:
+    def refresh(self) -> None:
         """Measure free space. Call it at the start of each tick."""
         self._free = self._free_bytes()
         self.full = self._free < RESERVE_BYTES + (RECOVERY_BYTES if self.full else 0)

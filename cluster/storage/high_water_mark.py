@@ -70,11 +70,11 @@ class HighWaterMark:
                 closing.callback(file.close)
                 content = file.read()
             except OSError as error:
-                raise _unreadable(path, str(error.strerror)) from error
-            slots = [_decoded(content[start : start + SLOT_BYTES], disk_id) for start in (0, SLOT_BYTES)]
+                raise _unreadable_error(path, str(error.strerror)) from error
+            slots = [_decode_slot(content[start : start + SLOT_BYTES], disk_id) for start in (0, SLOT_BYTES)]
             found = max((slot for slot in slots if slot is not None), key=lambda slot: slot[0], default=None)
             if found is None:
-                raise _unreadable(path, "corrupt, or from another disk")
+                raise _unreadable_error(path, "corrupt, or from another disk")
             closing.pop_all()
         return cls(file, disk_id, *found)
 
@@ -85,7 +85,7 @@ class HighWaterMark:
             OSError: the write failed; the disk has either this mark or the previous one.
         """
         self._turn += 1
-        self._file.write(_encoded(self._turn, mark, self._disk_id), self._turn % 2 * SLOT_BYTES)
+        self._file.write(_encode_slot(self._turn, mark, self._disk_id), self._turn % 2 * SLOT_BYTES)
         if durably:
             self._file.sync()
         self.newest = mark
@@ -101,13 +101,13 @@ def create(path: Path, disk_id: str, last_index: int = INITIAL_INDEX) -> None:
     Raises:
         OSError: the file exists or cannot be written.
     """
-    slot = _encoded(0, Mark(syncs=0, term=0, last_index=last_index), disk_id).ljust(SLOT_BYTES, b"\0")
+    slot = _encode_slot(0, Mark(syncs=0, term=0, last_index=last_index), disk_id).ljust(SLOT_BYTES, b"\0")
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
         file.write(slot + bytes(SLOT_BYTES))
     fsync.sync_file(path)
 
 
-def _unreadable(path: Path, why: str) -> Unfit:
+def _unreadable_error(path: Path, why: str) -> Unfit:
     """Return the startup error for a missing or unreadable mark."""
     return Unfit(
         f"{path}: {why}; without this file the voter cannot detect lost writes in raft.db, so"
@@ -115,21 +115,21 @@ def _unreadable(path: Path, why: str) -> Unfit:
     )
 
 
-def _encoded(turn: int, mark: Mark, disk_id: str) -> bytes:
+def _encode_slot(turn: int, mark: Mark, disk_id: str) -> bytes:
     fields = _FIELDS.pack(_MAGIC, turn, mark.syncs, mark.term, mark.last_index, *(mark.floor or (0, 0)))
-    return fields + _SUM.pack(_sum_of(fields, disk_id))
+    return fields + _SUM.pack(_checksum(fields, disk_id))
 
 
-def _decoded(slot: bytes, disk_id: str) -> tuple[int, Mark] | None:
+def _decode_slot(slot: bytes, disk_id: str) -> tuple[int, Mark] | None:
     """Return a slot's sequence number and mark; None if it is torn, corrupt, empty or from another disk."""
     fields, checksum = slot[: _FIELDS.size], slot[_FIELDS.size : _FIELDS.size + _SUM.size]
-    if len(checksum) != _SUM.size or _SUM.unpack(checksum)[0] != _sum_of(fields, disk_id):
+    if len(checksum) != _SUM.size or _SUM.unpack(checksum)[0] != _checksum(fields, disk_id):
         return None
     magic, turn, syncs, term, last_index, floor_term, floor_index = _FIELDS.unpack(fields)
     floor = Floor(floor_term, floor_index) if floor_index else None
     return (turn, Mark(syncs, term, last_index, floor)) if magic == _MAGIC else None
 
 
-def _sum_of(fields: bytes, disk_id: str) -> int:
+def _checksum(fields: bytes, disk_id: str) -> int:
     """Return the CRC-32 over the disk's identity and the fields, so that another disk's mark fails the check."""
     return zlib.crc32(fields, zlib.crc32(disk_id.encode()))

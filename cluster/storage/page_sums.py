@@ -21,7 +21,7 @@ from fencepost.cluster.storage import fsync
 
 PAGE_BYTES: Final = 4096  # SQLite's default
 _LOCK_PAGE: Final = (1 << 30) // PAGE_BYTES  # SQLite never writes the page at 1 GiB
-_AT_ONCE: Final = 256  # pages per read
+_PAGES_PER_READ: Final = 256  # pages per read
 
 _WAL_HEADER: Final = 32
 _FRAME_HEADER: Final = 24
@@ -30,7 +30,7 @@ _FRAME_BYTES: Final = _FRAME_HEADER + PAGE_BYTES
 _MAGIC: Final = b"FPS1"
 _RECORD: Final = struct.Struct("<II")  # how many numbers follow, and their CRC-32
 
-Sums: TypeAlias = "array[int]"
+Checksums: TypeAlias = "array[int]"
 """Checksums indexed by page. A commit record instead has an `_ORIGIN` header, then (page, checksum) pairs."""
 _ORIGIN: Final = 3  # header integers: the WAL salt (two), and the commit's last frame
 
@@ -47,9 +47,9 @@ class PageSums:
         """Resume after the last recorded commit. The database at `path` must be closed."""
         self._db, self._wal = path, path.with_name(f"{path.name}-wal")
         self.path = path.with_suffix(".sums")
-        self._newest: Sums = array("I")
+        self._newest: Checksums = array("I")
         self._noted, self._unsynced = 0, self.path.exists()  # a process that was killed may not have synced it
-        newest = self._kept()[1:][-1:]
+        newest = self._read_records()[1:][-1:]
         self._salt, self._frames = (newest[0][:2].tobytes(), newest[0][2]) if newest else (b"", 0)
 
     def check(self) -> bool:
@@ -60,31 +60,31 @@ class PageSums:
         Raises:
             OSError: a file cannot be read or written.
         """
-        found = array("I", _pages(self._db))
-        if not self._agree(found):
+        found = array("I", _page_checksums(self._db))
+        if not self._matches(found):
             return False
         self._newest = found
-        self._begin_anew()
+        self._write_base_record()
         return True
 
-    def go_on(self) -> None:
+    def load_unverified(self) -> None:
         """Load the recorded checksums without verifying them, for when the WAL cannot be checkpointed.
 
         Raises:
             OSError: a file cannot be read or written.
         """
-        first, *commits = self._kept() or [array("I")]
+        first, *commits = self._read_records() or [array("I")]
         self._newest = first
         for commit in commits:
-            self._take(commit)
+            self._apply_commit(commit)
         if not first:  # the next startup regenerates them
             self.path.unlink(missing_ok=True)
 
     def agree(self) -> bool:
         """Return whether all pages are intact, without writing. Raises `OSError` if a file is unreadable."""
-        return self._agree(array("I", _pages(self._db)))
+        return self._matches(array("I", _page_checksums(self._db)))
 
-    def agree_with(self, copy: Path) -> bool:
+    def matches_copy(self, copy: Path) -> bool:
         """Return whether a SQLite backup of the live database matches the checksums, without writing.
 
         The caller must keep its read transaction open, so that the checksums of that state are retained. Any not yet
@@ -93,26 +93,26 @@ class PageSums:
         Raises:
             OSError: a file cannot be read.
         """
-        kept = self._kept()
-        found = array("I", _pages(copy))
-        return not kept or _as_after_a_commit(found, *kept, *self._commits(), but=0)
+        kept = self._read_records()
+        found = array("I", _page_checksums(copy))
+        return not kept or _matches_any_commit(found, *kept, *self._commits(), but=0)
 
-    def _agree(self, found: Sums) -> bool:
-        kept = self._kept()
-        return not kept or _as_after_a_commit(found, *kept)
+    def _matches(self, found: Checksums) -> bool:
+        kept = self._read_records()
+        return not kept or _matches_any_commit(found, *kept)
 
-    def note(self) -> None:
+    def record_commits(self) -> None:
         """Record the checksums of commits added to the WAL since the last call. May raise `OSError`."""
         records = []
         for commit in self._commits():
-            self._take(commit)
-            records.append(_record(commit))
+            self._apply_commit(commit)
+            records.append(_encode_record(commit))
         if records and self.path.exists():
             with self.path.open("ab") as file:
                 file.write(b"".join(records))
             self._unsynced = True
 
-    def _take(self, commit: Sums) -> None:
+    def _apply_commit(self, commit: Checksums) -> None:
         places = commit[_ORIGIN::2]
         self._newest.extend([0] * (max(places) + 1 - len(self._newest)))
         for place, checksum in zip(places, commit[_ORIGIN + 1 :: 2], strict=True):
@@ -125,18 +125,18 @@ class PageSums:
             self._unsynced = False
             fsync.sync_file(self.path)
 
-    def emptied(self) -> None:
+    def compact(self) -> None:
         """Compact the checksum file if it has grown. The WAL must be empty; may raise `OSError`."""
         if self._noted > len(self._newest) and self.path.exists():
-            self._begin_anew()
+            self._write_base_record()
 
-    def _begin_anew(self) -> None:
-        self.path.write_bytes(_MAGIC + _record(self._newest))  # a torn write reads as no checksums
+    def _write_base_record(self) -> None:
+        self.path.write_bytes(_MAGIC + _encode_record(self._newest))  # a torn write reads as no checksums
         fsync.sync_file(self.path)
         self._noted, self._unsynced = 0, False
         self._salt = b""
 
-    def _commits(self) -> Iterator[Sums]:
+    def _commits(self) -> Iterator[Checksums]:
         """Yield a record for each transaction added to the WAL since the last call."""
         if not self._wal.exists():
             return
@@ -145,7 +145,7 @@ class PageSums:
             if salt != self._salt:  # SQLite restarted the WAL
                 self._salt, self._frames = salt, 0
             wal.seek(_WAL_HEADER + self._frames * _FRAME_BYTES)
-            sums: Sums = array("I")
+            sums: Checksums = array("I")
             while len(frame := wal.read(_FRAME_BYTES)) == _FRAME_BYTES and frame[8:16] == salt:
                 page, pages = int.from_bytes(frame[:4], "big"), int.from_bytes(frame[4:8], "big")
                 if not page:  # a power loss may leave zeros, which SQLite reads as the end
@@ -158,11 +158,11 @@ class PageSums:
                     yield array("I", salt) + array("I", [self._frames]) + sums
                     sums = array("I")
 
-    def _kept(self) -> Sequence[Sums]:
+    def _read_records(self) -> Sequence[Checksums]:
         """Read the base record and the commit records; empty if the file is missing or corrupt."""
         if not self.path.exists():
             return ()
-        content, place, records = self.path.read_bytes(), len(_MAGIC), list[Sums]()
+        content, place, records = self.path.read_bytes(), len(_MAGIC), list[Checksums]()
         while place < len(content):
             head = content[place : place + _RECORD.size].ljust(_RECORD.size)
             count, checksum = _RECORD.unpack(head)
@@ -178,19 +178,19 @@ class PageSums:
         return records
 
 
-def _pages(path: Path) -> Iterator[int]:
+def _page_checksums(path: Path) -> Iterator[int]:
     with path.open("rb") as file:
-        while block := memoryview(file.read(_AT_ONCE * PAGE_BYTES)):
+        while block := memoryview(file.read(_PAGES_PER_READ * PAGE_BYTES)):
             for start in range(0, len(block), PAGE_BYTES):
                 yield zlib.crc32(block[start : start + PAGE_BYTES])
 
 
-def _record(numbers: Sums) -> bytes:
+def _encode_record(numbers: Checksums) -> bytes:
     body = numbers.tobytes()
     return _RECORD.pack(len(numbers), zlib.crc32(body)) + body
 
 
-def _as_after_a_commit(found: Sums, first: Sums, *commits: Sums, but: int = _LOCK_PAGE) -> bool:
+def _matches_any_commit(found: Checksums, first: Checksums, *commits: Checksums, but: int = _LOCK_PAGE) -> bool:
     """Return whether all pages except `but` match the base record or the state after one of the commits."""
     lengths = sorted((len(found), len(first)))
     odd = {place for place, (now, then) in enumerate(zip(found, first, strict=False)) if now != then}

@@ -17,7 +17,7 @@ from fencepost.cluster.errors import REPLACE_DISK, FailStop, Unfit, must_succeed
 from fencepost.cluster.storage import raft_db_schema, rollback, wal
 from fencepost.cluster.storage.high_water_mark import FILE_NAME as MARK_NAME
 from fencepost.cluster.storage.high_water_mark import HighWaterMark, MarkFile
-from fencepost.cluster.storage.raft_db_schema import entry_sum, state_sum
+from fencepost.cluster.storage.raft_db_schema import entry_checksum, state_checksum
 from fencepost.cluster.storage.rollback import Floor, Mark
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.cluster.storage.wal_flush import WalFlush
@@ -53,7 +53,7 @@ class LogStore:
             self.entries = [Entry(*row) for row in rows]
             identity = raft_db_schema.read_identity(path, self._db)
             self._alone = len(identity.members) == 1
-            self._mark = HighWaterMark.open(path.with_name(MARK_NAME), open_mark, raft_db_schema.seal_of(identity))
+            self._mark = HighWaterMark.open(path.with_name(MARK_NAME), open_mark, raft_db_schema.mark_seed(identity))
         except BaseException:
             self._db.close()
             raise
@@ -67,9 +67,9 @@ class LogStore:
         self.synced_index, self.synced_term = self.last_index, self.term
         self._cut_from: int | None = None
         self._compacted = False
-        self._unsynced = self._claims_unsynced = rollback.went_back(mark, syncs)
+        self._unsynced = self._term_or_vote_unsynced = rollback.was_rolled_back(mark, syncs)
 
-    def leave_out_altered(self, applied_index: int, applied_term: int) -> None:
+    def drop_corrupt_entries(self, applied_index: int, applied_term: int) -> None:
         """Drop corrupt entries from memory. Call `settle()` next.
 
         Applied entries are no longer needed; the caller starts the log after them. The log is truncated at the first
@@ -77,7 +77,7 @@ class LogStore:
         leader has resent them.
         """
         if applied_index in self.altered:
-            self.entries[self._place(applied_index)] = Entry(NO_OP, applied_index, applied_term)
+            self.entries[self._offset_of(applied_index)] = Entry(NO_OP, applied_index, applied_term)
         lost = min((index for index in self.altered if index > applied_index), default=None)
         if lost is not None:
             floor = Floor(self.term, self.last_index)
@@ -120,9 +120,9 @@ class LogStore:
         return self.entries[-1].term
 
     @property
-    def claims_unsynced(self) -> bool:
+    def term_or_vote_unsynced(self) -> bool:
         """Whether the term or vote is unsynced, in which case no message may be sent."""
-        return self._claims_unsynced
+        return self._term_or_vote_unsynced
 
     @property
     def entitled(self) -> bool:
@@ -132,18 +132,18 @@ class LogStore:
     @property
     def trouble(self) -> str | None:
         """The rollback message for operators, or None."""
-        return None if self.floor is None else rollback.trouble(self.floor, alone=self._alone)
+        return None if self.floor is None else rollback.describe_rollback(self.floor, alone=self._alone)
 
     def entry(self, index: int) -> Entry:
         """Return the entry at an index from `first_index` to `last_index`."""
-        return self.entries[self._place(index)]
+        return self.entries[self._offset_of(index)]
 
     def after(self, index: int, limit: int) -> Sequence[Entry]:
         """Return at most `limit` entries after `index`."""
-        place = self._place(index) + 1
+        place = self._offset_of(index) + 1
         return self.entries[place : place + limit]
 
-    def _place(self, index: int) -> int:
+    def _offset_of(self, index: int) -> int:
         place = index - self.first_index
         if place < 0:  # a negative offset would silently count from the end
             raise FailStop(f"entry {index} was requested, but the log starts at {self.first_index}")
@@ -171,7 +171,7 @@ class LogStore:
         """
         if index <= self.commit_index:
             raise FailStop(f"truncating from {index} would drop committed entries (up to {self.commit_index})")
-        del self.entries[self._place(index) :]
+        del self.entries[self._offset_of(index) :]
         self.configuring = [entry for entry in self.configuring if entry.index < index]
         if index <= self.synced_index:
             self._cut_from = index if self._cut_from is None else min(self._cut_from, index)
@@ -199,7 +199,7 @@ class LogStore:
         if self.floor is None or matched < self.first_index:
             return
         matched_term = self.entry(matched).term
-        if rollback.made_good(
+        if rollback.has_recovered(
             self.floor, leader_term=leader_term, matched=matched, matched_term=matched_term, committed=committed
         ):
             self.floor, self._unsynced = None, True
@@ -214,7 +214,7 @@ class LogStore:
             raise FailStop(f"term {self.term} (vote {self.voted_for}) cannot become {term} (vote {voted_for})")
         if (term, voted_for) != (self.term, self.voted_for):
             self.term, self.voted_for = term, voted_for
-            self._unsynced = self._claims_unsynced = True
+            self._unsynced = self._term_or_vote_unsynced = True
 
     def set_doubt(self, why: str | None) -> None:
         """Record why checkpoint.db is considered corrupt, or None once it is replaced. Durable after `sync()`."""
@@ -245,7 +245,7 @@ class LogStore:
         if index > min(self.commit_index, self.synced_index):
             raise FailStop(f"cannot compact to {index}: committed {self.commit_index}, synced {self.synced_index}")
         if index > self.first_index:
-            del self.entries[: self._place(index)]
+            del self.entries[: self._offset_of(index)]
             self._compacted = True
 
     # ---- snapshot installation, synced immediately
@@ -261,20 +261,22 @@ class LogStore:
         holds = self.first_index <= index <= self.last_index and self.entry(index).term == term
         if index < self.first_index or term > self.term or (not holds and index <= self.commit_index):
             raise FailStop(f"a snapshot of {index}, term {term}, contradicts the log (committed {self.commit_index})")
-        kept = self.entries[self._place(index) + 1 :] if holds else []
+        kept = self.entries[self._offset_of(index) + 1 :] if holds else []
         self.entries[:] = [Entry(NO_OP, index, term), *kept]
         self.configuring = [entry for entry in kept if entry.command[:1] == CONFIGURE]
         self.commit_index = max(self.commit_index, index)
         with must_succeed("writing raft.db"):
             self._db.execute("BEGIN IMMEDIATE")
             self._db.execute("DELETE FROM log WHERE idx <= ? OR ?", (index, not holds))
-            self._db.execute("INSERT INTO log VALUES (?, ?, ?, ?)", (index, term, NO_OP, entry_sum(index, term, NO_OP)))
+            self._db.execute(
+                "INSERT INTO log VALUES (?, ?, ?, ?)", (index, term, NO_OP, entry_checksum(index, term, NO_OP))
+            )
             self._db.execute("DELETE FROM installing")
             self._commit()
         self.flush()
         self.synced_index = self.last_index
 
-    def note_install(self, index: int, term: int) -> None:
+    def record_install_intent(self, index: int, term: int) -> None:
         """Durably record the intent to install a snapshot.
 
         Blocks: for one fsync.
@@ -290,13 +292,13 @@ class LogStore:
             self._db.execute("COMMIT")
         self.flush()
 
-    def noted_install(self) -> tuple[int, int] | None:
+    def pending_install(self) -> tuple[int, int] | None:
         """Return index and term of a snapshot whose installation was not finished, or None."""
         with must_succeed("reading raft.db"):
             row = self._db.execute("SELECT idx, term FROM installing").fetchone()
         return None if row is None else (int(row[0]), int(row[1]))
 
-    def forget_install(self) -> None:
+    def clear_install_intent(self) -> None:
         """Discard the intent of an installation that never replaced checkpoint.db."""
         with must_succeed("writing raft.db"):
             self._db.execute("DELETE FROM installing")
@@ -329,9 +331,9 @@ class LogStore:
                 self._db.execute("DELETE FROM log WHERE idx >= ?", (self._cut_from,))
             if self._compacted:
                 self._db.execute("DELETE FROM log WHERE idx < ?", (self.first_index,))
-            unsynced = self.entries[self._place(self.synced_index) + 1 :]
+            unsynced = self.entries[self._offset_of(self.synced_index) + 1 :]
             rows = ((entry.index, entry.term, entry.command) for entry in unsynced)
-            self._db.executemany("INSERT INTO log VALUES (?, ?, ?, ?)", ((*row, entry_sum(*row)) for row in rows))
+            self._db.executemany("INSERT INTO log VALUES (?, ?, ?, ?)", ((*row, entry_checksum(*row)) for row in rows))
             self._commit()
         return True
 
@@ -345,20 +347,20 @@ class LogStore:
         """
         with must_succeed("flushing raft.db"):
             self._wal_flush()
-        self._put_mark(durably=self._claims_unsynced or self.floor != self._mark.newest.floor)
+        self._put_mark(durably=self._term_or_vote_unsynced or self.floor != self._mark.newest.floor)
 
     def flushed(self) -> None:
         """Mark the in-memory state as durable. It must not have changed since `write`."""
         self.synced_index, self.synced_term = self.last_index, self.term
         self._cut_from = None
         self._compacted = False
-        self._unsynced = self._claims_unsynced = False
+        self._unsynced = self._term_or_vote_unsynced = False
 
     def _commit(self) -> None:
         """Commit and count a transaction that changes the log, term or vote."""
         self._syncs += 1
         row = (self.term, self.voted_for, self.commit_index, self._syncs, self.doubt)
-        self._db.execute(_SET_STATE, (*row, state_sum(row)))
+        self._db.execute(_SET_STATE, (*row, state_checksum(row)))
         self._db.execute("COMMIT")
 
     def _put_mark(self, *, durably: bool) -> None:

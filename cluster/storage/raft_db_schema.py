@@ -28,22 +28,22 @@ CREATE TABLE identity (
 CREATE TABLE member (name TEXT PRIMARY KEY, disk_id TEXT NOT NULL) WITHOUT ROWID;
 """
 
-_MADE: Final = frozenset(statement.strip().encode() for statement in _SCHEMA.split(";") if statement.strip())
+_EXPECTED_SCHEMA: Final = frozenset(statement.strip().encode() for statement in _SCHEMA.split(";") if statement.strip())
 
 Row = tuple[bytes, int, int]  # command, index, term
 State = tuple[int, str | None, int, int, str | None]
 """Term, vote, commit index, transaction count, and why the tables are in doubt."""
 
 
-def entry_sum(index: int, term: int, command: bytes) -> int:
+def entry_checksum(index: int, term: int, command: bytes) -> int:
     return zlib.crc32(command, zlib.crc32(b"%d/%d" % (index, term)))
 
 
-def state_sum(state: State) -> int:
+def state_checksum(state: State) -> int:
     return zlib.crc32(repr(state).encode())
 
 
-def seal_of(identity: Identity) -> str:
+def mark_seed(identity: Identity) -> str:
     """Return the checksum seed that ties a high-water mark to this disk identity."""
     members = sorted(identity.members.items())
     return repr((identity.cluster_id, identity.generation, identity.name, identity.disk_id, members))
@@ -56,13 +56,13 @@ def create(path: Path, identity: Identity, first_index: int = INITIAL_INDEX) -> 
         Unfit: the file cannot be written.
         OSError: the mark cannot be written.
     """
-    high_water_mark.create(path.with_name(high_water_mark.FILE_NAME), seal_of(identity), first_index)
+    high_water_mark.create(path.with_name(high_water_mark.FILE_NAME), mark_seed(identity), first_index)
     db = open_writer(path, "FULL", create=True)
     try:
         db.executescript(f"BEGIN IMMEDIATE; {_SCHEMA}")
-        db.execute("INSERT INTO log VALUES (?, 0, ?, ?)", (first_index, NO_OP, entry_sum(first_index, 0, NO_OP)))
+        db.execute("INSERT INTO log VALUES (?, 0, ?, ?)", (first_index, NO_OP, entry_checksum(first_index, 0, NO_OP)))
         state: State = (0, None, first_index, 0, None)
-        db.execute("INSERT INTO raft_state VALUES (1, ?, ?, ?, ?, ?, ?)", (*state, state_sum(state)))
+        db.execute("INSERT INTO raft_state VALUES (1, ?, ?, ?, ?, ?, ?)", (*state, state_checksum(state)))
         who = (FORMAT, identity.cluster_id, identity.generation, identity.name, identity.disk_id)
         db.execute("INSERT INTO identity VALUES (1, ?, ?, ?, ?, ?)", who)
         db.executemany("INSERT INTO member VALUES (?, ?)", sorted(identity.members.items()))
@@ -101,7 +101,7 @@ def read_raft_state(path: Path, db: sqlite3.Connection) -> State:
     """
     try:
         made = {sql for (sql,) in db.execute("SELECT CAST(sql AS BLOB) FROM sqlite_schema WHERE sql IS NOT NULL")}
-        if made != _MADE or db.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
+        if made != _EXPECTED_SCHEMA or db.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
             raise Unfit(f"{path}: its tables are damaged; {REPLACE_DISK}")  # a later write would crash the voter
         row = db.execute("SELECT term, voted_for, commit_index, syncs, doubt, sum FROM raft_state").fetchone()
     except UNREADABLE as error:
@@ -109,7 +109,7 @@ def read_raft_state(path: Path, db: sqlite3.Connection) -> State:
     if row is None:
         raise Unfit(f"{path}: the term is missing; {REPLACE_DISK}")
     state: State = row[:-1]
-    if row[-1] != state_sum(state):
+    if row[-1] != state_checksum(state):
         raise Unfit(f"{path}: the term and vote are corrupt (checksum mismatch); {REPLACE_DISK}")
     return state
 
@@ -124,7 +124,9 @@ def read_log(path: Path, db: sqlite3.Connection, term: int, commit_index: int) -
         found = db.execute("SELECT command, idx, term, sum FROM log ORDER BY idx").fetchall()
     except UNREADABLE as error:
         raise unusable(path, error) from error
-    altered = frozenset(index for command, index, term, kept in found if not _is_sound(command, index, term, kept))
+    altered = frozenset(
+        index for command, index, term, kept in found if not _matches_checksum(command, index, term, kept)
+    )
     rows: list[Row] = [(NO_OP, row[1], 0) if row[1] in altered else row[:3] for row in found]
     _, first, previous = rows[0] if rows else (b"", 0, 0)
     of_genesis = first == INITIAL_INDEX or (first == TABLES_INDEX and previous == 0)  # only its entry has term 0
@@ -139,9 +141,9 @@ def read_log(path: Path, db: sqlite3.Connection, term: int, commit_index: int) -
     return rows, altered
 
 
-def _is_sound(command: bytes, index: int, term: int, kept: int) -> bool:
+def _matches_checksum(command: bytes, index: int, term: int, kept: int) -> bool:
     """Whether an entry matches its checksum. Corruption can also change a value's type."""
     try:
-        return entry_sum(index, term, command) == kept
+        return entry_checksum(index, term, command) == kept
     except TypeError:
         return False

@@ -57,7 +57,7 @@ class StartState:
     floor: Floor | None
 
 
-def went_back(mark: Mark, syncs: int) -> bool:
+def was_rolled_back(mark: Mark, syncs: int) -> bool:
     """Whether raft.db has fewer transactions (`syncs`) than the mark recorded."""
     return syncs < mark.syncs
 
@@ -67,7 +67,7 @@ def state_at_start(mark: Mark, *, syncs: int, term: int, voted_for: str | None, 
 
     If the vote may have been lost, the voter `name` counts as having voted for itself.
     """
-    if not went_back(mark, syncs):
+    if not was_rolled_back(mark, syncs):
         return StartState(term, voted_for, mark.floor)
     lost = Floor(mark.term, mark.last_index)
     floor = lost if mark.floor is None else max(lost, mark.floor)
@@ -76,7 +76,7 @@ def state_at_start(mark: Mark, *, syncs: int, term: int, voted_for: str | None, 
     return StartState(term, voted_for or name, floor)
 
 
-def made_good(floor: Floor, *, leader_term: int, matched: int, matched_term: int, committed: int) -> bool:
+def has_recovered(floor: Floor, *, leader_term: int, matched: int, matched_term: int, committed: int) -> bool:
     """Whether a leader has brought this voter past its rollback floor.
 
     Args:
@@ -88,7 +88,7 @@ def made_good(floor: Floor, *, leader_term: int, matched: int, matched_term: int
     return matched_term == leader_term and matched >= committed and (matched_term, matched) >= floor
 
 
-def trouble(floor: Floor, *, alone: bool) -> str:
+def describe_rollback(floor: Floor, *, alone: bool) -> str:
     """Describe a rollback and its fix for operators. `alone` means a single-voter cluster."""
     way = (
         "no other voter has a copy, so scheduling has stopped; take a backup of the remaining data"

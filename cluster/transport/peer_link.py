@@ -60,7 +60,7 @@ class PeerLink:
     def close(self, why: str) -> None:
         """Close the link and send the reason to the peer. Queued frames are lost. Idempotent."""
         self._ended_here = self._ended_here or not self._ended.is_set()
-        self._end(why)
+        self._mark_closed(why)
 
     async def run(self, received: Callable[["PeerLink", bytes], None]) -> str:
         """Exchange frames until either side closes or the heartbeat times out; return the reason.
@@ -70,18 +70,18 @@ class PeerLink:
         Args:
             received: called with each frame in order; must not block.
         """
-        _give_up_unacknowledged(self._socket)
+        _set_tcp_user_timeout(self._socket)
         async with asyncio.TaskGroup() as group:
             both = [group.create_task(self._send_all()), group.create_task(self._receive_all(received))]
             await self._ended.wait()
             for task in both:
                 task.cancel()
-        await say_goodbye(
+        await close_socket(
             self._socket, messages.goodbye(self.session, self._why) if self._ended_here else None, self._why
         )
         return self._why
 
-    def _end(self, why: str) -> None:
+    def _mark_closed(self, why: str) -> None:
         if not self._ended.is_set():
             self._why = why
             self._queue.clear()
@@ -96,7 +96,7 @@ class PeerLink:
                 try:
                     await self._socket.send_bytes(frame)
                 except BROKEN:
-                    self._end("the connection broke")
+                    self._mark_closed("the connection broke")
                     return
                 self._queued_bytes -= len(frame)  # counted until the socket has taken it
 
@@ -106,18 +106,18 @@ class PeerLink:
             try:
                 message = await self._socket.receive()
             except BROKEN:  # aiohttp could not answer a ping: the peer has gone since
-                self._end("the connection broke")
+                self._mark_closed("the connection broke")
                 return
             if self._ended.is_set():
                 return
             if message.type is not aiohttp.WSMsgType.BINARY:
-                self._end(why_ended(message))
+                self._mark_closed(close_reason(message))
                 return
             self.heard_s = now_s()
             received(self, message.data)
 
 
-def why_ended(message: aiohttp.WSMessage) -> str:
+def close_reason(message: aiohttp.WSMessage) -> str:
     """Describe the disconnect that a non-binary WebSocket message implies."""
     if message.type is aiohttp.WSMsgType.CLOSE:
         return f"the peer closed: {message.extra or f'code {message.data}'}"
@@ -128,7 +128,7 @@ def why_ended(message: aiohttp.WSMessage) -> str:
     return "the connection broke"
 
 
-async def say_goodbye(socket: Socket, last_frame: bytes | None, why: str) -> None:
+async def close_socket(socket: Socket, last_frame: bytes | None, why: str) -> None:
     """Send a last frame, if there is one, and close the socket, within `GOODBYE_S`; ignore a broken connection."""
     with contextlib.suppress(*BROKEN):
         async with asyncio.timeout(GOODBYE_S):
@@ -137,7 +137,7 @@ async def say_goodbye(socket: Socket, last_frame: bytes | None, why: str) -> Non
             await socket.close(code=_CLOSE_CODE, message=why.encode("ascii", "replace")[:_MAX_REASON_BYTES])
 
 
-def _give_up_unacknowledged(socket: Socket) -> None:
+def _set_tcp_user_timeout(socket: Socket) -> None:
     """Let the kernel drop a peer that stops acknowledging, so that unsent frames do not outlive their link."""
     tcp = socket.get_extra_info("socket")
     if tcp is not None and hasattr(sockets, "TCP_USER_TIMEOUT"):  # Linux only; elsewhere the heartbeat must do

@@ -21,11 +21,11 @@ import structlog
 from aiohttp import web
 
 from fencepost.cluster import messages
-from fencepost.cluster.http.aiohttp_server import hush_aiohttp
+from fencepost.cluster.http.aiohttp_server import redact_aiohttp_logs
 from fencepost.cluster.http.auth import Principal
-from fencepost.cluster.http.certified import holder_of
+from fencepost.cluster.http.client_certificates import certificate_subject
 from fencepost.cluster.ports import Identity, Link, Randomness
-from fencepost.cluster.transport.peer_link import BROKEN, PeerLink, Socket, say_goodbye, why_ended
+from fencepost.cluster.transport.peer_link import BROKEN, PeerLink, Socket, close_reason, close_socket
 from fencepost.tls.faults import words_for
 
 _PORTS: Final = {"http": 80, "https": 443}
@@ -73,7 +73,7 @@ class Voter(Protocol):
         """Return this voter's first frame for a new link."""
         ...
 
-    def objection(self, hello: messages.Hello) -> str | None:
+    def hello_rejection(self, hello: messages.Hello) -> str | None:
         """Return why the sender of a hello is rejected, or None."""
         ...
 
@@ -93,7 +93,7 @@ class Voter(Protocol):
         """Report that a disconnected peer refused a new TCP connection."""
         ...
 
-    def turned_away(self, peer: str, why: str) -> None:
+    def rejected_by(self, peer: str, why: str) -> None:
         """Report that a peer rejected this voter's handshake."""
         ...
 
@@ -157,13 +157,13 @@ class PeerLinks:
         self._tls = tls
         self._links: dict[str, PeerLink] = {}
         self._ended = {peer: asyncio.Event() for peer in urls}
-        self._last_words: dict[str, str] = {}
+        self._last_errors: dict[str, str] = {}
         self._life = self._nonce().hex()
         self._open = False
 
     async def run(self) -> None:
         """Dial the peers and accept their links, until cancelled; then end every link."""
-        hush_aiohttp()
+        redact_aiohttp_logs()
         own = self._node.identity.name
         self._open = True
         try:
@@ -173,9 +173,9 @@ class PeerLinks:
             ):
                 for peer in sorted(self._urls):
                     if peer != own:
-                        group.create_task(self._look_after(peer))
+                        group.create_task(self._probe_on_disconnect(peer))
                     if peer < own:
-                        group.create_task(self._keep_linked(session, peer))
+                        group.create_task(self._reconnect_forever(session, peer))
                 await asyncio.Event().wait()  # the first voter by name has no peer to dial and still accepts links
         finally:
             self._open = False
@@ -187,23 +187,23 @@ class PeerLinks:
         del principal  # all voters share the cluster bearer; the hello says which one this is
         try:
             async with asyncio.timeout(self._timing.handshake_s):
-                link = await self._greet_dialer(socket)
+                link = await self._handshake_incoming(socket)
         except Refused as refused:
-            await self._turn_away(socket, refused)
+            await self._abort_handshake(socket, refused)
             return
         except BROKEN:  # TimeoutError is one
-            await self._turn_away(socket, Refused("no hello received", here=True))
+            await self._abort_handshake(socket, Refused("no hello received", here=True))
             return
         await self._serve(link)
 
-    async def _keep_linked(self, session: aiohttp.ClientSession, peer: str) -> None:
+    async def _reconnect_forever(self, session: aiohttp.ClientSession, peer: str) -> None:
         pause_s = self._timing.redial_min_s
         while True:
             linked = await self._dial(session, peer)
             pause_s = self._timing.redial_min_s if linked else min(2 * pause_s, self._timing.redial_max_s)
             await asyncio.sleep(pause_s * (0.5 + 0.5 * self._randomness.random()))
 
-    async def _look_after(self, peer: str) -> None:
+    async def _probe_on_disconnect(self, peer: str) -> None:
         """Each time a peer's link ends, probe whether its address refuses connections, and tell the voter.
 
         It probes more than once, since a dying process closes its sockets one after the other.
@@ -236,41 +236,41 @@ class PeerLinks:
                 ) as socket,
             ):
                 try:
-                    link = await self._greet_listener(socket, peer)
+                    link = await self._handshake_outgoing(socket, peer)
                 except Refused as refused:
-                    await self._turn_away(socket, refused)
+                    await self._abort_handshake(socket, refused)
                     return False
                 limit.reschedule(None)
                 linked = True
                 await self._serve(link)
         except TimeoutError:
-            self._note(peer, f"no response within {self._timing.handshake_s:g} s")
+            self._log_failure(peer, f"no response within {self._timing.handshake_s:g} s")
         except aiohttp.WSServerHandshakeError as error:
             hint = "; check that both use the same cluster credential" if error.status in {401, 403} else ""
-            self._note(peer, f"its listener returned HTTP {error.status}{hint}")
+            self._log_failure(peer, f"its listener returned HTTP {error.status}{hint}")
         except BROKEN as error:
-            self._note(peer, words_for(error) or f"cannot connect ({type(error).__name__})")
+            self._log_failure(peer, words_for(error) or f"cannot connect ({type(error).__name__})")
         return linked
 
-    async def _greet_listener(self, socket: Socket, peer: str) -> PeerLink:
+    async def _handshake_outgoing(self, socket: Socket, peer: str) -> PeerLink:
         """Exchange hellos on an outgoing connection; raise `Refused` if either side rejects the other."""
         nonce = self._nonce()
         await socket.send_bytes(self._node.hello(nonce, self._life))
-        hello = await _hello_from(socket, peer)
-        why = self._node.objection(hello) or self._twin(hello)
+        hello = await _receive_hello(socket, peer)
+        why = self._node.hello_rejection(hello) or self._duplicate_disk_error(hello)
         if why is None and hello.name != peer:
             why = f"found {hello.name} at the address of {peer}"
         if why is not None:
             raise Refused(why, here=True, peer=peer)
         return self._link(socket, hello, messages.session_of(nonce, hello.nonce))
 
-    async def _greet_dialer(self, socket: Socket) -> PeerLink:
+    async def _handshake_incoming(self, socket: Socket) -> PeerLink:
         """Exchange hellos on an incoming connection; raise `Refused` if either side rejects the other."""
-        hello = await _hello_from(socket, "?")
-        own, why = self._node.identity, self._node.objection(hello) or self._twin(hello)
+        hello = await _receive_hello(socket, "?")
+        own, why = self._node.identity, self._node.hello_rejection(hello) or self._duplicate_disk_error(hello)
         certified = socket.get_extra_info("peercert")
-        if why is None and certified is not None and holder_of(certified) != ("voter", hello.name):
-            why = f"{hello.name} presented the certificate of {' '.join(holder_of(certified))}"
+        if why is None and certified is not None and certificate_subject(certified) != ("voter", hello.name):
+            why = f"{hello.name} presented the certificate of {' '.join(certificate_subject(certified))}"
         if why is None and hello.name < own.name:
             why = f"{hello.name} must wait to be dialled by {own.name}, whose name sorts later"
         if why is None and not self._open:
@@ -281,7 +281,7 @@ class PeerLinks:
         await socket.send_bytes(self._node.hello(nonce, self._life))
         return self._link(socket, hello, messages.session_of(hello.nonce, nonce))
 
-    def _twin(self, hello: messages.Hello) -> str | None:
+    def _duplicate_disk_error(self, hello: messages.Hello) -> str | None:
         """Return a rejection if another process with the same disk ID is connected, otherwise None.
 
         After a power loss, this delays the restarted voter until its old link has been idle for `twin_s`.
@@ -304,54 +304,54 @@ class PeerLinks:
         older = self._links.get(link.peer)
         if older is not None:
             older.close("replaced by a newer connection")
-            self._leave(older)
+            self._unregister(older)
         self._links[link.peer] = link
-        self._last_words.pop(link.peer, None)
+        self._last_errors.pop(link.peer, None)
         _log.info("link up", peer=link.peer, session=link.session)
         self._node.connected(link)
         try:
             why = await link.run(self._node.received)
             _log.info("link down", peer=link.peer, session=link.session, why=why)
         finally:
-            self._leave(link)
+            self._unregister(link)
 
-    def _leave(self, link: PeerLink) -> None:
+    def _unregister(self, link: PeerLink) -> None:
         if self._links.get(link.peer) is link:
             del self._links[link.peer]
             self._node.disconnected(link)
             if link.peer in self._ended:
                 self._ended[link.peer].set()
 
-    async def _turn_away(self, socket: Socket, refused: Refused) -> None:
-        self._note(refused.peer, f"{'refused' if refused.here else 'it refused'}: {refused.why}")
+    async def _abort_handshake(self, socket: Socket, refused: Refused) -> None:
+        self._log_failure(refused.peer, f"{'refused' if refused.here else 'it refused'}: {refused.why}")
         if not refused.here and refused.peer in self._urls:
-            self._node.turned_away(refused.peer, refused.why)
-        await say_goodbye(socket, messages.goodbye("", refused.why) if refused.here else None, refused.why)
+            self._node.rejected_by(refused.peer, refused.why)
+        await close_socket(socket, messages.goodbye("", refused.why) if refused.here else None, refused.why)
 
-    def _note(self, peer: str, why: str) -> None:
+    def _log_failure(self, peer: str, why: str) -> None:
         """Log why there is no link, once until the reason changes: peers redial several times a second."""
         peer = peer if peer in self._urls else "?"  # untrusted names must not grow the dictionary
-        if self._last_words.get(peer) != why:
-            self._last_words[peer] = why
+        if self._last_errors.get(peer) != why:
+            self._last_errors[peer] = why
             _log.warning("no link", peer=peer, why=why)
 
     def _nonce(self) -> bytes:
         return self._randomness.getrandbits(8 * messages.NONCE_BYTES).to_bytes(messages.NONCE_BYTES, "big")
 
 
-async def _hello_from(socket: Socket, peer: str) -> messages.Hello:
+async def _receive_hello(socket: Socket, peer: str) -> messages.Hello:
     """Receive the peer's hello. Any other frame raises `Refused`, with the peer's reason if it sent one."""
     message = await socket.receive()
     if message.type is not aiohttp.WSMsgType.BINARY:
-        raise Refused(why_ended(message), here=False, peer=peer)
+        raise Refused(close_reason(message), here=False, peer=peer)
     try:
         return messages.decode_hello(message.data)
     except messages.Malformed as fault:
-        farewell = _farewell_in(message.data)
+        farewell = _goodbye_reason(message.data)
         raise Refused(farewell or str(fault), here=farewell is None, peer=peer) from None
 
 
-def _farewell_in(frame: bytes) -> str | None:
+def _goodbye_reason(frame: bytes) -> str | None:
     try:
         message = messages.decode_frame(frame).message
     except messages.Malformed:

@@ -22,7 +22,7 @@ from fencepost.admin.grown_config import Growth, Seat
 from fencepost.admin.init import certify
 from fencepost.admin.requirements import require_sqlite
 from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
-from fencepost.cluster.snapshot.lone_voter import whole_tables
+from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity, require_disk
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.address import HIGHEST_PORT
@@ -152,7 +152,7 @@ def _build(folder: Path, node: NodeConfig, seats: Mapping[str, Seat], here: Host
     draft = node.data_dir / _DRAFT
     shutil.rmtree(draft, ignore_errors=True)  # of a `grow` that was cut off
     try:
-        tables = whole_tables(node.data_dir, identity, Checkpoint(node.cluster_id))
+        tables = fully_applied_tables(node.data_dir, identity, Checkpoint(node.cluster_id))
         draft.mkdir(mode=0o700)
         disks = {name: draft / (_OWN if name == node.name else name) for name in seats}
         create_disks(disks, tables, node.cluster_id, identity.generation, here.token_hex)

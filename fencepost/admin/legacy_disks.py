@@ -13,7 +13,7 @@ from fencepost.cluster.entry import INITIAL_INDEX, Entry
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, high_water_mark, raft_db_schema
 from fencepost.cluster.storage.high_water_mark import HighWaterMark, MarkFile
-from fencepost.cluster.storage.rollback import went_back
+from fencepost.cluster.storage.rollback import was_rolled_back
 from fencepost.cluster.storage.sqlite import UNREADABLE, unchanged
 from fencepost.errors import Failure
 
@@ -76,7 +76,7 @@ def read_disk(folder: Path) -> LegacyDisk:
     if not log or log[-1].index - log[0].index != len(log) - 1 or commit_index > log[-1].index:
         raise Failure(f"{path}: log entries are missing; {REPAIR}")
     with closing(HighWaterMark.open(folder / high_water_mark.FILE_NAME, MarkFile, identity.disk_id)) as mark:
-        if went_back(mark.newest, syncs) or mark.newest.floor is not None:
+        if was_rolled_back(mark.newest, syncs) or mark.newest.floor is not None:
             raise Failure(
                 f"{path}: lacks entries that this voter acknowledged. If the folder is a copy, copy it again with its"
                 f" -wal files; otherwise {CATCH_UP}"
@@ -88,7 +88,7 @@ def _read_checkpoint(path: Path, identity: Identity) -> LegacyCheckpoint:
     if not path.exists():
         return LegacyCheckpoint()
     with open_legacy(path) as db:
-        if not checkpoint_db_schema.is_made(db):
+        if not checkpoint_db_schema.tables_exist(db):
             return LegacyCheckpoint()
         _check_integrity(path, db)
         origin = db.execute("SELECT format, cluster_id, generation FROM cluster_applied").fetchone()

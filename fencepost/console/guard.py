@@ -6,7 +6,7 @@ A browser says which name it called, and which page asked. So no token stands in
 from collections.abc import Mapping
 from typing import Final
 
-from fencepost.cluster.http.own_names import host_of, is_own
+from fencepost.cluster.http.allowed_hosts import host_of, is_allowed_host
 
 SAFE: Final = frozenset({"GET", "HEAD"})
 """Methods that change nothing."""
@@ -23,7 +23,7 @@ def rejection_reason(method: str, headers: Mapping[str, str], public: str | None
         public: host and port by which people reach the console through a proxy, in lower case; None if they do not.
     """
     host = headers.get("Host", "").lower()
-    if host != public and not is_own(host_of(f"//{host}"), ()):
+    if host != public and not is_allowed_host(host_of(f"//{host}"), ()):
         return (
             f'{host[:80]!r} is no name of this console. If it is yours, write it into console.toml: url = "https://…".'
         )

@@ -23,9 +23,9 @@ from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 Role = Literal["voter", "worker"]
 
-LIFE: Final = timedelta(days=365)
+LIFETIME: Final = timedelta(days=365)
 """Certificate lifetime. Renewal starts after a third of it, so a host can be off for eight months."""
-AUTHORITY_LIFE: Final = timedelta(days=20 * 365)
+CA_LIFETIME: Final = timedelta(days=20 * 365)
 BACKDATED: Final = timedelta(days=1)
 """Certificates are valid this long before issue, because other hosts' clocks may be behind."""
 
@@ -55,7 +55,7 @@ class Certificate:
     @property
     def ends(self) -> str:
         """The expiry date in UTC, for display."""
-        return f"{_at(self.ends_ms):%Y-%m-%d}"
+        return f"{_to_datetime(self.ends_ms):%Y-%m-%d}"
 
 
 def certificates_in(pem: bytes) -> tuple[Certificate, ...]:
@@ -64,7 +64,7 @@ def certificates_in(pem: bytes) -> tuple[Certificate, ...]:
     Raises:
         Unusable: there is no certificate, or one is invalid.
     """
-    return tuple(_said_by(each) for each in _loaded(pem))
+    return tuple(_summarize(each) for each in _load_certificates(pem))
 
 
 def new_request() -> tuple[bytes, bytes]:
@@ -89,7 +89,9 @@ class Authority:
             raise Unusable("the CA key is not an unencrypted PEM key") from None
         if not isinstance(loaded, ec.EllipticCurvePrivateKey):
             raise Unusable("the CA key is not an EC key")
-        own = next((each for each in _loaded(certificates) if each.public_key() == loaded.public_key()), None)
+        own = next(
+            (each for each in _load_certificates(certificates) if each.public_key() == loaded.public_key()), None
+        )
         if own is None:
             raise Unusable("the CA key does not match any CA certificate")
         self._key, self._own = loaded, own
@@ -100,7 +102,7 @@ class Authority:
         key = ec.generate_private_key(ec.SECP256R1())
         name = _subject(cluster_id, "authority")
         made = (
-            _builder(name, name, key.public_key(), _at(now_ms), AUTHORITY_LIFE)
+            _builder(name, name, key.public_key(), _to_datetime(now_ms), CA_LIFETIME)
             .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
             .add_extension(_usage(signs_certificates=True), critical=True)
             .sign(key, hashes.SHA256())
@@ -110,7 +112,7 @@ class Authority:
     @property
     def ends_ms(self) -> int:
         """Unix time at which the CA certificate expires, and with it all issued certificates."""
-        return _ms(self._own.not_valid_after_utc)
+        return _to_unix_ms(self._own.not_valid_after_utc)
 
     def issue(
         self,
@@ -120,7 +122,7 @@ class Authority:
         role: Role,
         hosts: Iterable[str] = (),
         now_ms: int,
-        life: timedelta = LIFE,
+        life: timedelta = LIFETIME,
     ) -> bytes:
         """Issue a certificate for a signing request's key; the request's other fields are ignored.
 
@@ -133,7 +135,7 @@ class Authority:
         Raises:
             Unusable: the request is invalid, or the CA certificate has expired.
         """
-        now = _at(now_ms)
+        now = _to_datetime(now_ms)
         ends = min(now + life, self._own.not_valid_after_utc)
         if ends <= now:
             raise Unusable(f"the CA certificate expired on {ends:%Y-%m-%d}; see docs/how-to/tls.md to replace it")
@@ -156,14 +158,14 @@ _PURPOSES: Final[dict[Role, Sequence[x509.ObjectIdentifier]]] = {
 }
 
 
-def _loaded(pem: bytes) -> list[x509.Certificate]:
+def _load_certificates(pem: bytes) -> list[x509.Certificate]:
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError:
         raise Unusable("there is no readable PEM certificate") from None
 
 
-def _said_by(certificate: x509.Certificate) -> Certificate:
+def _summarize(certificate: x509.Certificate) -> Certificate:
     def of(part: x509.ObjectIdentifier) -> str:
         found = certificate.subject.get_attributes_for_oid(part)
         return str(found[0].value) if found else ""
@@ -171,8 +173,8 @@ def _said_by(certificate: x509.Certificate) -> Certificate:
     return Certificate(
         name=of(NameOID.COMMON_NAME),
         role=of(NameOID.ORGANIZATIONAL_UNIT_NAME),
-        begins_ms=_ms(certificate.not_valid_before_utc),
-        ends_ms=_ms(certificate.not_valid_after_utc),
+        begins_ms=_to_unix_ms(certificate.not_valid_before_utc),
+        ends_ms=_to_unix_ms(certificate.not_valid_after_utc),
     )
 
 
@@ -235,9 +237,9 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 
-def _at(now_ms: int) -> datetime:
+def _to_datetime(now_ms: int) -> datetime:
     return _EPOCH + timedelta(milliseconds=now_ms)
 
 
-def _ms(at: datetime) -> int:
+def _to_unix_ms(at: datetime) -> int:
     return (at - _EPOCH) // timedelta(milliseconds=1)

@@ -8,11 +8,11 @@ from fencepost.log import get_logger
 from fencepost.tls.authority import BACKDATED, Certificate, Unusable, certificates_in, new_request
 from fencepost.tls.contexts import Contexts
 
-LOOK_S: Final = 10.0
+CHECK_INTERVAL_S: Final = 10.0
 """Renewal check interval. It is short because a wrong clock may be corrected at any time."""
-APART_S: Final = 3_600.0
+SKEW_RETRY_S: Final = 3_600.0
 """Retry delay if a new certificate is already due by this host's clock, since the next would be no better."""
-OLD: Final = 3
+RENEWAL_DIVISOR: Final = 3
 """A certificate is renewed after its lifetime divided by this."""
 
 _log = get_logger("fencepost.tls")
@@ -25,7 +25,7 @@ class NotIssued(Exception):
 def is_due(certificate: Certificate, now_ms: int) -> bool:
     """Whether a certificate needs renewal: a third of its lifetime has passed, or it is not valid yet."""
     issued_ms = certificate.begins_ms + int(BACKDATED.total_seconds() * 1_000)
-    return not certificate.begins_ms <= now_ms < issued_ms + (certificate.ends_ms - issued_ms) // OLD
+    return not certificate.begins_ms <= now_ms < issued_ms + (certificate.ends_ms - issued_ms) // RENEWAL_DIVISOR
 
 
 class Renewal:
@@ -76,26 +76,28 @@ class Renewal:
                 try:
                     await self.renew()
                 except (NotIssued, Unusable) as fault:
-                    self._complain(str(fault))
+                    self._log_failure_once(str(fault))
                 else:
                     is_apart = self._is_due()
-                    self._tell_renewed(is_apart=is_apart)
-            await asyncio.sleep(APART_S if is_apart else LOOK_S)
+                    self._log_renewed(is_apart=is_apart)
+            await asyncio.sleep(SKEW_RETRY_S if is_apart else CHECK_INTERVAL_S)
 
     def _is_due(self) -> bool:
         return self._shown is None or is_due(self._shown, self._now_ms())
 
-    def _tell_renewed(self, *, is_apart: bool) -> None:
+    def _log_renewed(self, *, is_apart: bool) -> None:
         self._why = ""
         if is_apart:
             todo = "compare `date` on this host and on a voter's"
             _log.warning(
-                "certificate renewed, but the issuer's clock is at least a day off", todo=todo, **_told(self._shown)
+                "certificate renewed, but the issuer's clock is at least a day off",
+                todo=todo,
+                **_log_fields(self._shown),
             )
         else:
-            _log.info("certificate renewed", **_told(self._shown))
+            _log.info("certificate renewed", **_log_fields(self._shown))
 
-    def _complain(self, why: str) -> None:
+    def _log_failure_once(self, why: str) -> None:
         if why != self._why:
             self._why = why
             has_ended = self._shown is not None and self._shown.ends_ms < self._now_ms()
@@ -104,8 +106,8 @@ class Renewal:
                 if has_ended
                 else {}
             )
-            _log.warning("certificate not renewed", why=why, **_told(self._shown), **todo)
+            _log.warning("certificate not renewed", why=why, **_log_fields(self._shown), **todo)
 
 
-def _told(certificate: Certificate | None) -> dict[str, str]:
+def _log_fields(certificate: Certificate | None) -> dict[str, str]:
     return {} if certificate is None else {"name": certificate.name, "ends": certificate.ends}

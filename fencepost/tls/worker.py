@@ -30,12 +30,12 @@ def renewal_of(
     Raises:
         Unusable: the file lacks a matching certificate and key.
     """
-    renewal = Renewal(contexts, issue, now_ms=now_ms, keep=partial(keep, path))
+    renewal = Renewal(contexts, issue, now_ms=now_ms, keep=partial(save_certificate, path))
     renewal.show(content, b"")
     return renewal
 
 
-def keep(path: Path, content: bytes) -> None:
+def save_certificate(path: Path, content: bytes) -> None:
     """Atomically replace the certificate file. On failure, log it; the certificate then lasts until exit."""
     try:
         file, draft = tempfile.mkstemp(prefix=f".{path.name}.", dir=path.parent)  # mode 0600

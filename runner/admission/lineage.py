@@ -9,7 +9,7 @@ class LineageRefused(Exception):
     """The worker's ledger belongs to another cluster, or to a later generation than this owner's. Nothing was done."""
 
 
-class Spoken(Protocol):
+class WorkerMessage(Protocol):
     """The lineage fields that every worker message carries."""
 
     @property
@@ -23,7 +23,7 @@ class Spoken(Protocol):
         ...
 
 
-def demand_lineage(head: Head, message: Spoken) -> None:
+def check_lineage(head: Head, message: WorkerMessage) -> None:
     """Raise `LineageRefused` if the worker's ledger is from another cluster or a later generation.
 
     An owner of an earlier generation is running on old data that was never declared restored. Its permits could

@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ports import Memory
-from fencepost.runner.workers.registry import AttemptKey, News
+from fencepost.runner.workers.registry import AttemptKey, PollItem
 from fencepost.worker.protocol import MAX_ITEMS, VERSION, Claim, Held, OutputWanted, PollReply, RemoteTarget, Stop
 
 
@@ -33,7 +33,7 @@ class Listing:
     altered: tuple[AttemptKey, ...] = ()
 
     @property
-    def keys(self) -> frozenset[News]:
+    def keys(self) -> frozenset[PollItem]:
         """Return every claim and every stop that the answer lists."""
         claimed = (("claim", claim.binding.run_id, claim.binding.attempt) for claim in self.claims)
         return frozenset((*claimed, *(("stop", stop.run_id, stop.attempt) for stop in self.stops)))
@@ -54,7 +54,7 @@ class Listing:
         )
 
 
-def hold_s(listing: Listing, told: Collection[News], *, wait_s: float, repeat_s: float) -> float:
+def hold_s(listing: Listing, told: Collection[PollItem], *, wait_s: float, repeat_s: float) -> float:
     """Return how long to hold a poll, given the items in the previous response (`told`).
 
     New items are sent immediately. Items already sent are repeated after `repeat_s`, in case the response was lost.
@@ -93,13 +93,13 @@ def listing_of(
             claims.append((key, attempt))
         if attempt.state is AttemptState.CANCELLING:
             stopping.append((attempt.unresolved, key))
-        if attempt.handed_by not in {None, incarnation} and _is_watched(held.get(key)):
+        if attempt.handed_by not in {None, incarnation} and _is_monitored_by_worker(held.get(key)):
             resumed.append(key)
     stops = [Stop(*key) for _, key in sorted(stopping)]
-    for key, attempt in _worked_on(db, worker, held, mine):
+    for key, attempt in _held_but_not_open(db, worker, held, mine):
         if attempt.state is AttemptState.QUIESCED and attempt.cancelling_ms:
             stops.append(Stop(*key))
-        elif attempt.state is AttemptState.UNKNOWN and attempt.last_word is None and _is_watched(held[key]):
+        elif attempt.state is AttemptState.UNKNOWN and attempt.last_word is None and _is_monitored_by_worker(held[key]):
             resumed.append(key)
     oldest = sorted(claims, key=itemgetter(0))[:MAX_ITEMS]
     listed = {key: _claim(db, memory, head, attempt) for key, attempt in oldest}
@@ -113,11 +113,11 @@ def listing_of(
     )
 
 
-def _is_watched(row: Held | None) -> bool:
+def _is_monitored_by_worker(row: Held | None) -> bool:
     return row is not None and row.observable and row.phase in {"consumed", "accepted"}
 
 
-def _worked_on(
+def _held_but_not_open(
     db: sqlite3.Connection, worker: str, held: Mapping[AttemptKey, Held], is_open: Mapping[AttemptKey, Attempt]
 ) -> Iterator[tuple[AttemptKey, Attempt]]:
     """Yield attempts that the worker reports as unfinished but that are no longer open in the checkpoint."""

@@ -10,7 +10,7 @@ from weakref import WeakValueDictionary
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Clock
-from fencepost.runner.admission.lineage import LineageRefused, Spoken, demand_lineage
+from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
 from fencepost.runner.admission.listing import Listing, hold_s, listing_of
 from fencepost.runner.admission.operations import answers, fence_op, permit_op
 from fencepost.runner.checkpoint.ops import ReportOp, ResumeOp
@@ -41,7 +41,7 @@ MAX_HELD_POLLS: Final = 1_000
 POLLS_IN_CONTACT: Final = 3
 MAX_WAITING_OF_ONE: Final = 3 * MAX_ITEMS
 """Queued items per credential, so that one credential cannot fill the owner's queue."""
-MAX_ASKS: Final = 20_000
+MAX_PERMIT_REQUESTS: Final = 20_000
 """Limit on tracked permit requests. Each is kept until its attempt is no longer open."""
 
 
@@ -73,7 +73,7 @@ class Admission:
         self._longest_s = min(timing.poll_s, timing.contact_s / POLLS_IN_CONTACT)
         self._held_polls = 0
         self._waiting: dict[str, int] = {}
-        self._long_looks = WeakValueDictionary[str, asyncio.Lock]()
+        self._large_poll_locks = WeakValueDictionary[str, asyncio.Lock]()
 
     async def poll(self, principal: Principal, message: Poll) -> PollReply | NotOwner:
         """Record a worker's poll, and return its claims and stop requests once there are new ones. Idempotent.
@@ -90,7 +90,7 @@ class Admission:
             return self._not_owner()
         holder = credential_of(principal.name)
         try:
-            await self._demand_lineage(message)
+            await self._check_lineage(message)
         except LineageRefused as fault:
             owned.workers.refused[holder] = str(fault)
             raise
@@ -112,18 +112,18 @@ class Admission:
             return self._reply(owned, listing, relist=True)
         if known is None or known.incarnation != incarnation:
             owned.watch_at_mono_s = mono_s  # check the previous incarnation's attempts immediately
-        self._runner.look()
+        self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
         wait_s = min(message.wait_s, self._longest_s) if may_wait else 0.0
         bell = owned.workers.hold(worker)
         self._held_polls += 1
         try:
-            listing = await self._await_news(_Held(contact, owned, bell, mono_s, wait_s))
+            listing = await self._hold_poll(_Held(contact, owned, bell, mono_s, wait_s))
         finally:
             self._held_polls -= 1
             owned.workers.release(worker, bell)
         owned.workers.record_answer(contact, listing.keys)
-        return self._reply(owned, listing, owned.outputs.tell(worker), relist=not contact.known)
+        return self._reply(owned, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
 
     async def permits(self, principal: Principal, message: Permits) -> Answers | NotOwner:
         """Grant or deny permits. Repeating a reservation returns the same permit while it is valid.
@@ -133,15 +133,15 @@ class Admission:
         owned = self._runner.owned
         if owned is None:
             return self._not_owner()
-        await self._demand_lineage(message)
-        with self._room(principal, len(message.items)):
-            if len(owned.workers.asks) + len(message.items) > MAX_ASKS:
+        await self._check_lineage(message)
+        with self._reserve_queue(principal, len(message.items)):
+            if len(owned.workers.asks) + len(message.items) > MAX_PERMIT_REQUESTS:
                 raise NotApplied(Why.QUEUE_FULL, "too many outstanding permit requests")
             for item in message.items:
                 key = (item.binding.run_id, item.binding.attempt)
                 ask = Ask(item.binding.incarnation, message.number, owned.served.served_s)
                 if item.binding.worker == principal.name:
-                    owned.workers.record_ask(key, ask)
+                    owned.workers.record_permit_request(key, ask)
             results = await self._runner.submit_all([permit_op(principal, item) for item in message.items])
         return answers(results, refused="denied")
 
@@ -149,8 +149,8 @@ class Admission:
         """Decide fences that a worker asks for. Blocks and raises as `Runner.submit_all`. Idempotent."""
         if not self._runner.drives:
             return self._not_owner()
-        await self._demand_lineage(message)
-        with self._room(principal, len(message.items)):
+        await self._check_lineage(message)
+        with self._reserve_queue(principal, len(message.items)):
             results = await self._runner.submit_all([fence_op(principal.name, item) for item in message.items])
         return answers(results, refused="denied")
 
@@ -158,8 +158,8 @@ class Admission:
         """Record a worker's reports. Blocks and raises as `Runner.submit_all`. Idempotent."""
         if not self._runner.drives:
             return self._not_owner()
-        await self._demand_lineage(message)
-        with self._room(principal, len(message.items)):
+        await self._check_lineage(message)
+        with self._reserve_queue(principal, len(message.items)):
             results = await self._runner.submit_all([ReportOp(principal.name, item) for item in message.items])
         return answers(results, refused="evidence")
 
@@ -168,12 +168,12 @@ class Admission:
         owned = self._runner.owned
         if owned is None:
             return self._not_owner()
-        await self._demand_lineage(message)
+        await self._check_lineage(message)
         owned.outputs.answered(principal.name, message.items)
         return Answers([Answer("recorded")] * len(message.items))
 
     @contextlib.contextmanager
-    def _room(self, principal: Principal, count: int) -> Iterator[None]:
+    def _reserve_queue(self, principal: Principal, count: int) -> Iterator[None]:
         """Reserve queue capacity for a credential's items during the block; raise `NotApplied` if over quota."""
         credential = credential_of(principal.name)
         waiting = self._waiting.get(credential, 0) + count
@@ -187,27 +187,27 @@ class Admission:
             if not self._waiting[credential]:
                 del self._waiting[credential]
 
-    async def _await_news(self, held: _Held) -> Listing:
+    async def _hold_poll(self, held: _Held) -> Listing:
         """Hold a poll until there are new items, it times out, or it is superseded; return the listing."""
         contact, owned, bell = held.contact, held.owned, held.bell
         resumed = False
         while True:
             bell.changed.clear()
             listing = await self._listing(contact.worker, contact, contact.held)
-            self._disbelieve(listing.altered, owned)
+            self._report_corrupt_targets(listing.altered, owned)
             if listing.resumed and not resumed:
                 resumed = True
                 await self._resume(contact, listing.resumed)
             told = owned.workers.last_answer(contact.worker)
             longest_s = hold_s(listing, told, wait_s=held.wait_s, repeat_s=self._timing.repeat_s)
             left_s = held.begun_mono_s + longest_s - self._clock.mono_s()
-            if left_s <= 0 or bell.due or owned.ended or owned.outputs.has_news(contact.worker):
+            if left_s <= 0 or bell.due or owned.ended or owned.outputs.has_unsent(contact.worker):
                 return listing
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left_s):
                     await bell.changed.wait()
 
-    def _disbelieve(self, altered: Sequence[AttemptKey], owned: OwnedEpoch) -> None:
+    def _report_corrupt_targets(self, altered: Sequence[AttemptKey], owned: OwnedEpoch) -> None:
         """Report corrupt targets so that another voter takes over, and delay claiming those runs again."""
         for run_id, n in altered:
             self._node.distrust(f"the target of run {run_id} does not match its digest")
@@ -220,16 +220,16 @@ class Admission:
             for first in range(0, len(watched), MAX_ITEMS):
                 await self._runner.submit_all([ResumeOp(*key, *of) for key in watched[first : first + MAX_ITEMS]])
 
-    async def _demand_lineage(self, message: Spoken) -> None:
+    async def _check_lineage(self, message: WorkerMessage) -> None:
         """Raise `LineageRefused` if the message is from another cluster or a later generation."""
-        demand_lineage(await self._node.read(queries.head), message)
+        check_lineage(await self._node.read(queries.head), message)
 
     async def _listing(self, worker: str, life: Contact | Poll, held: Mapping[AttemptKey, Held]) -> Listing:
         of = (worker, life.incarnation, life.ledger)
         if len(held) <= FEW_HELD:
             return await self._node.read(lambda db: listing_of(db, self._memory, *of, held))
         # Long lists take milliseconds, so serialize them per credential and yield in between.
-        async with self._long_looks.setdefault(credential_of(worker), asyncio.Lock()):
+        async with self._large_poll_locks.setdefault(credential_of(worker), asyncio.Lock()):
             listing = await self._node.read(lambda db: listing_of(db, self._memory, *of, held))
             await asyncio.sleep(0)
             return listing

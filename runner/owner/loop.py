@@ -17,14 +17,14 @@ from fencepost.runner.checkpoint.ops.results import News, OpResult
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, outcomes
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
 from fencepost.runner.owner.proposer import Proposer
-from fencepost.runner.owner.successor import could_move, has_room
-from fencepost.runner.owner.trusted_time import Reckoning, fresh_clocks, look, state_of
-from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, plan_turn, read, take_in, wants_of
+from fencepost.runner.owner.successor import can_transfer, has_room
+from fencepost.runner.owner.trusted_time import TimeEstimate, estimate_time, fresh_clocks, state_of
+from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, build_query, plan_turn, read, update_epoch
 from fencepost.runner.ports import Memory, Node
 from fencepost.runner.settings import Timing
 
 # These terminate the epoch. After other errors, such as a full queue or disk, the next turn retries.
-_ENDS_TENURE: Final = frozenset({Why.NOT_LEADER, Why.CLOSED})
+_ENDS_EPOCH: Final = frozenset({Why.NOT_LEADER, Why.CLOSED})
 _ADDING: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note})
 """Rejected while disk space is low. Includes `Note`, which unauthenticated callers can cause at will."""
 
@@ -58,7 +58,7 @@ class Loop:
         self._clock = clock
         self._voters = voters
         self._timing = timing
-        self._proposer = Proposer(node=node, name=name, timing=timing, before_each=self._advance)
+        self._proposer = Proposer(node=node, name=name, timing=timing, before_each=self._record_progress)
         self._queue = OpQueue()
         self._wake = asyncio.Event()
         self._owned: OwnedEpoch | None = None
@@ -84,7 +84,7 @@ class Loop:
         """Whether a turn is in progress."""
         return self._turning
 
-    def look(self) -> None:
+    def request_turn(self) -> None:
         """Request a turn, for example when an occurrence is due or a worker has polled."""
         self._wake.set()
 
@@ -94,7 +94,7 @@ class Loop:
 
     def takeover_now_ms(self, committed_ms: int) -> int:
         """Return the timestamp for the acquiring command: the median clock, unless it is implausible."""
-        return self._look(None, committed_ms).now_ms
+        return self._estimate_time(None, committed_ms).now_ms
 
     def wind_down(self) -> None:
         """Stop creating runs, claiming and accepting edits. Reports, permits and cancellations continue."""
@@ -119,7 +119,7 @@ class Loop:
                 or the command was rejected.
             OutcomeUnknown: at least one may or may not be applied; only the checkpoint will show.
         """
-        if any(map(_adds, batch)) and not has_room(self._node.status()):
+        if any(map(_needs_disk_space, batch)) and not has_room(self._node.status()):
             raise NotApplied(Why.STORE_LOW, "the disks of the voters are nearly full")
         entries = self._queue.put(batch)
         self._wake.set()
@@ -151,7 +151,7 @@ class Loop:
 
     async def _turn(self, owned: OwnedEpoch) -> bool:
         """Plan and commit one batch; return whether another turn should follow immediately."""
-        self._advance()
+        self._record_progress()
         self._turning = True
         entries = unproposed = self._queue.drain(min(owned.most, MAX_DRAINED), MAX_OP_BYTES)
         could_commit = again = False
@@ -162,14 +162,14 @@ class Loop:
             could_commit = True
         except NotApplied as why:
             answer_all(entries, why)
-            if why.why in _ENDS_TENURE:
+            if why.why in _ENDS_EPOCH:
                 raise
             _log.warning("command not applied", why=str(why), callers=len(entries))
         finally:
             # Even on cancellation: requeue unproposed operations, and report other unanswered ones as unknown.
             self._queue.put_back(unproposed)
             waiting = {id(entry) for entry in unproposed}
-            answer_all((entry for entry in entries if id(entry) not in waiting), _unknown())
+            answer_all((entry for entry in entries if id(entry) not in waiting), _ownership_lost_error())
             owned.served.turned(self._clock.mono_s(), could_commit=could_commit)
             self._turning = False
         if owned.moves and could_commit:
@@ -179,17 +179,17 @@ class Loop:
 
     async def _plan(self, owned: OwnedEpoch, entries: Sequence[QueuedOp]) -> TurnBatch:
         """Sample the clocks, read the checkpoint and choose this turn's operations."""
-        reckoning = self._reckon(owned)
+        reckoning = self._update_time(owned)
         if owned.cluster_version != self._node.cluster_version:
             # Revisit every schedule: the new version may store more about it.
             owned.cluster_version, owned.fire_times.listed = self._node.cluster_version, False
-        wants = wants_of(owned, entries, reckoning.now_ms, self._timing)
+        wants = build_query(owned, entries, reckoning.now_ms, self._timing)
         view = await self._node.read(lambda db: read(db, wants, self._memory))
         if (view.head.epoch, view.head.revision) != (owned.epoch, owned.revision):
             raise Overtaken(f"the checkpoint is at revision {view.head.revision}, not {owned.revision}")
         drained = len(self._queue) == 0
-        watching = owned.watches_now(self._clock.mono_s(), drained=drained)
-        for schedule_id, fault in take_in(owned, view, self._timing, watching=watching):
+        watching = owned.deadline_check_due(self._clock.mono_s(), drained=drained)
+        for schedule_id, fault in update_epoch(owned, view, self._timing, watching=watching):
             _log.error("schedule cannot be planned", schedule_id=schedule_id, fault=fault)
         status = self._node.status()
         now = TurnContext(
@@ -197,7 +197,7 @@ class Loop:
             stepped=reckoning.stepped,
             drained=drained,
             watching=watching,
-            could_move=could_move(status),
+            could_move=can_transfer(status),
             has_room=self._has_room(status),
             away=tuple(each.name for each in status.voters if not each.connected),
         )
@@ -213,19 +213,19 @@ class Loop:
             )
         return self._had_room
 
-    def _reckon(self, owned: OwnedEpoch) -> Reckoning:
+    def _update_time(self, owned: OwnedEpoch) -> TimeEstimate:
         before = owned.reckoning
-        owned.reckoning = found = self._look(before, owned.now_ms)
+        owned.reckoning = found = self._estimate_time(before, owned.now_ms)
         state = state_of(found, self._timing)
         if state is not state_of(before, self._timing):
             _log.warning("clock", state=state.value, median_ms=found.median_ms, now_ms=found.now_ms)
         return found
 
-    def _look(self, before: Reckoning | None, committed_ms: int) -> Reckoning:
+    def _estimate_time(self, before: TimeEstimate | None, committed_ms: int) -> TimeEstimate:
         mono_s = self._clock.mono_s()
         wall_ms, peers = self._clock.wall_ms(), self._node.clocks()
         clocks = fresh_clocks(wall_ms, peers, mono_s=mono_s, seen_s=self._timing.clock_seen_s)
-        return look(
+        return estimate_time(
             before,
             clocks,
             mono_s=mono_s,
@@ -244,25 +244,25 @@ class Loop:
         for op, answer in done:
             owned.committed(op, answer, found.fire_times)
             for news in answer.news:
-                _log_news(news)
+                _log_event(news)
         owned.moves = found.moves
         owned.claimed(found.claimed)
         return any(answer.changed for _, answer in done)
 
-    def _advance(self) -> None:
+    def _record_progress(self) -> None:
         self._steps += 1
 
 
-def _adds(op: Op) -> bool:
+def _needs_disk_space(op: Op) -> bool:
     """Whether an operation adds data and can wait for disk space. The rest stop work, free space or record outcomes."""
     return type(op) in _ADDING or (type(op) is SetEnabled and op.enabled)
 
 
-def _unknown() -> OutcomeUnknown:
+def _ownership_lost_error() -> OutcomeUnknown:
     return OutcomeUnknown("ownership ended while this was proposed")
 
 
-def _log_news(news: News) -> None:
+def _log_event(news: News) -> None:
     """Log a notification event: recoveries as info, others as warnings."""
     about = {"run_id": news.run_id, "reason": news.reason, "exit_code": news.exit_code, "http_status": news.http_status}
     told = {name: value for name, value in about.items() if value is not None}

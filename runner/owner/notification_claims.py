@@ -7,17 +7,17 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.ops import ClaimOp
 from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.notification_text import render
-from fencepost.runner.owner.proposer import Slot
+from fencepost.runner.owner.proposer import BatchItem
 
 
-def with_notifications(slots: list[Slot], drafts: Mapping[str, Draft]) -> list[Slot]:
+def with_notifications(slots: list[BatchItem], drafts: Mapping[str, Draft]) -> list[BatchItem]:
     """Render the claimed drafts and move their claims to the front, before any operation can add an event to them."""
     if not drafts:
         return slots
     first, rest = [], []
     for slot in slots:
         if isinstance(slot.op, ClaimOp) and slot.op.run_id in drafts:
-            first.append(Slot(replace(slot.op, notification=render(drafts[slot.op.run_id]))))
+            first.append(BatchItem(replace(slot.op, notification=render(drafts[slot.op.run_id]))))
         else:
             rest.append(slot)
     return first + rest

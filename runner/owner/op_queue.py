@@ -29,7 +29,7 @@ MAX_OP_BYTES: Final = 2 << 20  # half the command limit, leaving space for the o
 
 # Sets of types, because a failing `isinstance` on a Struct is slow.
 _ORDINARY: Final[frozenset[type[Op]]] = frozenset({Apply, SetEnabled, Delete, Trigger, Backfill})
-WORKERS_WORDS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
+WORKER_OPS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
 """Frequent requests from workers. Each concerns one attempt and is proposed unchanged."""
 _encoder = msgspec.msgpack.Encoder()
 
@@ -154,10 +154,10 @@ async def outcomes(entries: Sequence[QueuedOp]) -> tuple[OpResult, ...]:
             entry.outcome.cancel()
         raise
     for kind in (OutcomeUnknown, NotApplied):
-        for fault in _faults(answers, kind):
+        for fault in _errors_of_type(answers, kind):
             raise fault
     return tuple(answer for answer in answers if isinstance(answer, OpResult))
 
 
-def _faults(answers: Iterable[Outcome], kind: type[NotApplied | OutcomeUnknown]) -> Iterator[Exception]:
+def _errors_of_type(answers: Iterable[Outcome], kind: type[NotApplied | OutcomeUnknown]) -> Iterator[Exception]:
     return (answer for answer in answers if isinstance(answer, kind))

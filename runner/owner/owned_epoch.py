@@ -25,11 +25,11 @@ from fencepost.runner.checkpoint.ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.claimable import Walk
 from fencepost.runner.checkpoint.tables.deliverable import Place
-from fencepost.runner.owner.op_queue import WORKERS_WORDS
+from fencepost.runner.owner.health_watch import HealthWatch
+from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.quarantine import Quarantine
 from fencepost.runner.owner.retention import RetentionScan
-from fencepost.runner.owner.troubles import TroubleWatch
-from fencepost.runner.owner.trusted_time import Reckoning, accepted
+from fencepost.runner.owner.trusted_time import TimeEstimate, accepted
 from fencepost.runner.planning.due_schedules import NextFireTime
 from fencepost.runner.planning.next_fire_times import NextFireTimes
 from fencepost.runner.workers.failure_detector import Watch
@@ -38,7 +38,7 @@ from fencepost.runner.workers.registry import AttemptKey, ServedTime, WorkerRegi
 from fencepost.worker.protocol.slots import Kind
 
 WATCH_EVERY_S: Final = 0.2
-WATCHED_A_SECOND: Final = 5_000
+MAX_CHECKS_PER_S: Final = 5_000
 """Maximum deadline checks per second, so that thousands of idle attempts do not keep the owner busy."""
 FORGET_EVERY_S: Final = 3_600.0
 
@@ -48,9 +48,9 @@ _log = structlog.get_logger("runner.loop")
 
 
 # Applying a command blocks heartbeats. One that outlasts the election timeout would depose each leader in turn.
-LEAST_OPS: Final = 64
+MIN_BATCH_OPS: Final = 64
 """Minimum batch limit. Smaller batches measure round-trip time rather than cost per operation."""
-BEARABLE_S: Final = 0.1
+TARGET_COMMAND_S: Final = 0.1
 """Target duration of a command: under a quarter of the minimum election timeout."""
 
 
@@ -91,14 +91,14 @@ class OwnedEpoch:
     outputs: OutputRequests = field(default_factory=OutputRequests)
     watches: dict[AttemptKey, Watch] = field(default_factory=dict)
     fire_times: NextFireTimes = field(default_factory=NextFireTimes)
-    reckoning: Reckoning | None = None
+    reckoning: TimeEstimate | None = None
     quarantine: Quarantine = field(default_factory=Quarantine)
-    most: int = LEAST_OPS
+    most: int = MIN_BATCH_OPS
     cluster_version: int = 1
     untold: set[str] = field(default_factory=set)
     walks: Mapping[Kind, Walk] = field(default_factory=dict)
     sent_after: Place | None = None
-    troubles: TroubleWatch = field(default_factory=TroubleWatch)
+    troubles: HealthWatch = field(default_factory=HealthWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
     watch_at_mono_s: float = 0.0
     forget_at_s: float = 60.0
@@ -108,28 +108,28 @@ class OwnedEpoch:
     ended: bool = False
 
     @property
-    def may_forget(self) -> bool:
+    def may_prune(self) -> bool:
         """Whether pruning is allowed. It is not during shutdown or while the clocks are untrusted."""
         return self.reckoning is not None and not self.reckoning.stepped and not self.winding_down
 
     @property
     def retention_after(self) -> str | None:
         """The cursor for this turn's retention scan; None if no scan is due."""
-        return self.retention.wanted(self.served.served_s) if self.may_forget else None
+        return self.retention.wanted(self.served.served_s) if self.may_prune else None
 
     def next_turn_in_s(self, *, could_commit: bool) -> float | None:
         """Return the seconds until the next occurrence or pruning, or None to wait for the next pulse.
 
         Overdue occurrences and pruning that cannot commit wait for the pulse too.
         """
-        waits_s = [self.retention.wait_s(self.served.served_s) if self.may_forget and could_commit else None]
-        next_look_ms = self.fire_times.next_look_ms
+        waits_s = [self.retention.wait_s(self.served.served_s) if self.may_prune and could_commit else None]
+        next_look_ms = self.fire_times.earliest_ms
         if self.reckoning is not None and not self.reckoning.stepped and next_look_ms is not None:
             ahead_ms = next_look_ms - self.reckoning.now_ms
             waits_s.append(ahead_ms / 1000 if ahead_ms > 0 else None)
         return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
 
-    def watches_now(self, mono_s: float, *, drained: bool) -> bool:
+    def deadline_check_due(self, mono_s: float, *, drained: bool) -> bool:
         """Return whether this turn should check attempt deadlines, and schedule the next check.
 
         Args:
@@ -137,7 +137,7 @@ class OwnedEpoch:
         """
         due = mono_s >= self.watch_at_mono_s
         if due and drained:
-            self.watch_at_mono_s = mono_s + max(WATCH_EVERY_S, len(self.watches) / WATCHED_A_SECOND)
+            self.watch_at_mono_s = mono_s + max(WATCH_EVERY_S, len(self.watches) / MAX_CHECKS_PER_S)
         return due
 
     def committed(self, op: Op, answer: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
@@ -148,7 +148,7 @@ class OwnedEpoch:
         """
         if answer.detail.get("cancelled"):  # by the overlap policy, so a worker must stop a run
             self.workers.wake_all()
-        if type(op) in WORKERS_WORDS:
+        if type(op) in WORKER_OPS:
             return
         self.retention.committed(op, answer, self.served.served_s)
         match op:
@@ -183,13 +183,13 @@ class OwnedEpoch:
 
 
 def next_batch_size(most: int, held: int, took_s: float) -> int:
-    """Scale the batch limit so that a command takes about `BEARABLE_S`.
+    """Scale the batch limit so that a command takes about `TARGET_COMMAND_S`.
 
     Args:
         most: the current limit.
         held: the number of operations in the last command.
         took_s: that command's time from proposal to result.
     """
-    if held < LEAST_OPS:
+    if held < MIN_BATCH_OPS:
         return most
-    return max(LEAST_OPS, round(held * BEARABLE_S / max(took_s, 0.001)))
+    return max(MIN_BATCH_OPS, round(held * TARGET_COMMAND_S / max(took_s, 0.001)))

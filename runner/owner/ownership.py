@@ -15,13 +15,13 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.loop import Loop
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
 from fencepost.runner.owner.retention import RetentionScan
-from fencepost.runner.owner.successor import could_follow
+from fencepost.runner.owner.successor import has_successor
 from fencepost.runner.ports import Node
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.registry import ServedTime
 
 RETRY_S: Final = 0.05
-DRAIN_LOOK_S: Final = 0.1
+DRAIN_POLL_S: Final = 0.1
 TRANSFER_S: Final = 2.0  # leadership transfer timeout; a transfer normally takes milliseconds
 # The watchdog counts its own wake-ups, so it ignores a stall of the whole process, which Raft detects.
 GUARD_CHECKS: Final = 4
@@ -42,15 +42,15 @@ class Ownership:
         self._elected = asyncio.Event()
         self._idle = asyncio.Event()
         self._idle.set()
-        self._standing = True
+        self._eligible = True
 
     async def run(self) -> None:
         """Run until cancelled. Raises `NotApplied`, in an exception group, if the node is closed first."""
         self._loop.begin()
         async with asyncio.TaskGroup() as group:
-            group.create_task(self._follow())
-            group.create_task(self._hold())
-            group.create_task(self._guard())
+            group.create_task(self._watch_leadership())
+            group.create_task(self._own_while_leading())
+            group.create_task(self._watchdog())
 
     async def stand_down(self, why: str) -> None:
         """Give up ownership permanently: finish the current turn, then transfer leadership. Idempotent.
@@ -60,7 +60,7 @@ class Ownership:
 
         Blocks: for at most `drain_s`, one turn and `TRANSFER_S`.
         """
-        was_standing, self._standing = self._standing, False
+        was_standing, self._eligible = self._eligible, False
         self._elected.clear()
         if was_standing:
             await self._drain()
@@ -73,21 +73,21 @@ class Ownership:
     async def _drain(self) -> None:
         """Wait up to `drain_s` for open attempts to finish, unless another voter can take over."""
         owned = self._loop.owned
-        if owned is None or could_follow(self._node.status()):
+        if owned is None or has_successor(self._node.status()):
             return
         self._loop.wind_down()
         is_said = False
         until_mono_s = self._clock.mono_s() + self._timing.drain_s
-        while not (owned.ended or owned.waited_for == 0 or could_follow(self._node.status())):
+        while not (owned.ended or owned.waited_for == 0 or has_successor(self._node.status())):
             if owned.waited_for is not None and not is_said:
                 is_said = True
                 _log.info("draining", why="no other voter can take over", open=owned.waited_for)
             if self._clock.mono_s() >= until_mono_s:
                 _log.warning("not drained", open=owned.waited_for, after_s=self._timing.drain_s)
                 return
-            await asyncio.sleep(DRAIN_LOOK_S)  # poll, because there is no event for a voter connecting
+            await asyncio.sleep(DRAIN_POLL_S)  # poll, because there is no event for a voter connecting
 
-    async def _follow(self) -> NoReturn:
+    async def _watch_leadership(self) -> NoReturn:
         """Start or stop acquiring on each leadership change. Leadership is only a hint; the epoch fences."""
         async for news in self._node.leadership():
             term = news.term if news.role == "leader" else None
@@ -95,19 +95,19 @@ class Ownership:
                 continue
             self._term = term
             self._loop.end()
-            if term is None or not self._standing:
+            if term is None or not self._eligible:
                 self._elected.clear()
             else:
                 self._elected.set()
         raise NotApplied(Why.CLOSED, "the node was closed while the runner was working")
 
-    async def _hold(self) -> NoReturn:
+    async def _own_while_leading(self) -> NoReturn:
         while True:
             await self._elected.wait()
             term = self._term
             owned = await self._acquire(term)
             # No await between this check and `drive`, or a leadership change could be missed.
-            if owned is None or self._term != term or not self._standing:
+            if owned is None or self._term != term or not self._eligible:
                 continue
             self._idle.clear()
             try:
@@ -119,9 +119,9 @@ class Ownership:
         """Retry acquisition while leading in `term`. On timeout, resign and return None."""
         try:
             async with asyncio.timeout(self._timing.acquire_s):
-                while self._term == term and self._standing:
+                while self._term == term and self._eligible:
                     try:
-                        return await self._attempt()
+                        return await self._try_acquire()
                     except (NotApplied, OutcomeUnknown, Overtaken) as fault:
                         _log.info("not acquired", term=term, fault=str(fault))
                     await asyncio.sleep(RETRY_S)
@@ -129,7 +129,7 @@ class Ownership:
             self._resign(f"the checkpoint was not acquired within {self._timing.acquire_s:g} s")
         return None
 
-    async def _attempt(self) -> OwnedEpoch:
+    async def _try_acquire(self) -> OwnedEpoch:
         """Try once to acquire: barrier, read the head, then compare-and-set against it.
 
         Raises:
@@ -168,7 +168,7 @@ class Ownership:
         _log.info("no longer owner", epoch=owned.epoch, why=why)
         if fault is not None:
             await asyncio.sleep(RETRY_S)
-        elif owned.moves and self._standing:
+        elif owned.moves and self._eligible:
             leader = await self._node.transfer(TRANSFER_S)
             _log.warning("transferred leadership after losing contact with most workers", leader=leader)
 
@@ -176,7 +176,7 @@ class Ownership:
         if self._term is not None:
             self._node.resign(why)
 
-    async def _guard(self) -> NoReturn:
+    async def _watchdog(self) -> NoReturn:
         """Resign if a turn hangs, or if none starts after a pulse."""
         seen, checks = 0, 0
         every_s = self._timing.stalled_s / GUARD_CHECKS

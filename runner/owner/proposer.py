@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult, result_of
 from fencepost.runner.checkpoint.ops.versions import downgrade, version_of
 from fencepost.runner.owner.op_queue import QueuedOp, answer_all
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
-from fencepost.runner.owner.quarantine import ASIDE_S, subject_of
+from fencepost.runner.owner.quarantine import QUARANTINE_S, subject_of
 from fencepost.runner.ports import Node
 from fencepost.runner.settings import Timing
 
@@ -27,12 +27,12 @@ MAX_REFUSED: Final = 100
 CANNOT_BE_APPLIED: Final = "cannot_be_applied"
 _UPGRADING: Final = "the cluster is being upgraded, and not all voters support this request yet; upgrade the others too"
 
-_HALVED: Final = frozenset({Why.FAILED_TRIAL, Why.TOO_LARGE})
+_BISECT_ON: Final = frozenset({Why.FAILED_TRIAL, Why.TOO_LARGE})
 
 _log = structlog.get_logger("runner.proposing")
 
 
-class Slot(Struct, frozen=True, gc=False):
+class BatchItem(Struct, frozen=True, gc=False):
     """An operation in a batch.
 
     Attributes:
@@ -55,7 +55,7 @@ class Proposer:
         self._timing = timing
         self._before_each = before_each
 
-    async def propose(self, owned: OwnedEpoch, slots: Sequence[Slot], now_ms: int) -> list[tuple[Op, OpResult]]:
+    async def propose(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
         """Commit operations in order and return the results of those that were applied.
 
         Raises:
@@ -63,19 +63,19 @@ class Proposer:
             NotApplied: the node accepts no commands now; unanswered operations were not proposed.
             OutcomeUnknown: for the last command. Callers of later operations get `NotApplied`.
         """
-        parts, done = [_known(slots, self._node.cluster_version)], list[tuple[Op, OpResult]]()
+        parts, done = [_supported_ops(slots, self._node.cluster_version)], list[tuple[Op, OpResult]]()
         refused, unrecorded = 0, set[str]()
         try:
             while parts:
-                part = _bearable(parts.pop(), unrecorded)
+                part = _without_blocked_edits(parts.pop(), unrecorded)
                 try:
                     done += await self._commit(owned, part, now_ms) if part else ()
                 except NotApplied as why:
-                    if why.why not in _HALVED:
+                    if why.why not in _BISECT_ON:
                         raise
                     refused += 1
                     if len(part) == 1:
-                        unrecorded |= _set_aside(part[0], owned, why)
+                        unrecorded |= _reject_or_quarantine(part[0], owned, why)
                     elif refused < MAX_REFUSED:
                         parts += [part[len(part) // 2 :], part[: len(part) // 2]]
                     else:
@@ -86,7 +86,7 @@ class Proposer:
             answer_all(_callers(left), NotApplied(Why.QUEUE_FULL, "the owner's turn finished before this was proposed"))
         return done
 
-    async def _commit(self, owned: OwnedEpoch, slots: Sequence[Slot], now_ms: int) -> list[tuple[Op, OpResult]]:
+    async def _commit(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
         self._before_each()
         version = self._node.cluster_version
         command = ops.Command(
@@ -100,7 +100,7 @@ class Proposer:
         applied = await self._node.propose(ops.encode(command), self._timing.propose_s, version)
         result = result_of(applied.result)
         if result.verdict != "applied":
-            answer_all(_callers(slots), _overtaken())
+            answer_all(_callers(slots), _overtaken_error())
             raise Overtaken(f"{result.verdict}: the checkpoint is at epoch {result.epoch}, revision {result.revision}")
         owned.revision, owned.now_ms = result.revision, result.now_ms
         for slot, answer in zip(slots, result.results, strict=True):
@@ -109,44 +109,44 @@ class Proposer:
         return [(slot.op, answer) for slot, answer in zip(slots, result.results, strict=True)]
 
 
-def _known(slots: Sequence[Slot], version: int) -> list[Slot]:
+def _supported_ops(slots: Sequence[BatchItem], version: int) -> list[BatchItem]:
     """Return the operations that the cluster version supports, and reject callers' unsupported ones."""
     if version == ops.VERSION:
         return list(slots)
-    slots = [Slot(downgrade(slot.op, version), slot.entry, slot.needs) for slot in slots]
+    slots = [BatchItem(downgrade(slot.op, version), slot.entry, slot.needs) for slot in slots]
     strange = [slot for slot in slots if version_of(slot.op) > version]
     for slot in strange:
         _refuse(slot, NotApplied(Why.NOT_YET, _UPGRADING))
     return [slot for slot in slots if slot not in strange]
 
 
-def _bearable(slots: Sequence[Slot], unrecorded: set[str]) -> list[Slot]:
+def _without_blocked_edits(slots: Sequence[BatchItem], unrecorded: set[str]) -> list[BatchItem]:
     """Reject edits of schedules whose due occurrences could not be recorded, and would be lost; return the rest."""
     held = [slot for slot in slots if slot.needs & unrecorded]
     answer_all(_callers(held), NotApplied(Why.FAILED_TRIAL, "the schedule's due occurrences could not be recorded"))
     return [slot for slot in slots if not slot.needs & unrecorded]
 
 
-def _set_aside(slot: Slot, owned: OwnedEpoch, why: NotApplied) -> set[str]:
+def _reject_or_quarantine(slot: BatchItem, owned: OwnedEpoch, why: NotApplied) -> set[str]:
     """Reject a caller's failing operation or quarantine the owner's; return any schedule left unrecorded."""
     if slot.entry is not None:
         _refuse(slot, why)
         return set()
     subject = subject_of(slot.op)
     if owned.quarantine.put(subject, owned.served.served_s):
-        _log.error("operation quarantined", op=subject[0], of=".".join(subject[1:]), for_s=ASIDE_S, fault=str(why))
+        _log.error("operation quarantined", op=subject[0], of=".".join(subject[1:]), for_s=QUARANTINE_S, fault=str(why))
     return {slot.op.schedule_id} if isinstance(slot.op, ops.Materialise) else set()
 
 
-def _refuse(slot: Slot, why: NotApplied) -> None:
+def _refuse(slot: BatchItem, why: NotApplied) -> None:
     """Fail an operation. A worker gets a denial instead of an error, so the rest of its batch keeps its results."""
     if slot.entry is not None:
         slot.entry.answer(why if isinstance(slot.op, ops.Change) else OpResult("denied", CANNOT_BE_APPLIED))
 
 
-def _callers(slots: Iterable[Slot]) -> list[QueuedOp]:
+def _callers(slots: Iterable[BatchItem]) -> list[QueuedOp]:
     return [slot.entry for slot in slots if slot.entry is not None]
 
 
-def _overtaken() -> NotApplied:
+def _overtaken_error() -> NotApplied:
     return NotApplied(Why.NOT_LEADER, "another voter became the owner; this command was not applied")

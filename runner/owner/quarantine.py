@@ -18,7 +18,7 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 
-ASIDE_S: Final = 60.0
+QUARANTINE_S: Final = 60.0
 
 Subject = tuple[str, ...]
 
@@ -65,7 +65,7 @@ class Quarantine:
 
     _until_s: dict[Subject, float] = field(default_factory=dict)
 
-    def put(self, subject: Subject, served_s: float, for_s: float = ASIDE_S) -> bool:
+    def put(self, subject: Subject, served_s: float, for_s: float = QUARANTINE_S) -> bool:
         """Quarantine a key for `for_s` seconds; return False if it already is."""
         if self.holds(subject, served_s):
             return False

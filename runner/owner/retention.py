@@ -15,14 +15,14 @@ from fencepost.runner.checkpoint.ops import Materialise, Op, Prune
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 
-MAX_LOOKED: Final = 50
+MAX_SCANNED: Final = 50
 """Schedules per scan; each costs a few index lookups."""
 MAX_PRUNES: Final = 5
 MAX_ROWS: Final = 100
 """Approximate run, attempt and skip rows pruned per command: a few milliseconds on each voter."""
-HANDFUL: Final = 10
+PRUNE_EVERY_RUNS: Final = 10
 """New runs before a schedule is pruned again. Pruning singly would cost more than twice as much."""
-NEXT_LOOK_S: Final = 0.5
+NEXT_SCAN_S: Final = 0.5
 NEXT_PRUNE_S: Final = 0.025
 
 
@@ -67,14 +67,14 @@ class RetentionScan:
     def take(self, look: ScanResult, served_s: float) -> None:
         """Queue the schedules that a scan found, and advance the cursor."""
         self.turns.update(dict.fromkeys(look.found))
-        self.at_s = served_s + (self.pause_s if look.reached is None else NEXT_LOOK_S)
+        self.at_s = served_s + (self.pause_s if look.reached is None else NEXT_SCAN_S)
         self.after = look.reached or ""
 
     def committed(self, op: Op, answer: OpResult, served_s: float) -> None:
         """Update the pruning queue after an operation has committed."""
         match op:
             case Materialise():
-                self._grown(op.schedule_id, len(answer.detail.get("runs", ())))
+                self._count_new_runs(op.schedule_id, len(answer.detail.get("runs", ())))
             case Prune():
                 self.prune_at_s = served_s + NEXT_PRUNE_S
                 self._pruned(op.schedule_id, answer)
@@ -97,11 +97,11 @@ class RetentionScan:
         named = tuple(islice((each for each in self.turns if not is_aside(each)), MAX_PRUNES))
         return tuple(Prune(each, before_ms, MAX_ROWS // len(named)) for each in named)
 
-    def _grown(self, schedule_id: str, runs: int) -> None:
-        """Count a recently pruned schedule's new runs, and requeue it after `HANDFUL`."""
+    def _count_new_runs(self, schedule_id: str, runs: int) -> None:
+        """Count a recently pruned schedule's new runs, and requeue it after `PRUNE_EVERY_RUNS`."""
         if schedule_id in self.made:
             self.made[schedule_id] += runs
-            if self.made[schedule_id] >= HANDFUL:
+            if self.made[schedule_id] >= PRUNE_EVERY_RUNS:
                 self.turns[schedule_id] = None
 
     def _pruned(self, schedule_id: str, answer: OpResult) -> None:
@@ -115,13 +115,13 @@ class RetentionScan:
             self.turns[schedule_id] = None
 
 
-def look(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int) -> ScanResult:
+def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int) -> ScanResult:
     """Scan the next schedules after a cursor, including deleted ones, for rows past their retention."""
-    rows = list(queries.schedules_after(db, after, MAX_LOOKED))
+    rows = list(queries.schedules_after(db, after, MAX_SCANNED))
     pasts = ((row, past_of(db, row, before_ms, now_ms, 1)) for row in rows)
     found = tuple(
         row.schedule_id
         for row, past in pasts
         if past.planned or past.manual or past.skips or is_forgotten(db, row, now_ms)
     )
-    return ScanResult(found, rows[-1].schedule_id if len(rows) == MAX_LOOKED else None)
+    return ScanResult(found, rows[-1].schedule_id if len(rows) == MAX_SCANNED else None)

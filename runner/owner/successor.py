@@ -8,7 +8,7 @@ def has_room(status: Status) -> bool:
     return sum(not each.low for each in status.voters) > len(status.voters) // 2
 
 
-def others_able(status: Status) -> int:
+def healthy_peers(status: Status) -> int:
     """Count the other voters that are connected, have voting rights and whose disks are not full."""
     return sum(
         each.connected and each.suffrage == "voter" and not each.full
@@ -17,12 +17,12 @@ def others_able(status: Status) -> int:
     )
 
 
-def could_move(status: Status) -> bool:
+def can_transfer(status: Status) -> bool:
     """Whether another voter could become the owner while this one keeps voting."""
-    able = others_able(status)
+    able = healthy_peers(status)
     return able > 0 and 1 + able > len(status.voters) // 2
 
 
-def could_follow(status: Status) -> bool:
+def has_successor(status: Status) -> bool:
     """Whether another voter could become the owner without this one."""
-    return others_able(status) > len(status.voters) // 2
+    return healthy_peers(status) > len(status.voters) // 2

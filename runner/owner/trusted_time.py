@@ -32,7 +32,7 @@ class ClockState(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Reckoning:
+class TimeEstimate:
     """The time derived from one sample of the clocks, and the state for the next sample.
 
     Attributes:
@@ -52,7 +52,7 @@ class Reckoning:
     credible_ms: int
 
 
-def state_of(reckoning: Reckoning | None, timing: Timing) -> ClockState:
+def state_of(reckoning: TimeEstimate | None, timing: Timing) -> ClockState:
     """Classify the clocks for operators; OK before the first sample."""
     if reckoning is None:
         return ClockState.OK
@@ -62,7 +62,7 @@ def state_of(reckoning: Reckoning | None, timing: Timing) -> ClockState:
     return ClockState.BEHIND if behind_ms > _ms(timing.clock_step_s) else ClockState.OK
 
 
-def accepted(reckoning: Reckoning) -> Reckoning:
+def accepted(reckoning: TimeEstimate) -> TimeEstimate:
     """Mark the clocks as trusted after an operator accepts a step. `now_ms` changes only at the next sample."""
     return replace(reckoning, stepped=False)
 
@@ -79,8 +79,8 @@ def fresh_clocks(own_wall_ms: int, peers: Iterable[PeerClock], *, mono_s: float,
     return tuple(sorted((own_wall_ms, *heard)))
 
 
-def look(
-    before: Reckoning | None,
+def estimate_time(
+    before: TimeEstimate | None,
     clocks: Sequence[int],
     *,
     mono_s: float,
@@ -88,7 +88,7 @@ def look(
     unset_ms: int,
     voters: int,
     timing: Timing,
-) -> Reckoning:
+) -> TimeEstimate:
     """Compute `now` from the voters' clocks, and detect steps.
 
     Args:
@@ -116,7 +116,7 @@ def look(
     now_ms = max(now_ms if doubted else median_ms, committed_ms)
     if not doubted and median_ms >= now_ms:  # otherwise `now` is frozen, but the limit keeps advancing
         credible_ms = now_ms + LEAP_MS
-    return Reckoning(now_ms, median_ms, mono_s, doubted, since_s, credible_ms)
+    return TimeEstimate(now_ms, median_ms, mono_s, doubted, since_s, credible_ms)
 
 
 def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
@@ -132,7 +132,7 @@ def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
 
 
 def _agreed_since(
-    before: Reckoning | None, clocks: Sequence[int], *, step: bool, voters: int, mono_s: float, limit_ms: int
+    before: TimeEstimate | None, clocks: Sequence[int], *, step: bool, voters: int, mono_s: float, limit_ms: int
 ) -> float | None:
     """Return since when a majority of clocks has agreed. A step or a disagreement resets it."""
     majority = voters // 2 + 1

@@ -34,23 +34,30 @@ from fencepost.runner.checkpoint.tables.deliverable import Place, deliverable
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
 from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
+from fencepost.runner.owner.health_watch import HealthProblem, find_problems
 from fencepost.runner.owner.notification_claims import with_notifications
-from fencepost.runner.owner.op_queue import WORKERS_WORDS, QueuedOp
+from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
-from fencepost.runner.owner.proposer import Slot
+from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.quarantine import claim_of, plan_of, prune_of, subject_of
-from fencepost.runner.owner.retention import ScanResult, look
-from fencepost.runner.owner.troubles import Trouble, troubles
+from fencepost.runner.owner.retention import ScanResult, scan_expired
 from fencepost.runner.planning import due_schedules
-from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, bars, due, walked
+from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, cutoffs, due, planning_cost
 from fencepost.runner.ports import Memory
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.assignment import FRESH_POLLS, Match, Room, match, newborn, rooms
+from fencepost.runner.workers.assignment import (
+    FRESH_POLLS,
+    Match,
+    WorkerCapacity,
+    match,
+    predict_new_runs,
+    worker_capacities,
+)
+from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.failure_detector import fell_together, has_left, overdue, watch
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
 from fencepost.runner.workers.target_support import TargetSupport
-from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
 from fencepost.worker.protocol.slots import Kind
 
 MAX_DRAINED: Final = 1_000
@@ -61,7 +68,7 @@ FORGET_LIMIT: Final = 10_000
 
 
 MAX_CLOSING: Final = 200
-WORD_S: Final = 0.1
+REPORT_RECHECK_S: Final = 0.1
 """How often a new owner rechecks whether a run's worker has reported."""
 
 
@@ -110,7 +117,7 @@ class ClusterView:
 
     waiting: frozenset[str]
     drained: dict[str, int]
-    on_record: frozenset[Trouble]
+    on_record: frozenset[HealthProblem]
 
 
 @dataclass(frozen=True, slots=True)
@@ -128,7 +135,7 @@ class View:
     walks: Mapping[Kind, Walk]
     sent_after: Place | None
     pools: dict[str, Pool]
-    room: tuple[Room, ...]
+    room: tuple[WorkerCapacity, ...]
     closing: tuple[str, ...]
     overdue: tuple[str, ...]
     trouble: ClusterView | None
@@ -141,12 +148,12 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
     """Read a turn's data from the checkpoint, all at one revision."""
     head = queries.head(db)
     by_worker = memory.open_attempts(db)
-    room = _room(db, wants, by_worker)
+    room = _worker_capacity(db, wants, by_worker)
     pools = {pool.name: pool for pool in queries.pools(db)} if room else {}
     support = TargetSupport(db, [each.contact for each in room])
     found: list[Claimable] = []
     walks: dict[Kind, Walk] = {}
-    for kind, runs in wanted_runs(room, pools).items():
+    for kind, runs in run_filters(room, pools).items():
         ready, walks[kind] = claimable(
             db,
             runs.served,
@@ -158,7 +165,7 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
             only_notices=head.frozen,
         )
         found += ready
-    sends = wanted_deliveries(room, pools)
+    sends = delivery_filter(room, pools)
     deliveries, sent_after = deliverable(
         db,
         sends.served,
@@ -174,7 +181,7 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
         edited={name: row for name, row in named.items() if row is not None},
         stated={run_id: queries.attempts(db, run_id) for run_id in sorted(wants.stated)},
         enabled=tuple(queries.enabled_ids(db)) if wants.enabled else (),
-        schedules=_schedules(db, wants.schedules, memory),
+        schedules=_load_schedules(db, wants.schedules, memory),
         attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
         claimable=tuple(map(support.with_extensions, (*found, *deliveries))),
         planned=planned_work(db) if room else (),
@@ -189,34 +196,34 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
         ),
         resuming=tuple(coverage.expired_pauses(db, wants.now_ms, MAX_CLOSING)),
         drafts=drafts(db, [each.run_id for each in (*found, *deliveries)]),
-        expired=_expired(db, wants),
+        expired=_scan_retention(db, wants),
     )
 
 
-def _room(db: sqlite3.Connection, wants: Wants, attempts: ByWorker) -> tuple[Room, ...]:
+def _worker_capacity(db: sqlite3.Connection, wants: Wants, attempts: ByWorker) -> tuple[WorkerCapacity, ...]:
     lives = {(contact.worker, contact.incarnation) for contact in wants.roomy}
     barred = {life for life in lives if queries.takes_no_more(db, *life)}
-    return tuple(rooms(wants.roomy, attempts, barred, served_s=wants.served_s, poll_s=wants.poll_s))
+    return tuple(worker_capacities(wants.roomy, attempts, barred, served_s=wants.served_s, poll_s=wants.poll_s))
 
 
-def _expired(db: sqlite3.Connection, wants: Wants) -> ScanResult | None:
+def _scan_retention(db: sqlite3.Connection, wants: Wants) -> ScanResult | None:
     after = wants.retention_after
-    return None if after is None else look(db, after, wants.ended_ms, wants.now_ms)
+    return None if after is None else scan_expired(db, after, wants.ended_ms, wants.now_ms)
 
 
-def _schedules(db: sqlite3.Connection, schedule_ids: tuple[str, ...], memory: Memory) -> tuple[Schedule, ...]:
+def _load_schedules(db: sqlite3.Connection, schedule_ids: tuple[str, ...], memory: Memory) -> tuple[Schedule, ...]:
     rows = (memory.schedule(db, schedule_id) for schedule_id in schedule_ids)
     return tuple(row for row in rows if row is not None)
 
 
-def wants_of(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing) -> Wants:
+def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing) -> Wants:
     """Build a turn's query: edited and due schedules, available workers, and any scans that are due."""
     served_s = owned.served.served_s
-    asked = [entry.op for entry in entries if type(entry.op) not in WORKERS_WORDS]
+    asked = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
     return Wants(
         now_ms=now_ms,
         edited=frozenset().union(*map(edited_by, asked)),
-        stated=frozenset().union(*map(_stated_by, asked)),
+        stated=frozenset().union(*map(_attested_runs, asked)),
         enabled=not owned.fire_times.listed,
         schedules=owned.fire_times.wanted(now_ms, lambda one: owned.quarantine.holds(plan_of(one), served_s)),
         roomy=tuple(one for one in owned.workers if one.slots > 0),
@@ -230,14 +237,14 @@ def wants_of(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing
     )
 
 
-def take_in(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) -> list[tuple[str, str]]:
+def update_epoch(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) -> list[tuple[str, str]]:
     """Update the epoch's state from a view; return (schedule ID, error) for schedules that cannot be planned."""
     if owned.served.served_s < FRESH_POLLS * timing.poll_s:
-        _wait_for_word(owned, view)
+        _await_worker_reports(owned, view)
     if watching:
         owned.watches = watch(owned.watches, view.attempts, owned.served.served_s)
-        owned.workers.forget_asks(owned.watches)
-        owned.workers.forget_gone({attempt.worker for attempt in view.attempts}, owned.served.served_s)
+        owned.workers.prune_permit_requests(owned.watches)
+        owned.workers.evict_gone({attempt.worker for attempt in view.attempts}, owned.served.served_s)
     owned.walks, owned.sent_after = view.walks, view.sent_after
     if view.expired is not None:
         owned.retention.take(view.expired, owned.served.served_s)
@@ -248,21 +255,21 @@ def take_in(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) ->
             for attempt in view.attempts
         )
     if not owned.fire_times.listed:
-        owned.fire_times.line_up(view.enabled)
+        owned.fire_times.queue_all(view.enabled)
     # Schedules with pending edits go first, but never take the whole turn.
     return [*owned.fire_times.take(view.edited.values()), *owned.fire_times.take(view.schedules)]
 
 
-def _wait_for_word(owned: OwnedEpoch, view: View) -> None:
+def _await_worker_reports(owned: OwnedEpoch, view: View) -> None:
     """After takeover, delay planning a schedule until the worker of its open run has reported.
 
     The run may have finished during the failover, and would otherwise wrongly count as an overlap.
     """
     for attempt in view.attempts:  # a lost attempt leaves the view but stays in the set: it may still be reported
-        (owned.untold.add if owned.workers.has_still_to_tell(attempt) else owned.untold.discard)(attempt.run_id)
+        (owned.untold.add if owned.workers.awaits_report(attempt) else owned.untold.discard)(attempt.run_id)
     for row in view.schedules:
         if row.slot_run_id in owned.untold:
-            owned.quarantine.put(plan_of(row.schedule_id), owned.served.served_s, WORD_S)
+            owned.quarantine.put(plan_of(row.schedule_id), owned.served.served_s, REPORT_RECHECK_S)
 
 
 @dataclass(slots=True)
@@ -278,7 +285,7 @@ class TurnBatch:
         claimed: the namespace of each claim, in order.
     """
 
-    slots: list[Slot] = field(default_factory=list)
+    slots: list[BatchItem] = field(default_factory=list)
     put_back: list[QueuedOp] = field(default_factory=list)
     walked: int = 0
     switched: bool = False
@@ -328,7 +335,7 @@ def edited_by(op: Op) -> frozenset[tuple[str, str]]:
             return frozenset()
 
 
-def _stated_by(op: Op) -> Iterable[str]:
+def _attested_runs(op: Op) -> Iterable[str]:
     """Return the IDs of the runs that an operation attests or reruns."""
     match op:
         case AttestOp(run_id=run_id) | Rerun(run_id=run_id):
@@ -347,19 +354,19 @@ def plan_turn(
     Args:
         entries: callers' operations, in queue order.
         view: the checkpoint at the epoch's revision.
-        owned: already updated from `view` by `take_in`.
+        owned: already updated from `view` by `update_epoch`.
     """
     found = TurnBatch()
     caught: set[str] = set()
     for entry in entries:
-        if type(entry.op) in WORKERS_WORDS:
-            found.slots.append(Slot(entry.op, entry))
+        if type(entry.op) in WORKER_OPS:
+            found.slots.append(BatchItem(entry.op, entry))
         elif (found.put_back or found.switched) and edited_by(entry.op):
             found.put_back.append(entry)  # edits keep their order, and stay on their side of a freeze
         elif _catch_up(found, entry, view, owned, caught, now.now_ms):
             edited = (view.edited.get(name) for name in edited_by(entry.op))
             needs = caught.intersection(row.schedule_id for row in edited if row is not None)
-            found.slots.append(Slot(_with_last_word(entry.op, view, owned, timing), entry, frozenset(needs)))
+            found.slots.append(BatchItem(_with_worker_contact(entry.op, view, owned, timing), entry, frozenset(needs)))
             found.switched = found.switched or isinstance(entry.op, SetFrozen)
         else:
             found.put_back.append(entry)
@@ -368,14 +375,14 @@ def plan_turn(
         and now.could_move
         and fell_together(owned.workers, view.attempts, served_s=owned.served.served_s, timing=timing)
     )
-    own = _own(found, view, owned, caught, now, timing, lose_silent=now.drained and not found.moves)
+    own = _owner_ops(found, view, owned, caught, now, timing, lose_silent=now.drained and not found.moves)
     bearable = (op for op in own if not owned.quarantine.holds(subject_of(op), owned.served.served_s))
-    found.slots += [Slot(op) for op in islice(bearable, min(owned.most, MAX_OWN))]
+    found.slots += [BatchItem(op) for op in islice(bearable, min(owned.most, MAX_OWN))]
     found.slots = with_notifications(found.slots, view.drafts)
     return found
 
 
-def _with_last_word(op: Op, view: View, owned: OwnedEpoch, timing: Timing) -> Op:
+def _with_worker_contact(op: Op, view: View, owned: OwnedEpoch, timing: Timing) -> Op:
     """Attach to an attestation or rerun any recent worker contact suggesting that the work is still running."""
     workers, served_s, heard = owned.workers, owned.served.served_s, None
     match op:
@@ -395,7 +402,7 @@ def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, 
     """Add the due occurrences of the schedules that an operation edits; return False if the edit must wait."""
     for name in sorted(edited_by(entry.op)):
         row = view.edited.get(name)
-        if row is None or row.schedule_id in caught or _leaves_alone(entry.op, row):
+        if row is None or row.schedule_id in caught or _is_noop_edit(entry.op, row):
             continue
         if row.enabled and not owned.fire_times.knows(row):
             return False
@@ -405,15 +412,15 @@ def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, 
         if len(found.slots) >= MAX_DRAINED + MAX_CATCH_UP or found.walked >= MAX_WALKED:
             return False
         due_first, reached = due_schedules.before_edit(row, view.head, now_ms, owned.cluster_version)
-        found.slots += [Slot(op) for op in due_first]
-        found.walked += walked(row, due_first)
+        found.slots += [BatchItem(op) for op in due_first]
+        found.walked += planning_cost(row, due_first)
         caught.add(row.schedule_id)
         if not reached:
             return False
     return True
 
 
-def _own(
+def _owner_ops(
     found: TurnBatch,
     view: View,
     owned: OwnedEpoch,
@@ -442,7 +449,7 @@ def _own(
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
         yield from map(EndPause, view.resuming)
     if view.trouble is not None:
-        yield from _troubles(view.trouble, owned, now, timing)
+        yield from _health_ops(view.trouble, owned, now, timing)
     planned: list[Materialise] = []
     begins = now.has_room and not owned.winding_down
     if begins and not now.stepped and not view.head.frozen:
@@ -453,7 +460,7 @@ def _own(
         pins = due_schedules.zone_pins(view.schedules, view.head, now.now_ms, owned.cluster_version)
         yield from pins.values()
         ready = [row for row in view.schedules if row.schedule_id not in caught and row.schedule_id not in pins]
-        for op, fire_time in due(ready, owned.fire_times.known, now.now_ms, most, bars(view.head)):
+        for op, fire_time in due(ready, owned.fire_times.known, now.now_ms, most, cutoffs(view.head)):
             planned.append(op)
             if fire_time is not None:
                 found.fire_times[op.schedule_id] = fire_time
@@ -462,26 +469,26 @@ def _own(
         yield ForgetOperations(now.now_ms - round(timing.operation_kept_s * 1000), FORGET_LIMIT)
     if begins:
         rows = {row.schedule_id: row for row in view.schedules}
-        made = newborn(planned, rows, view.head.cluster_id, now.now_ms) if view.room else ()
+        made = predict_new_runs(planned, rows, view.head.cluster_id, now.now_ms) if view.room else ()
         offered = (one for one in (*view.claimable, *made) if not owned.quarantine.holds(claim_of(one), served_s))
         shared = tenants(view.planned, view.attempts, contacts.get)
         yield from found.claims(match(offered, view.room, view.pools, owned.last_claims, shared))
-    if owned.may_forget:
+    if owned.may_prune:
         before_ms = now.now_ms - round(timing.linger_s * 1000)
         yield from owned.retention.prunes(
             served_s, before_ms, lambda one: owned.quarantine.holds(prune_of(one), served_s)
         )
 
 
-def _troubles(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: Timing) -> Iterator[Op]:
+def _health_ops(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: Timing) -> Iterator[Op]:
     served_s = owned.served.served_s
-    found = troubles(
+    found = find_problems(
         now.away, view.waiting, tuple(owned.workers), view.drained, served_s=served_s, contact_s=timing.contact_s
     )
     return owned.troubles.take(found, view.on_record, served_s)
 
 
-def _leaves_alone(op: Op, row: Schedule) -> bool:
+def _is_noop_edit(op: Op, row: Schedule) -> bool:
     """Whether an edit leaves a schedule unchanged, so that it needs no catch-up first."""
     match op:
         case Apply(schedules=specs):

@@ -30,7 +30,7 @@ from fencepost.worker.protocol import WebhookTarget
 MAX_CHAINED: Final = 2
 # Approximate limit on occurrences enumerated per turn: at most 0.1 s of work.
 MAX_WALKED: Final = 5_000
-INSTANTS_A_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
+COST_PER_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
 DAY_MS: Final = 86_400_000
 
 
@@ -56,21 +56,21 @@ class Planned(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Bar:
+class Cutoff:
     """Occurrences up to `until_ms` are recorded as skipped for `reason`, regardless of the catch-up policy."""
 
     until_ms: int
     reason: Unrun
 
 
-def bars(head: Head) -> tuple[Bar, ...]:
+def cutoffs(head: Head) -> tuple[Cutoff, ...]:
     """Return the cutoff of a restore, if any: earlier occurrences may already have run."""
-    return () if head.restored_ms is None else (Bar(head.restored_ms, "restored"),)
+    return () if head.restored_ms is None else (Cutoff(head.restored_ms, "restored"),)
 
 
-def bars_of_edit(head: Head, now_ms: int) -> tuple[Bar, ...]:
+def edit_cutoffs(head: Head, now_ms: int) -> tuple[Cutoff, ...]:
     """Return the cutoffs for catching up before an edit. During a freeze, all due occurrences are skipped."""
-    return (*bars(head), Bar(now_ms, "frozen")) if head.frozen else bars(head)
+    return (*cutoffs(head), Cutoff(now_ms, "frozen")) if head.frozen else cutoffs(head)
 
 
 def next_fire_time_of(row: Schedule) -> NextFireTime:
@@ -86,7 +86,7 @@ def next_fire_time_of(row: Schedule) -> NextFireTime:
     return NextFireTime(row.definition_revision, row.watermark_ms, planned.at_ms if planned else None)
 
 
-def is_of(fire_time: NextFireTime, row: Schedule) -> bool:
+def is_current(fire_time: NextFireTime, row: Schedule) -> bool:
     """Whether a fire time matches the schedule's current definition and watermark."""
     return fire_time.definition_revision == row.definition_revision and fire_time.watermark_ms == row.watermark_ms
 
@@ -111,7 +111,7 @@ def due(
     fire_times: Mapping[str, NextFireTime],
     now_ms: int,
     limit: int,
-    barred: Sequence[Bar] = (),
+    barred: Sequence[Cutoff] = (),
 ) -> list[Planned]:
     """Plan up to `limit` due schedules, most overdue first, stopping early after `MAX_WALKED` occurrences."""
     reached: list[tuple[int, str, Schedule]] = []
@@ -125,13 +125,13 @@ def due(
     for _, _, row in reached[:limit]:
         planned = _chain(row, now_ms, 1, barred)[0]
         found += planned
-        instants += walked(row, [each.op for each in planned])
+        instants += planning_cost(row, [each.op for each in planned])
         if instants >= MAX_WALKED:
             break
     return found
 
 
-def walked(row: Schedule, planned: Sequence[Materialise]) -> int:
+def planning_cost(row: Schedule, planned: Sequence[Materialise]) -> int:
     """Estimate the cost of these plans, in enumerated occurrences.
 
     Unions are fully enumerated, plain intervals are computed directly, and others are counted per day.
@@ -141,10 +141,10 @@ def walked(row: Schedule, planned: Sequence[Materialise]) -> int:
         return written + sum(missed.count for op in planned for missed in op.missed)
     if isinstance(spec.trigger, Every) and not spec.exclude:
         return written
-    return written + sum(op.until_ms - op.after_ms for op in planned) * INSTANTS_A_DAY // DAY_MS
+    return written + sum(op.until_ms - op.after_ms for op in planned) * COST_PER_DAY // DAY_MS
 
 
-def catch_up(row: Schedule, now_ms: int, barred: Sequence[Bar] = ()) -> tuple[list[Materialise], bool]:
+def catch_up(row: Schedule, now_ms: int, barred: Sequence[Cutoff] = ()) -> tuple[list[Materialise], bool]:
     """Plan a schedule's due occurrences; return the operations and whether they reach `now_ms`.
 
     An edit moves the watermark to now, so earlier occurrences must be recorded first or they would be lost. A disabled
@@ -162,28 +162,28 @@ def before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tuple[l
     A schedule that is disabled in a backup may have been enabled since, so its possible runs count toward `max_runs`.
     """
     if row.enabled:
-        return catch_up(row, now_ms, bars_of_edit(head, now_ms))
+        return catch_up(row, now_ms, edit_cutoffs(head, now_ms))
     is_counted = row.spec.max_runs is not None and not row.has_run_out and row.deleted_ms is None
     restored_ms = 0 if isinstance(row.spec.target, WebhookTarget) else head.restored_ms or 0
     if version < OCCURRENCE_RULES or not is_counted or restored_ms <= row.watermark_ms:
         return [], True
-    planned, reached = _chain(row, restored_ms, MAX_CHAINED, bars(head))
+    planned, reached = _chain(row, restored_ms, MAX_CHAINED, cutoffs(head))
     return [each.op for each in planned], reached
 
 
 def starting(row: Schedule, head: Head, now_ms: int) -> list[int]:
     """Return the occurrences that would run if a freeze were lifted now, oldest first."""
-    return [at_ms for op in catch_up(row, now_ms, bars(head))[0] for at_ms in op.due]
+    return [at_ms for op in catch_up(row, now_ms, cutoffs(head))[0] for at_ms in op.due]
 
 
-def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Bar]) -> tuple[list[Planned], bool]:
+def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Cutoff]) -> tuple[list[Planned], bool]:
     """Make up to `links` consecutive plans from the watermark; also return whether they reach `now_ms`."""
     found: list[Planned] = []
     watermark_ms = row.watermark_ms
     for _ in range(links):
         try:
             timing = timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets)
-            look = _look(row, timing, watermark_ms, now_ms, barred)
+            look = _plan_once(row, timing, watermark_ms, now_ms, barred)
             delayed = starts_ms(row.spec, row.schedule_id, timing, window_ms(row.spec), look.due)
         except BadExpression:
             return found, True  # reported through its fire time; allow the edit that fixes it
@@ -202,7 +202,7 @@ def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Bar]) -> tup
     return found, False
 
 
-def _look(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, barred: Sequence[Bar]) -> Plan:
+def _plan_once(row: Schedule, timing: Timing, watermark_ms: int, now_ms: int, barred: Sequence[Cutoff]) -> Plan:
     """Make one plan from the watermark, first skipping up to any cutoff.
 
     A restore skips no webhooks: receivers deduplicate them, and their deadline restarts at the restore.

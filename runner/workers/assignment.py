@@ -26,7 +26,7 @@ FRESH_POLLS = 2.0
 
 
 @dataclass(slots=True)
-class Room:
+class WorkerCapacity:
     """A worker with `free` available slots.
 
     Attributes:
@@ -47,7 +47,7 @@ class Room:
         if self.occupied is not None:
             self.occupied.add(kind, pool)
 
-    def copy(self) -> "Room":
+    def copy(self) -> "WorkerCapacity":
         return replace(self, occupied=None if self.occupied is None else self.occupied.copy())
 
 
@@ -58,14 +58,14 @@ class Match(Struct, frozen=True, gc=False):
     op: ClaimOp
 
 
-def rooms(
+def worker_capacities(
     contacts: Iterable[Contact],
     attempts: ByWorker,
     barred: Collection[tuple[str, str]],
     *,
     served_s: float,
     poll_s: float,
-) -> list[Room]:
+) -> list[WorkerCapacity]:
     """Return recently seen workers with free slots, most first, except `barred` (worker, incarnation) pairs.
 
     Open attempts missing from a worker's poll occupy slots too, since they may have been claimed after it was sent.
@@ -83,17 +83,17 @@ def rooms(
             if occupied is not None:
                 for attempt in claimed:
                     occupied.add(attempt.kind, attempt.authority)
-            found.append(Room(contact, free, occupied))
+            found.append(WorkerCapacity(contact, free, occupied))
     return sorted(found, key=lambda room: (-room.free, room.contact.worker))
 
 
 def taken_by(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
     """Return a predicate: does any of these workers accept a run's arguments and target extensions?"""
     kept = tuple(contacts)
-    return lambda run: (run.call is None and not run.extensions) or any(_fits(contact, run) for contact in kept)
+    return lambda run: (run.call is None and not run.extensions) or any(_can_run(contact, run) for contact in kept)
 
 
-def newborn(
+def predict_new_runs(
     planned: Iterable[Materialise], schedules: Mapping[str, Schedule], cluster_id: str, now_ms: int
 ) -> list[Claimable]:
     """Predict the runs that `planned` will create and that can be claimed in the same command.
@@ -122,7 +122,7 @@ def newborn(
 
 def match(
     claimable: Iterable[Claimable],
-    room: Iterable[Room],
+    room: Iterable[WorkerCapacity],
     pools: Mapping[str, Pool],
     last_claims: Mapping[str, int],
     shared: Tenants = ALONE,
@@ -141,15 +141,15 @@ def match(
     left = [each.copy() for each in room]
     workers, capacity = WorkersShared(shared), pools_shared(pools, shared)
     found: list[Match] = []
-    line = _line(claimable, last_claims)
+    line = _namespace_queues(claimable, last_claims)
     while line and any(each.free > 0 for each in left):
         candidates = line.popleft()
         while candidates:
             candidate = candidates.popleft()
             pool = capacity.get(candidate.pool)
-            if pool is None or not pool.has_one_for(candidate.namespace):
+            if pool is None or not pool.has_slot_for(candidate.namespace):
                 continue  # capacity only shrinks within a turn
-            taker = _taker(candidate, left, workers)
+            taker = _choose_worker(candidate, left, workers)
             if taker is None:
                 continue
             taker.take(candidate.kind, candidate.pool)
@@ -161,13 +161,15 @@ def match(
     return found
 
 
-def _taker(candidate: Claimable, left: Iterable[Room], workers: WorkersShared) -> Room | None:
+def _choose_worker(
+    candidate: Claimable, left: Iterable[WorkerCapacity], workers: WorkersShared
+) -> WorkerCapacity | None:
     """Return the eligible worker with the most free slots; None if no slot is free or the last one is reserved."""
     kind, pool = candidate.kind, candidate.pool
     fitting = [
         (free, each)
         for each in left
-        if each.free > 0 and _fits(each.contact, candidate) and (free := each.free_for(kind, pool)) > 0
+        if each.free > 0 and _can_run(each.contact, candidate) and (free := each.free_for(kind, pool)) > 0
     ]
     most, taker = max(fitting, key=lambda one: one[0], default=(0, None))
     if most != 1:
@@ -177,13 +179,13 @@ def _taker(candidate: Claimable, left: Iterable[Room], workers: WorkersShared) -
         (
             each
             for (_, each), those in zip(fitting, sharers, strict=True)
-            if sum(one is those for one in sharers) > 1 or those.leave_the_last_to(candidate.namespace)
+            if sum(one is those for one in sharers) > 1 or those.may_take_last(candidate.namespace)
         ),
         None,
     )
 
 
-def _line(claimable: Iterable[Claimable], last_claims: Mapping[str, int]) -> deque[deque[Claimable]]:
+def _namespace_queues(claimable: Iterable[Claimable], last_claims: Mapping[str, int]) -> deque[deque[Claimable]]:
     """Return the runs of each namespace, oldest first, in the order in which the namespaces take turns."""
     waiting: dict[str, deque[Claimable]] = {}
     for candidate in sorted(claimable, key=lambda one: one.run_id):
@@ -191,14 +193,14 @@ def _line(claimable: Iterable[Claimable], last_claims: Mapping[str, int]) -> deq
     return deque(sorted(waiting.values(), key=lambda runs: last_claims.get(runs[0].namespace, 0)))
 
 
-def _fits(contact: Contact, candidate: Claimable) -> bool:
+def _can_run(contact: Contact, candidate: Claimable) -> bool:
     if not candidate.extensions <= contact.extensions:
         return False
     needs, call = candidate.needs, candidate.call
     has = contact.does("webhook") if candidate.endpoint is not None else contact.has(needs)
     if has and needs is not None and call is not None:
         has = takes(contact.tasks[needs], call)
-    return has and contact.serves_place(candidate.pool, candidate.namespace)
+    return has and contact.serves_scope(candidate.pool, candidate.namespace)
 
 
 def _claim(candidate: Claimable, contact: Contact) -> ClaimOp:

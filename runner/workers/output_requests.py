@@ -20,7 +20,7 @@ class NotRead(Exception):
 
 
 @dataclass(slots=True)
-class _Question:
+class _PendingRequest:
     worker: str
     wanted: OutputWanted
     answer: asyncio.Future[OutputPiece]
@@ -31,7 +31,7 @@ class _Question:
 class OutputRequests:
     """The pending output requests of one epoch."""
 
-    _open: dict[str, _Question] = field(default_factory=dict)
+    _open: dict[str, _PendingRequest] = field(default_factory=dict)
     _numbers: "count[int]" = field(default_factory=count)
 
     async def read(
@@ -59,7 +59,7 @@ class OutputRequests:
         if len(self._open) >= MAX_OPEN:
             raise NotRead("too many concurrent output requests")
         wanted = OutputWanted(f"{epoch}.{next(self._numbers)}", *of, stream, offset, back)
-        question = _Question(worker, wanted, asyncio.get_running_loop().create_future())
+        question = _PendingRequest(worker, wanted, asyncio.get_running_loop().create_future())
         self._open[wanted.id] = question
         wake(worker)
         try:
@@ -70,11 +70,11 @@ class OutputRequests:
         finally:
             del self._open[wanted.id]
 
-    def has_news(self, worker: str) -> bool:
+    def has_unsent(self, worker: str) -> bool:
         """Whether there are unsent requests for a worker."""
         return any(each.worker == worker and not each.is_told for each in self._open.values())
 
-    def tell(self, worker: str) -> list[OutputWanted]:
+    def take_unsent(self, worker: str) -> list[OutputWanted]:
         """Return a worker's unsent requests and mark them as sent."""
         news = [each for each in self._open.values() if each.worker == worker and not each.is_told]
         for each in news:

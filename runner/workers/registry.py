@@ -20,8 +20,8 @@ from fencepost.worker.protocol.slots import Group, Kind, Occupancy, Places, Take
 from fencepost.worker.protocol.targets import supported_extensions
 from fencepost.worker.protocol.task_form import TaskForm
 
-COPY_KEPT_S: Final = 600.0
-MAX_COPIES: Final = 300
+INSTANCE_KEPT_S: Final = 600.0
+MAX_INSTANCES: Final = 300
 """Worker instances per credential."""
 MAX_TASK_BYTES: Final = 1 << 20
 """Total size of task signatures per credential. Identical task sets count once."""
@@ -30,7 +30,7 @@ MAX_HELD: Final = 20_000
 FEW_HELD: Final = 100
 """Up to this many attempts per worker, the `MAX_HELD` check is skipped."""
 AttemptKey = tuple[str, int]  # (run_id, n)
-News = tuple[str, str, int]  # ("claim" or "stop", run_id, n)
+PollItem = tuple[str, str, int]  # ("claim" or "stop", run_id, n)
 
 
 class IncarnationRefused(Exception):
@@ -133,7 +133,7 @@ class Contact:
             return self.does("command")
         return self.does("remote") if needs == REMOTE else needs in self.tasks
 
-    def serves_place(self, pool: str, namespace: str) -> bool:
+    def serves_scope(self, pool: str, namespace: str) -> bool:
         """Whether the worker serves both this pool and this namespace."""
         return (self.pools is None or pool in self.pools) and (self.namespaces is None or namespace in self.namespaces)
 
@@ -203,8 +203,8 @@ class WorkerRegistry:
     def __init__(self) -> None:
         self.refused: dict[str, str] = {}
         self._contacts: dict[str, Contact] = {}
-        self._bells: dict[str, HeldPoll] = {}
-        self._told: dict[str, frozenset[News]] = {}
+        self._held_polls: dict[str, HeldPoll] = {}
+        self._last_sent: dict[str, frozenset[PollItem]] = {}
         self.asks: dict[AttemptKey, Ask] = {}
 
     def __iter__(self) -> Iterator[Contact]:
@@ -237,23 +237,23 @@ class WorkerRegistry:
         """
         known = self._contacts.get(worker)
         if known is None:
-            self._make_room(credential_of(worker), served_s - contact_s)
+            self._enforce_instance_limit(credential_of(worker), served_s - contact_s)
         same = known if known is not None and _is_from(known, poll) else None
         if same is not None and poll.number <= same.number:
             return None
         in_contact = known is not None and not known.barred and served_s - known.served_s < contact_s
         if known is not None and same is None and in_contact:
             _refuse_unless_later(known, poll)
-        held, is_known = _listed(same, poll)
+        held, is_known = _merge_held(same, poll)
         if len(held) > FEW_HELD and (same is None or len(held) > len(same.held)):
-            self._demand_few(worker, len(held))
-        tasks = self._kept_once(worker, poll.tasks)
+            self._enforce_held_limit(worker, len(held))
+        tasks = self._intern_tasks(worker, poll.tasks)
         if same is None:
-            self._told.pop(worker, None)
+            self._last_sent.pop(worker, None)
             self.wake(worker, answer=True)
         contact = self._contacts[worker] = Contact(
             worker=worker,
-            pools=_served(pools, poll),
+            pools=_served_pools(pools, poll),
             namespaces=namespaces,
             incarnation=poll.incarnation,
             ledger=poll.ledger,
@@ -276,29 +276,29 @@ class WorkerRegistry:
         )
         return contact
 
-    def _of(self, credential: str) -> list[Contact]:
+    def _workers_of(self, credential: str) -> list[Contact]:
         return [contact for name, contact in self._contacts.items() if credential_of(name) == credential]
 
-    def _make_room(self, credential: str, silent_since_s: float) -> None:
+    def _enforce_instance_limit(self, credential: str, silent_since_s: float) -> None:
         """At the instance limit, evict the credential's longest-silent worker if it is lost; else raise `NotApplied`."""
-        others = self._of(credential)
-        if len(others) < MAX_COPIES:
+        others = self._workers_of(credential)
+        if len(others) < MAX_INSTANCES:
             return
         oldest = min(others, key=lambda contact: contact.served_s)
         if oldest.served_s > silent_since_s:
             raise NotApplied(
-                Why.QUEUE_FULL, f"{MAX_COPIES} workers share the credential {credential}, which is the limit"
+                Why.QUEUE_FULL, f"{MAX_INSTANCES} workers share the credential {credential}, which is the limit"
             )
-        self._forget(oldest.worker)
+        self._evict(oldest.worker)
 
-    def _demand_few(self, worker: str, count: int) -> None:
+    def _enforce_held_limit(self, worker: str, count: int) -> None:
         credential = credential_of(worker)
-        if count + sum(len(each.held) for each in self._of(credential) if each.worker != worker) > MAX_HELD:
+        if count + sum(len(each.held) for each in self._workers_of(credential) if each.worker != worker) > MAX_HELD:
             raise NotApplied(
                 Why.QUEUE_FULL, f"the workers of credential {credential} hold more than {MAX_HELD} attempts"
             )
 
-    def _kept_once(self, worker: str, forms: Sequence[TaskForm]) -> Mapping[str, TaskForm]:
+    def _intern_tasks(self, worker: str, forms: Sequence[TaskForm]) -> Mapping[str, TaskForm]:
         """Return a worker's tasks by name, sharing identical task sets. Raises `NotApplied` over `MAX_TASK_BYTES`."""
         tasks, known = {each.name: each for each in forms}, self._contacts.get(worker)
         if not tasks:
@@ -306,50 +306,52 @@ class WorkerRegistry:
         if known is not None and known.tasks == tasks:
             return known.tasks
         credential = credential_of(worker)
-        programs = {id(each.tasks): each.tasks for each in self._of(credential) if each.worker != worker and each.tasks}
+        programs = {
+            id(each.tasks): each.tasks for each in self._workers_of(credential) if each.worker != worker and each.tasks
+        }
         for program in programs.values():
             if program == tasks:
                 return program
-        if programs and sum(map(_size, (tasks, *programs.values()))) > MAX_TASK_BYTES:
+        if programs and sum(map(_encoded_size, (tasks, *programs.values()))) > MAX_TASK_BYTES:
             what = f"the task signatures of credential {credential} exceed {MAX_TASK_BYTES} bytes"
             raise NotApplied(Why.QUEUE_FULL, what)
         return tasks
 
-    def _forget(self, worker: str) -> None:
+    def _evict(self, worker: str) -> None:
         del self._contacts[worker]
-        self._told.pop(worker, None)
+        self._last_sent.pop(worker, None)
 
     def hold(self, worker: str) -> HeldPoll:
         """Register a worker's long poll, and make any earlier one respond."""
         self.wake(worker, answer=True)
-        bell = self._bells[worker] = HeldPoll()
+        bell = self._held_polls[worker] = HeldPoll()
         return bell
 
     def release(self, worker: str, bell: HeldPoll) -> None:
         """Unregister a finished long poll."""
-        if self._bells.get(worker) is bell:
-            del self._bells[worker]
+        if self._held_polls.get(worker) is bell:
+            del self._held_polls[worker]
 
     def wake(self, worker: str, *, answer: bool = False) -> None:
         """Wake the poll of one worker."""
-        bell = self._bells.get(worker)
+        bell = self._held_polls.get(worker)
         if bell is not None:
             bell.wake(answer=answer)
 
     def wake_all(self) -> None:
         """Wake every poll."""
-        for bell in self._bells.values():
+        for bell in self._held_polls.values():
             bell.wake(answer=False)
 
-    def last_answer(self, worker: str) -> frozenset[News]:
+    def last_answer(self, worker: str) -> frozenset[PollItem]:
         """Return which claims and stops the last answer to this worker listed."""
-        return self._told.get(worker, frozenset())
+        return self._last_sent.get(worker, frozenset())
 
-    def record_answer(self, contact: Contact, listed: Iterable[News]) -> None:
+    def record_answer(self, contact: Contact, listed: Iterable[PollItem]) -> None:
         """Remember a response's items, unless a newer poll means that the worker will not read it."""
         known = self._contacts.get(contact.worker)
         if known is not None and (known.incarnation, known.number) == (contact.incarnation, contact.number):
-            self._told[contact.worker] = frozenset(listed)
+            self._last_sent[contact.worker] = frozenset(listed)
 
     def last_word(self, attempts: Iterable[Attempt], served_s: float, timing: Timing) -> str | None:
         """Describe why one of these attempts may still be running, judging by its worker's polls, or return None.
@@ -357,9 +359,9 @@ class WorkerRegistry:
         Only the process that launched or resumed an attempt can observe it. A restarted worker reports its host's
         evidence instead; until that report is recorded, the attempt may be running.
         """
-        return next(filter(None, (self._may_live(attempt, served_s, timing) for attempt in attempts)), None)
+        return next(filter(None, (self._why_may_be_running(attempt, served_s, timing) for attempt in attempts)), None)
 
-    def _may_live(self, attempt: Attempt, served_s: float, timing: Timing) -> str | None:
+    def _why_may_be_running(self, attempt: Attempt, served_s: float, timing: Timing) -> str | None:
         worker, contact = attempt.worker, self.get(attempt.worker)
         if contact is None:
             heard_in_s = timing.contact_s - served_s
@@ -377,7 +379,7 @@ class WorkerRegistry:
             f"{polled} has still to report what it sees of attempt {attempt.n}" if attempt.last_word is None else None
         )
 
-    def has_still_to_tell(self, attempt: Attempt) -> bool:
+    def awaits_report(self, attempt: Attempt) -> bool:
         """Whether this owner is still waiting for an attempt's status or final report."""
         contact = self.get(attempt.worker)
         if contact is None:
@@ -394,7 +396,7 @@ class WorkerRegistry:
             return None
         return f"incarnation {incarnation} of worker {worker} polled {served_s - contact.served_s:.0f} s ago"
 
-    def record_ask(self, key: AttemptKey, ask: Ask) -> None:
+    def record_permit_request(self, key: AttemptKey, ask: Ask) -> None:
         """Record an attempt's latest permit request."""
         self.asks[key] = ask
 
@@ -408,7 +410,7 @@ class WorkerRegistry:
                 self._contacts[name] = replace(contact, slots=0, barred=True)
                 self.wake(name, answer=True)
 
-    def forget_gone(self, busy: Collection[str], served_s: float) -> None:
+    def evict_gone(self, busy: Collection[str], served_s: float) -> None:
         """Evict workers that shut down, and long-silent instances, whose names change with each deployment.
 
         Args:
@@ -417,12 +419,13 @@ class WorkerRegistry:
         gone = [
             name
             for name, contact in self._contacts.items()
-            if name not in busy and (contact.has_left or ("/" in name and served_s - contact.served_s > COPY_KEPT_S))
+            if name not in busy
+            and (contact.has_left or ("/" in name and served_s - contact.served_s > INSTANCE_KEPT_S))
         ]
         for name in gone:
-            self._forget(name)
+            self._evict(name)
 
-    def forget_asks(self, open_keys: Iterable[AttemptKey]) -> None:
+    def prune_permit_requests(self, open_keys: Iterable[AttemptKey]) -> None:
         """Drop the permit requests of attempts that are no longer open."""
         keep = set(open_keys)
         self.asks = {key: ask for key, ask in self.asks.items() if key in keep}
@@ -433,11 +436,11 @@ def credential_of(worker: str) -> str:
     return worker.partition("/")[0]
 
 
-def _size(tasks: Mapping[str, TaskForm]) -> int:
+def _encoded_size(tasks: Mapping[str, TaskForm]) -> int:
     return len(msgspec.json.encode(list(tasks.values())))
 
 
-def _listed(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held], bool]:
+def _merge_held(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held], bool]:
     """Merge a poll's changes into the worker's held attempts; also return whether no change was missed.
 
     A poll lists all changes since the answered poll `since`, so it applies on top of that poll or any later one.
@@ -453,7 +456,7 @@ def _listed(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held],
     return held, is_known
 
 
-def _served(pools: frozenset[str] | None, poll: Poll) -> frozenset[str] | None:
+def _served_pools(pools: frozenset[str] | None, poll: Poll) -> frozenset[str] | None:
     """Return the pools that a worker serves. It can narrow its credential's pools but not extend them."""
     if poll.pools is None:
         return pools

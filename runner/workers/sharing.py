@@ -53,7 +53,7 @@ def tenants(
     for attempt in attempts:
         in_pools.setdefault(attempt.authority, set()).add(attempt.namespace)
         contact = contact_of(attempt.worker)
-        if contact is not None and _is_at(contact, attempt):
+        if contact is not None and _occupies_slot(contact, attempt):
             at_work.add((attempt.worker, attempt.kind, attempt.authority, attempt.namespace))
     at_workers: dict[Scope, set[str]] = {}
     for worker, kind, pool, namespace in at_work:
@@ -63,7 +63,7 @@ def tenants(
     return Tenants(planned, at_workers, in_pools)
 
 
-def _is_at(contact: Contact, attempt: Attempt) -> bool:
+def _occupies_slot(contact: Contact, attempt: Attempt) -> bool:
     """Whether an attempt occupies one of this worker's slots. An unresolved stop does not."""
     is_known = attempt.incarnation == contact.incarnation or (attempt.run_id, attempt.n) in contact.held
     return is_known and not attempt.unresolved
@@ -79,7 +79,7 @@ class Sharers:
         self._having = set(having)
         self._without = set(planning) - self._having
 
-    def leave_the_last_to(self, namespace: str) -> bool:
+    def may_take_last(self, namespace: str) -> bool:
         """Whether a namespace may take the last free slot."""
         return namespace not in self._having or not self._without
 
@@ -98,9 +98,9 @@ class PoolShared:
         self._free = free
         self._sharers = sharers
 
-    def has_one_for(self, namespace: str) -> bool:
+    def has_slot_for(self, namespace: str) -> bool:
         """Whether a slot is free and not reserved for another namespace."""
-        return self._free > 1 or (self._free == 1 and self._sharers.leave_the_last_to(namespace))
+        return self._free > 1 or (self._free == 1 and self._sharers.may_take_last(namespace))
 
     def take(self, namespace: str) -> None:
         """Assign a slot to a namespace."""
@@ -143,7 +143,7 @@ class WorkersShared:
         return {
             each.namespace
             for each in self._shared.planned
-            if contact.serves_place(each.pool, each.namespace)
+            if contact.serves_scope(each.pool, each.namespace)
             and contact.does(each.kind)
             and contact.group_of(each.kind, each.pool) == group
         }

@@ -13,7 +13,7 @@ from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, Shape, TaskForm
 
-_MOST_NAMED: Final = 5
+_MAX_LISTED: Final = 5
 _decoder = msgspec.json.Decoder(TaskTarget)
 _SHAPES: Final[tuple[tuple[type, Shape], ...]] = (  # a bool is an int to Python
     (type(None), "null"),
@@ -50,10 +50,14 @@ def trouble_of(call: TaskTarget, contacts: Collection[Contact], drained: Collect
     having = [each for each in contacts if call.task in each.tasks]
     if not having:
         return CallTrouble(f"no connected worker has the task {call.task}", refused=False, waits=True)
-    faults = {each.worker: fault for each in having if (fault := fault_of(call, each.tasks[call.task])) is not None}
+    faults = {
+        each.worker: fault
+        for each in having
+        if (fault := first_argument_error(call, each.tasks[call.task])) is not None
+    }
     able = [each.worker for each in having if each.worker not in faults]
     if able and all(is_named(each, drained) for each in able):
-        words = f"task {call.task}: all eligible workers are drained: {', '.join(able[:_MOST_NAMED])}"
+        words = f"task {call.task}: all eligible workers are drained: {', '.join(able[:_MAX_LISTED])}"
         return CallTrouble(words, refused=False, waits=True)
     if not faults:
         return None
@@ -75,7 +79,7 @@ def unserved(pool: str, namespace: str, serving: Collection[str], drained: Colle
         help_it = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
         words = f"no connected worker serves pool {pool} for namespace {namespace}: {help_it}"
     elif all(is_named(each, drained) for each in serving):
-        which = ", ".join(islice(serving, _MOST_NAMED))
+        which = ", ".join(islice(serving, _MAX_LISTED))
         words = (
             f"all workers serving pool {pool} for namespace {namespace} are drained: {which}; run `fencepost undrain`"
         )
@@ -87,30 +91,30 @@ def unserved(pool: str, namespace: str, serving: Collection[str], drained: Colle
 @lru_cache(maxsize=1_024)  # called in each turn for every run and worker instance
 def takes(task: TaskForm, call: bytes) -> bool:
     """Whether a task's signature accepts the arguments in `call`, a stored `TaskTarget`."""
-    return fault_of(_decoder.decode(call), task) is None
+    return first_argument_error(_decoder.decode(call), task) is None
 
 
-def fault_of(call: TaskTarget, task: TaskForm) -> str | None:
+def first_argument_error(call: TaskTarget, task: TaskForm) -> str | None:
     """Return the first mismatch between a call's arguments and a task's signature, or None."""
-    return next(_faults(call, task), None)
+    return next(_argument_errors(call, task), None)
 
 
-def _faults(call: TaskTarget, task: TaskForm) -> Iterator[str]:
+def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
     known = {each.name: each for each in task.parameters}
     for name, value in call.args.items():
         if name not in known:
-            right = ", ".join([*known][:_MOST_NAMED]) or "none"
+            right = ", ".join([*known][:_MAX_LISTED]) or "none"
             yield f"it has no parameter {name[:64]!r}; it takes {right}"
-        elif (wrong := _misfit(value, known[name])) is not None:
+        elif (wrong := _value_error(value, known[name])) is not None:
             yield f"args.{name}: {wrong}"
     for name, parameter in known.items():
         if parameter.required and name not in call.args:
             yield f"args.{name} is missing"
 
 
-def _misfit(value: object, parameter: Parameter) -> str | None:
+def _value_error(value: object, parameter: Parameter) -> str | None:
     if parameter.choices is not None and value not in parameter.choices:
-        return f"must be one of {', '.join(map(str, parameter.choices[:_MOST_NAMED]))}"
+        return f"must be one of {', '.join(map(str, parameter.choices[:_MAX_LISTED]))}"
     if parameter.shapes is not None and (shape := _shape_of(value)) not in parameter.shapes:
         return f"expected {' or '.join(parameter.shapes)}, got {shape}"
     return None

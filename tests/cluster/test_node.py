@@ -10,7 +10,7 @@ from fencepost.cluster.errors import FailStop, NotApplied, OutcomeUnknown, Unfit
 from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Leadership
 from fencepost.cluster.raft import applying
-from fencepost.cluster.storage.disk_space import boundless
+from fencepost.cluster.storage.disk_space import unlimited_space
 from tests.rigs.node import disk, join, leads, open_node, run_joined
 from tests.rigs.state_machine import appended
 
@@ -57,7 +57,7 @@ async def test_a_lone_voter_serves(alone: Node) -> None:
 
 async def test_a_voter_without_a_link_says_who_refuses_it(alone: Node) -> None:
     assert alone.status().trouble is None
-    alone.turned_away("node2", "it is a copy")
+    alone.rejected_by("node2", "it is a copy")
     assert alone.status().trouble == "node2 rejects this voter: it is a copy"
 
 
@@ -178,7 +178,7 @@ async def test_a_transfer_to_nobody_ends_at_once_and_in_resignation(alone: Node)
 
 async def test_a_transfer_ends_at_once_where_every_other_disk_is_full(tmp_path: Path) -> None:
     names = [f"node{rank}" for rank in (1, 2, 3)]
-    free = dict.fromkeys(names, boundless())
+    free = dict.fromkeys(names, unlimited_space())
     nodes = [open_node(disk(tmp_path, name, 3), name, 3, free_bytes=partial(free.__getitem__, name)) for name in names]
     async with asyncio.TaskGroup() as tasks:
         run_joined(tasks, nodes)
@@ -249,7 +249,7 @@ async def test_closing_leaves_what_was_appended_unknown(tmp_path: Path) -> None:
 async def test_who_reads_a_follower_sees_all_that_it_knows_to_be_committed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(applying, "MAX_LATER_S", 1e9)  # by itself it never applies what comes from its leader
+    monkeypatch.setattr(applying, "MAX_DEFERRED_S", 1e9)  # by itself it never applies what comes from its leader
     nodes = [open_node(disk(tmp_path, f"node{rank}", 3), f"node{rank}", 3) for rank in (1, 2, 3)]
     async with asyncio.TaskGroup() as tasks:
         run_joined(tasks, nodes)

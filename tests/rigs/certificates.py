@@ -4,7 +4,7 @@ import ssl
 import time
 from datetime import timedelta
 
-from fencepost.tls.authority import LIFE, Authority, Role, new_request
+from fencepost.tls.authority import LIFETIME, Authority, Role, new_request
 from fencepost.tls.contexts import Contexts
 
 YEAR_MS = 365 * 86_400_000
@@ -20,7 +20,7 @@ class House:
     def __init__(self) -> None:
         self.ca, self.key = Authority.create("a-cluster", now_ms=now_ms())
 
-    def certified(self, name: str, role: Role = "voter", *, later_ms: int = 0, life: timedelta = LIFE) -> bytes:
+    def certified(self, name: str, role: Role = "voter", *, later_ms: int = 0, life: timedelta = LIFETIME) -> bytes:
         """Return a certificate with its key that was issued now, or so much later."""
         key, request = new_request()
         made = Authority(self.ca, self.key).issue(

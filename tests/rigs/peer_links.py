@@ -50,7 +50,7 @@ class FakeVoter:
         self.hellos += 1
         return messages.encode_hello(msgspec.structs.replace(self.hello_as, nonce=nonce, life=life))
 
-    def objection(self, hello: messages.Hello) -> str | None:
+    def hello_rejection(self, hello: messages.Hello) -> str | None:
         return "this disk was replaced" if hello.disk_id == RETIRED else messages.check_hello(self.identity, hello)
 
     def connected(self, link: Link) -> None:
@@ -68,7 +68,7 @@ class FakeVoter:
     def refused(self, peer: str) -> None:
         self.refusals.put_nowait(peer)
 
-    def turned_away(self, peer: str, why: str) -> None:
+    def rejected_by(self, peer: str, why: str) -> None:
         self.turned.append((peer, why))
 
     async def seen(self, what: str) -> bytes:

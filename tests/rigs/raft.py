@@ -20,7 +20,7 @@ from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk
-from fencepost.cluster.storage.disk_space import boundless
+from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.rigs.executor import LaterExecutor
 from tests.rigs.state_machine import Appends
@@ -95,7 +95,7 @@ class Bench:
         self.executor, self.bounds = LaterExecutor(), bounds
         self.clock, self.identity, self.home = ManualClock(), identity(voters=voters), home
         self.machine, self._seed = machine or Appends(), seed
-        self.free_bytes = boundless()
+        self.free_bytes = unlimited_space()
         if not (home / "raft.db").exists():
             create_disk(home, self.identity)
         self.open()

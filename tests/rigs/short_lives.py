@@ -11,7 +11,7 @@ LIFE_S = 9
 
 assert Authority.issue.__kwdefaults__ is not None
 Authority.issue.__kwdefaults__["life"] = timedelta(seconds=LIFE_S)
-renewal.LOOK_S = 0.3  # type: ignore[misc] - a year is too long for a test
+renewal.CHECK_INTERVAL_S = 0.3  # type: ignore[misc] - a year is too long for a test
 
 if __name__ == "__main__":
     sys.exit(main())

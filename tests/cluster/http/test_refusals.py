@@ -1,6 +1,13 @@
 """However many strangers knock, what is kept and told of them stays small, and the count right."""
 
-from fencepost.cluster.http.refusals import MOST_KEPT, MOST_NAMED, MOST_TOLD, OTHERS, Refusal, Refusals
+from fencepost.cluster.http.refusals import (
+    MAX_AUTHENTICATED,
+    MAX_KINDS_PER_CALLER,
+    MAX_UNAUTHENTICATED,
+    OTHERS,
+    Refusal,
+    Refusals,
+)
 
 
 def test_the_most_frequent_are_named_and_all_are_counted() -> None:
@@ -8,9 +15,9 @@ def test_the_most_frequent_are_named_and_all_are_counted() -> None:
     for n in range(10_000):
         refusals.note(Refusal(None, f"10.0.{n % 2_000 // 250}.{n % 250}", "management"))
         refusals.note(Refusal("tina", "127.0.0.1", "POST /v1/freeze"))
-    assert max(map(len, refusals._of.values())) <= MOST_KEPT + 1
+    assert max(map(len, refusals._of.values())) <= MAX_KINDS_PER_CALLER + 1
     told = refusals.take()
-    assert len(told) <= MOST_TOLD + 2
+    assert len(told) <= MAX_UNAUTHENTICATED + 2
     assert (Refusal("tina", "127.0.0.1", "POST /v1/freeze"), 10_000) in told
     assert sum(count for _, count in told) == 20_000
     assert sum(count for refusal, count in told if refusal == OTHERS) > 0
@@ -27,7 +34,7 @@ def test_no_crowd_of_strangers_and_no_other_credential_hides_what_one_was_refuse
     refusals.note(one)
     told = refusals.take()
     assert (one, 1) in told[:2]
-    assert len(told) <= MOST_NAMED + MOST_TOLD + 1
+    assert len(told) <= MAX_AUTHENTICATED + MAX_UNAUTHENTICATED + 1
     assert sum(count for _, count in told) == 6_001
 
 

@@ -9,7 +9,7 @@ import aiohttp
 import pytest
 import structlog
 
-from fencepost.cluster.http import aiohttp_server, tls_end
+from fencepost.cluster.http import aiohttp_server, tls_protocol
 from fencepost.cluster.http.access import Access, Reach
 from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
@@ -174,7 +174,7 @@ async def test_whoever_only_looks_whether_somebody_listens_is_no_news(house: Hou
 async def test_whoever_has_shaken_hands_gives_way_to_nobody_who_does(
     house: House, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(aiohttp_server, "MOST_SHAKING", 1)
+    monkeypatch.setattr(aiohttp_server, "MAX_HANDSHAKES", 1)
     own = house.contexts("worker1", "worker").calling
     request = f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKENS['worker1']}\r\n\r\n".encode()
     async with listening(house.contexts("node1").for_workers) as port, AsyncExitStack() as callers:
@@ -196,8 +196,8 @@ async def test_a_thousand_half_handshakes_hold_up_nobody(
     house: House, monkeypatch: pytest.MonkeyPatch, connections: int, shaking: int
 ) -> None:
     """No more of them are open than the listener bears: the oldest gives way, long before its time is up."""
-    monkeypatch.setattr(aiohttp_server, "MOST_SHAKING", shaking)
-    monkeypatch.setattr(tls_end, "HANDSHAKE_S", 3_600)
+    monkeypatch.setattr(aiohttp_server, "MAX_HANDSHAKES", shaking)
+    monkeypatch.setattr(tls_protocol, "HANDSHAKE_S", 3_600)
     monkeypatch.setattr(aiohttp_server, "HEAD_S", 3_600)
     hello = ssl.MemoryBIO()
     begun = house.contexts("node2").calling.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node1")

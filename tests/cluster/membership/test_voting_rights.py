@@ -15,7 +15,7 @@ from fencepost.cluster.entry import (
     is_change,
 )
 from fencepost.cluster.membership.configuration import Configuration, VoterDisk, genesis_configuration
-from fencepost.cluster.membership.disk_replacement import LeaderView, why_not
+from fencepost.cluster.membership.disk_replacement import LeaderView, replacement_error
 from fencepost.cluster.membership.voting_rights import VotingRights, entitled
 from fencepost.cluster.messages import is_command
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -191,7 +191,7 @@ def test_the_log_keeps_its_configuring_entries_at_hand_through_everything(tmp_pa
     log.close()
     log = LogStore(path)
     assert [entry.index for entry in log.configuring] == [3, 5]
-    log.note_install(4, 3)
+    log.record_install_intent(4, 3)
     log.start_at(4, 3)
     assert [entry.index for entry in log.configuring] == [5]
     log.start_at(9, 3)
@@ -254,7 +254,7 @@ LEADER_VIEW = LeaderView("node1", frozenset(BEFORE), CONFIGURATION, 20, {"node2"
     ],
 )  # fmt: skip
 def test_when_a_replacement_is_refused_and_in_which_words(change: dict[str, object], words: str | None) -> None:
-    why = why_not("node3", NEW, dataclasses.replace(LEADER_VIEW, **change))
+    why = replacement_error("node3", NEW, dataclasses.replace(LEADER_VIEW, **change))
     assert why is None if words is None else words in str(why)
 
 

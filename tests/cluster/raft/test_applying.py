@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.entry import CONFIGURE, NO_OP, Change, encode_change
 from fencepost.cluster.raft import applying
-from fencepost.cluster.raft.applying import Applying
+from fencepost.cluster.raft.applying import ApplyScheduler
 from fencepost.cluster.storage import raft_db_schema
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
@@ -25,7 +25,7 @@ class Bench:
             self.log.append(b"\x00%d" % index + b"x" * (99 - len(str(index))), index, 1)
         self.log.sync()
         self.checkpoint = CheckpointStore(home / "checkpoint.db", identity(), Appends())
-        self.applying = Applying(self.log, self.checkpoint, self.clock.mono_s)
+        self.applying = ApplyScheduler(self.log, self.checkpoint, self.clock.mono_s)
 
     def tick(self, committed: int, *, follows: bool = True) -> int:
         """Apply what is due, and return how much that was."""
@@ -90,23 +90,23 @@ def test_what_has_just_come_is_acknowledged_before_more_is_applied(bench: Bench)
 
 
 def test_two_followers_seldom_apply_at_the_same_time(bench: Bench) -> None:
-    bench.applying = Applying(bench.log, bench.checkpoint, bench.clock.mono_s, patience=0.5)
+    bench.applying = ApplyScheduler(bench.log, bench.checkpoint, bench.clock.mono_s, patience=0.5)
     assert bench.tick(4) == 0
     bench.pass_s(1.0)
     assert bench.tick(4) == 3
 
 
 def test_a_follower_is_never_far_behind(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(applying, "MAX_LATER_ENTRIES", 5)
+    monkeypatch.setattr(applying, "MAX_DEFERRED_ENTRIES", 5)
     assert [bench.tick(5), bench.tick(6), bench.tick(7)] == [0, 5, 0]
-    bench.applying = Applying(bench.log, bench.checkpoint, bench.clock.mono_s, 300 / applying.MAX_LATER_BYTES)
+    bench.applying = ApplyScheduler(bench.log, bench.checkpoint, bench.clock.mono_s, 300 / applying.MAX_DEFERRED_BYTES)
     assert [bench.tick(8), bench.tick(9)] == [0, 3], "entries of 100 bytes each"
 
 
 def test_what_a_follower_lets_lie_is_less_than_half_a_second_of_work() -> None:
     """As it was measured: 0.2 ms for a run from its making to its end, in 1,118 bytes; 0.21 ms for a command that makes one."""
-    assert applying.MAX_LATER_BYTES / 1118 * 0.2e-3 < 0.45
-    assert applying.MAX_LATER_ENTRIES * 0.21e-3 < 0.45
+    assert applying.MAX_DEFERRED_BYTES / 1118 * 0.2e-3 < 0.45
+    assert applying.MAX_DEFERRED_ENTRIES * 0.21e-3 < 0.45
 
 
 def test_an_entry_that_says_who_counts_does_not_lie_and_a_no_op_does(bench: Bench) -> None:
@@ -128,7 +128,7 @@ def test_who_reads_has_all_that_is_committed_by_then_applied(bench: Bench) -> No
 def try_out(bench: Bench, *indices: int) -> None:
     with bench.checkpoint.trial() as trial:
         for index in indices:
-            assert trial.fault(bench.log.entry(index).command) is None
+            assert trial.try_apply(bench.log.entry(index).command) is None
 
 
 def test_a_batch_that_was_tried_is_applied_whole_however_large(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:

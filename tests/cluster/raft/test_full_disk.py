@@ -20,7 +20,7 @@ from fencepost.cluster.messages import (
     VoterStatus,
     WouldVote,
 )
-from fencepost.cluster.storage.disk_space import LOW_BYTES, boundless
+from fencepost.cluster.storage.disk_space import LOW_BYTES, unlimited_space
 from tests.rigs.raft import Bench
 
 ELECTION = (PreVote, RequestVote, Vote, WouldVote, Alive, Matched, Conflict)
@@ -44,7 +44,7 @@ def fill(bench: Bench) -> None:
 
 
 def empty(bench: Bench) -> None:
-    bench.free_bytes = boundless()
+    bench.free_bytes = unlimited_space()
     bench.replica.tick()
 
 

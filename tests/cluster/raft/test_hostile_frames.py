@@ -32,7 +32,7 @@ from fencepost.cluster.messages import (
     encode_frame,
     encode_hello,
 )
-from fencepost.cluster.raft.peers import MAX_LEAP
+from fencepost.cluster.raft.peers import MAX_TERM_JUMP
 from fencepost.cluster.snapshot.copy import INCOMING
 from tests.rigs.raft import CLUSTER, Bench, FakeLink, follow, lead, settle, stand
 
@@ -147,7 +147,7 @@ def test_no_frame_of_a_member_stops_a_voter_or_moves_what_is_committed(
                 assert state(bench) == before
             assert [bench.log.entry(index) for index in range(bench.log.first_index, committed + 1)] == entries
             assert bench.log.commit_index >= committed
-            assert bench.log.term <= term + MAX_LEAP
+            assert bench.log.term <= term + MAX_TERM_JUMP
         bench.wait(0.1)
 
 
@@ -221,11 +221,11 @@ def test_a_term_that_no_election_reaches_ends_its_link_and_is_not_adopted(become
     ):
         with voter(become) as bench:
             before, term = state(bench), bench.log.term
-            bench.hear("node2", term + MAX_LEAP + 1, message)
+            bench.hear("node2", term + MAX_TERM_JUMP + 1, message)
             assert state(bench) == before
             assert len(bench.links["node2"].closed) == 1
-            bench.hear("node3", term + MAX_LEAP, RequestVote(99, term + MAX_LEAP, by_leader_transfer=True))
-            assert bench.log.term == term + MAX_LEAP
+            bench.hear("node3", term + MAX_TERM_JUMP, RequestVote(99, term + MAX_TERM_JUMP, by_leader_transfer=True))
+            assert bench.log.term == term + MAX_TERM_JUMP
 
 
 CONTENT = bytes(100)

@@ -92,7 +92,7 @@ def test_what_is_taken_back_is_nowhere_and_can_be_applied_again(desk: Desk) -> N
     desk.apply()
     desk.offer(b"b", b"rival")
     desk.append()
-    desk.checkpoint.take_back()
+    desk.checkpoint.roll_back_trial()
     desk.checkpoint.commit()
     assert (desk.checkpoint.read(appended), desk.machine.told) == (["a"], None)
     desk.apply()
@@ -105,7 +105,7 @@ def test_what_is_taken_back_is_nowhere_and_can_be_applied_again(desk: Desk) -> N
 def test_a_batch_of_which_nothing_passes_holds_up_nobody(desk: Desk) -> None:
     desk.offer(b"poison")
     assert desk.append() == []
-    assert desk.checkpoint.at_rest()
+    assert desk.checkpoint.request_idle()
     desk.offer(b"a")
     assert desk.append() == [b"a"]
 
@@ -123,7 +123,7 @@ def test_what_is_the_clusters_own_takes_effect_with_its_commit(desk: Desk) -> No
         1,
         VoterDisk(1, f"{2:032x}"),
     )
-    desk.checkpoint.take_back()
+    desk.checkpoint.roll_back_trial()
     desk.apply()
     assert (desk.checkpoint.cluster_version, desk.checkpoint.configuration.disk("node2")) == (2, VoterDisk(3, "d" * 32))
     assert desk.checkpoint.read(appended) == ["a", "b"]
@@ -186,12 +186,12 @@ def test_what_waits_for_a_batch_is_refused_when_leadership_ends_and_the_batch_is
 def test_a_wal_that_is_to_be_emptied_gets_its_turn_between_two_batches(desk: Desk) -> None:
     desk.offer(b"a")
     desk.append()
-    assert not desk.checkpoint.at_rest()
+    assert not desk.checkpoint.request_idle()
     desk.apply()
     desk.offer(b"b")
     assert desk.append() == []
     assert desk.proposals.queued, "the next tick empties the WAL first, and need not wait for anybody"
-    assert desk.checkpoint.at_rest()
+    assert desk.checkpoint.request_idle()
     assert desk.checkpoint.finish_wal()
     assert desk.checkpoint.durable_index == 2
     assert desk.append() == [b"b"]

@@ -224,7 +224,7 @@ def test_a_new_link_of_a_replaced_disk_is_refused_and_one_of_the_new_disk_is_not
         assert bool(link.closed) is refused
         bench.replica.disconnected(link)
         bench.replica.tick()
-        assert (bench.replica.objection(hello("node2", disk_id)) is not None) is refused
+        assert (bench.replica.hello_rejection(hello("node2", disk_id)) is not None) is refused
 
 
 def hello(name: str, disk_id: str) -> Hello:
@@ -232,14 +232,14 @@ def hello(name: str, disk_id: str) -> Hello:
 
 
 def test_a_disk_that_is_not_accepted_never_takes_the_link_of_the_one_that_is(bench: Bench) -> None:
-    assert bench.replica.objection(hello("node2", NEW)) is None, "it may follow"
+    assert bench.replica.hello_rejection(hello("node2", NEW)) is None, "it may follow"
     bench.link("node2")
     bench.replica.tick()
-    assert "its assigned disk" in str(bench.replica.objection(hello("node2", NEW)))
-    assert bench.replica.objection(hello("node2", MEMBERS["node2"])) is None
+    assert "its assigned disk" in str(bench.replica.hello_rejection(hello("node2", NEW)))
+    assert bench.replica.hello_rejection(hello("node2", MEMBERS["node2"])) is None
     bench.link("node2", "s2", NEW)
     bench.replica.tick()
-    assert bench.replica.objection(hello("node2", MEMBERS["node2"])) is None, "the other way round it does"
+    assert bench.replica.hello_rejection(hello("node2", MEMBERS["node2"])) is None, "the other way round it does"
 
 
 def test_a_voter_that_learns_that_its_own_disk_was_replaced_votes_no_more(bench: Bench) -> None:

@@ -29,7 +29,7 @@ def test_on_a_new_link_nothing_counts_until_all_that_is_remembered_has_been_matc
     assert progress.counted == 0, "nor before there is a new one"
     progress.linked(20)
     assert (progress.matched, progress.next_index) == (0, 10), "it is asked first whether it still has that"
-    progress.contradicted(3)
+    progress.handle_conflict(3)
     assert progress.next_index == 3, "where to send from may go back to the beginning"
     assert acknowledged(progress, 4, 8) == [(4, 0), (8, 0)]
     progress.unlinked()
@@ -60,7 +60,7 @@ def test_a_contradiction_goes_back_and_never_forward_nor_below_what_is_matched(
 ) -> None:
     progress = Progress()
     progress.matched, progress.next_index = matched, next_index
-    progress.contradicted(hint)
+    progress.handle_conflict(hint)
     assert (progress.matched, progress.next_index) == (matched, then)
 
 

@@ -5,7 +5,7 @@ from pysyncobj import syncobj
 
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.messages import RequestVote
-from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, PeerNode, TransportAdapter, borrowed
+from fencepost.cluster.raft.pysyncobj_shim import JournalAdapter, PeerNode, TransportAdapter, patched_library
 from fencepost.cluster.storage.raft_db import LogStore
 from fencepost.cluster.storage.raft_db_schema import create
 from tests.rigs.raft import ManualClock, identity
@@ -17,9 +17,9 @@ def test_clock_and_dice_are_lent_and_taken_back_whatever_happens() -> None:
     inner.mono = 7.0
 
     def fail_inside() -> None:
-        with borrowed(outer, dice):
+        with patched_library(outer, dice):
             assert syncobj.monotonicTime() == 100.0
-            with borrowed(inner, dice):
+            with patched_library(inner, dice):
                 assert syncobj.monotonicTime() == 7.0
                 assert syncobj.random is dice
             assert syncobj.monotonicTime() == 100.0

@@ -107,7 +107,7 @@ def test_noise_other_sessions_and_old_links_change_nothing(bench: Bench) -> None
     assert bench.replica.refused_frames == 3
 
 
-def test_a_stranger_is_turned_away(bench: Bench) -> None:
+def test_a_stranger_is_rejected_by(bench: Bench) -> None:
     stranger = FakeLink("node9", "s9")
     bench.replica.connected(stranger)
     bench.replica.received(stranger, stranger.say(9, RequestVote(50, 9)))
@@ -155,7 +155,9 @@ class Watched(FakeLink):
     def send(self, frame: bytes) -> None:
         super().send(frame)
         log = self.bench.log
-        self.claims.append((type(self.frames[-1].message), log.synced_index == log.last_index, log.claims_unsynced))
+        self.claims.append(
+            (type(self.frames[-1].message), log.synced_index == log.last_index, log.term_or_vote_unsynced)
+        )
 
 
 def test_only_batches_leave_before_the_commit_and_never_before_the_term(tmp_path: Path) -> None:

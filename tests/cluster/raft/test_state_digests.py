@@ -1,7 +1,7 @@
 import pytest
 
 from fencepost.cluster.errors import FailStop
-from fencepost.cluster.raft.state_digests import MAX_INDICES, DigestComparison, is_odd
+from fencepost.cluster.raft.state_digests import MAX_INDICES, DigestComparison, has_diverged
 
 A, B, C = b"a", b"b", b"c"
 NAMES = ("node1", "node2", "node3", "node4", "node5")
@@ -10,7 +10,7 @@ NAMES = ("node1", "node2", "node3", "node4", "node5")
 def odd_ones(claimed: str, voters: int, leader: str | None) -> set[str]:
     """Return who stops when the voters, in order, claimed these letters; a dot has said nothing."""
     claims = {name: letter.encode() for name, letter in zip(NAMES, claimed, strict=False) if letter != "."}
-    return {name for name in NAMES[:voters] if is_odd(claims, name, voters=voters, leader=leader)}
+    return {name for name in NAMES[:voters] if has_diverged(claims, name, voters=voters, leader=leader)}
 
 
 @pytest.mark.parametrize(

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.errors import Unfit, naming_what_helps
+from fencepost.cluster.errors import Unfit, advising_restore
 from fencepost.cluster.messages import Append, Digests, Piece
 from fencepost.cluster.raft.maintenance import MAX_UNSAVED_S
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from fencepost.cluster.snapshot.copy import make_copy
-from fencepost.cluster.storage.checkpoint_db_file import CHANGED, put_aside
+from fencepost.cluster.storage.checkpoint_db_file import CHANGED, quarantine_file
 from tests.rigs.raft import Bench
 from tests.rigs.state_machine import appended
 
@@ -71,7 +71,7 @@ def test_a_voter_decides_nothing_until_it_has_a_leaders_copy_and_keeps_the_file_
 
 def test_a_start_that_was_cut_short_while_the_file_gave_way_goes_on_from_there(tmp_path: Path) -> None:
     bench = stopped(tmp_path)
-    put_aside(tmp_path / "checkpoint.db", is_needed=True)
+    quarantine_file(tmp_path / "checkpoint.db", is_needed=True)
     for leftover in (None, b""):
         if leftover is not None:
             (tmp_path / "checkpoint.db").write_bytes(leftover)
@@ -97,7 +97,7 @@ def test_a_lone_voter_without_a_whole_log_does_not_start_until_somebody_says_tha
     change(bench)
     before = (tmp_path / "checkpoint.db").read_bytes()
     for _ in range(2):
-        with pytest.raises(Unfit, match=r"restore a backup .*remove checkpoint\.sums"), naming_what_helps(alone=True):
+        with pytest.raises(Unfit, match=r"restore a backup .*remove checkpoint\.sums"), advising_restore(alone=True):
             bench.open()
         bench.checkpoint.close()
         bench.log.close()
@@ -145,7 +145,7 @@ def test_a_doubt_that_comes_up_when_a_copy_is_there_already_ends_with_it(tmp_pat
     bench.hear("node2", 1, Append(1, 1, 0, ()))
     bench.hear("node2", 1, Piece(copy.index, copy.term, copy.digest, copy.total, 0, zlib.crc32(content), content))
     bench.executor.run_all()
-    bench.replica._trust.lose("it cannot be read")
+    bench.replica._trust.mark_corrupt("it cannot be read")
     bench.replica.tick()
     assert (bench.replica.status().trouble, bench.replica.read(appended)) == (None, ["a", "b"])
     for each in (ahead, bench):

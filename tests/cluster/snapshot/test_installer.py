@@ -11,7 +11,7 @@ from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot import copy as snapshot_copy
 from fencepost.cluster.snapshot.copy import Copy, Unsound, check_copy, make_copy
-from fencepost.cluster.snapshot.installer import install_steps, settle_pair
+from fencepost.cluster.snapshot.installer import install_steps, recover_stores
 from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk
@@ -83,7 +83,7 @@ def test_c72_a_crash_after_each_step_leaves_the_old_state_or_the_new(tmp_path: P
     after = crashed(tmp_path / "late")
     close(stores)
     log, checkpoint = opened(after)
-    settle_pair(log, checkpoint)
+    recover_stores(log, checkpoint)
     old = ([1, *range(2, 9)], 5, 5, ops(2, 5))
     new = ([30], 30, 30, ops(2, 30))
     state = (
@@ -93,12 +93,12 @@ def test_c72_a_crash_after_each_step_leaves_the_old_state_or_the_new(tmp_path: P
         checkpoint.read(appended),
     )
     assert state == (new if steps >= 3 else old)
-    assert (log.term, log.noted_install()) == (3, None)
+    assert (log.term, log.pending_install()) == (3, None)
     log.append(b"\x00next", log.last_index + 1, 3)
     log.sync()
     close((log, checkpoint))
     log, checkpoint = opened(after)
-    settle_pair(log, checkpoint)
+    recover_stores(log, checkpoint)
     assert log.entries[-1].command == b"\x00next"
     close((log, checkpoint))
 
@@ -167,7 +167,7 @@ def test_a_checkpoint_ahead_of_its_log_without_a_note_is_anothers(tmp_path: Path
     shutil.copyfile(copy.path, tmp_path / "late" / "checkpoint.db")
     checkpoint = CheckpointStore(tmp_path / "late" / "checkpoint.db", identity(), Appends())
     with pytest.raises(Unfit, match="is missing from"):
-        settle_pair(log, checkpoint)
+        recover_stores(log, checkpoint)
     close((log, checkpoint))
 
 
@@ -259,7 +259,7 @@ def went_back(home: Path, term: int = 1) -> Stores:
 def test_a_log_that_went_back_starts_at_what_its_checkpoint_holds(tmp_path: Path, term: int) -> None:
     for _ in range(2):  # once more = after a clean end
         log, checkpoint = went_back(tmp_path, term) if not tmp_path.joinpath("raft.db").exists() else opened(tmp_path)
-        settle_pair(log, checkpoint)
+        recover_stores(log, checkpoint)
         assert [(entry.index, entry.term) for entry in log.entries] == [(20, 3)]
         assert (log.term, log.commit_index, log.synced_index, log.floor) == (3, 20, 20, (3, 21))
         assert checkpoint.read(appended) == ops(2, 20)
@@ -271,7 +271,7 @@ def test_a_start_that_dies_before_the_log_starts_there_does_so_next_time(tmp_pat
     log.settle()
     close((log, checkpoint))
     log, checkpoint = opened(tmp_path)
-    settle_pair(log, checkpoint)
+    recover_stores(log, checkpoint)
     assert (log.first_index, log.last_index, log.entitled) == (20, 20, False)
     close((log, checkpoint))
 
@@ -286,12 +286,12 @@ def test_what_the_checkpoint_holds_is_on_disk_before_the_log_starts_there(tmp_pa
     checkpoint.apply(Entry(b"\x00more", 22, 3))
     checkpoint.commit()
     with pytest.raises(Unfit, match="another process is reading"):
-        settle_pair(log, checkpoint)
+        recover_stores(log, checkpoint)
     reader.close()
     close((log, checkpoint))
     log, checkpoint = opened(tmp_path)
     assert (log.last_index, log.floor) == (8, (3, 21)), "nothing was changed"
-    settle_pair(log, checkpoint)
+    recover_stores(log, checkpoint)
     assert (log.first_index, checkpoint.durable_index) == (22, 22)
     close((log, checkpoint))
 
@@ -301,10 +301,10 @@ def test_a_checkpoint_that_contradicts_what_is_committed_in_the_log_is_anothers(
     log.commit_index = 8
     checkpoint.applied_index, checkpoint.applied_term = 8, 3  # the log has term 1 there
     with pytest.raises(Unfit, match="is missing from"):
-        settle_pair(log, checkpoint)
+        recover_stores(log, checkpoint)
     checkpoint.applied_index, checkpoint.applied_term = 20, 4  # later than any term of this voter
     with pytest.raises(Unfit, match="is missing from"):
-        settle_pair(log, checkpoint)
+        recover_stores(log, checkpoint)
     close((log, checkpoint))
 
 
@@ -326,7 +326,7 @@ def test_an_altered_entry_that_is_applied_is_left_behind_and_nothing_is_lost(
     tmp_path: Path, index: int, alone: bool
 ) -> None:
     log, checkpoint = altered(tmp_path, index)
-    settle_pair(log, checkpoint, alone=alone)
+    recover_stores(log, checkpoint, alone=alone)
     for _ in range(2):
         assert [entry.index for entry in log.entries] == [5, 6, 7, 8]
         assert [entry.command for entry in log.entries[1:]] == [b"\x00op%d" % each for each in (6, 7, 8)]
@@ -340,7 +340,7 @@ def test_an_altered_entry_that_is_applied_is_left_behind_and_nothing_is_lost(
 def test_an_altered_entry_that_is_not_applied_ends_the_log_and_the_say_of_its_voter(tmp_path: Path) -> None:
     log, checkpoint = altered(tmp_path, 7)
     term = log.term
-    settle_pair(log, checkpoint)
+    recover_stores(log, checkpoint)
     for _ in range(2):
         assert (log.last_index, log.commit_index, log.floor) == (6, min(log.commit_index, 6), (term, 8))
         close((log, checkpoint))
@@ -352,7 +352,7 @@ def test_an_altered_entry_that_is_not_applied_ends_the_log_and_the_say_of_its_vo
 def test_a_lone_voter_that_lost_an_entry_for_good_does_not_start_and_says_which(tmp_path: Path) -> None:
     log, checkpoint = altered(tmp_path, 7)
     with pytest.raises(Unfit, match=r"entry 7 of raft\.db is corrupt"):
-        settle_pair(log, checkpoint, alone=True)
+        recover_stores(log, checkpoint, alone=True)
     close((log, checkpoint))
     log, checkpoint = opened(tmp_path)
     assert log.altered == {7}, "nothing was changed"

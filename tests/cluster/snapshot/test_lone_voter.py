@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.snapshot.lone_voter import whole_tables
+from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import read_identity
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.rigs.node import disk, leads, open_node
@@ -33,7 +33,7 @@ async def left_by_a_kill(home: Path) -> Path:
 
 
 def handed_on(folder: Path) -> list[str]:
-    with closing(sqlite3.connect(whole_tables(folder, read_identity(folder), Appends()).path)) as db:
+    with closing(sqlite3.connect(fully_applied_tables(folder, read_identity(folder), Appends()).path)) as db:
         return appended(db)
 
 

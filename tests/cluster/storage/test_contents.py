@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.storage.contents import ROWS_AT_ONCE, ContentsReading
+from fencepost.cluster.storage.contents import ROWS_PER_BATCH, ContentsScan
 
-COUNT = 2 * ROWS_AT_ONCE + 1
+COUNT = 2 * ROWS_PER_BATCH + 1
 ROWS = [(f"name{n}", n % 7, bytes([n % 256, 0, 255]), None if n % 3 else "é\n,") for n in range(COUNT)]
 
 
@@ -24,7 +24,7 @@ def made(path: Path, rows: list[tuple[object, ...]]) -> Path:
 
 
 def digest(path: Path) -> bytes:
-    reading = ContentsReading(path, 9)
+    reading = ContentsScan(path, 9)
     while (read := reading.read_on()) is None:
         pass
     reading.stop()
@@ -41,7 +41,7 @@ def test_equal_rows_have_equal_digests_in_whatever_order_they_were_written(tmp_p
     assert digest(made(tmp_path / "other", ROWS[::-1])) == whole
 
 
-@pytest.mark.parametrize("n", [0, ROWS_AT_ONCE - 1, ROWS_AT_ONCE, COUNT - 1])
+@pytest.mark.parametrize("n", [0, ROWS_PER_BATCH - 1, ROWS_PER_BATCH, COUNT - 1])
 @pytest.mark.parametrize("change", ["a = 'Name'", "b = 99", "c = x'00'", "d = 'E'", "a = CAST(x'ff' AS TEXT)"])
 def test_any_changed_row_changes_it(tmp_path: Path, whole: bytes, n: int, change: str) -> None:
     path = made(tmp_path / "changed", ROWS)
@@ -54,7 +54,7 @@ def test_any_changed_row_changes_it(tmp_path: Path, whole: bytes, n: int, change
 
 def test_a_reading_sees_the_state_in_which_it_began_and_may_be_stopped(tmp_path: Path, whole: bytes) -> None:
     path = made(tmp_path / "busy", ROWS)
-    reading = ContentsReading(path, 2)
+    reading = ContentsScan(path, 2)
     db = sqlite3.connect(path, isolation_level=None)
     db.execute("DELETE FROM wide")
     while (read := reading.read_on()) is None:

@@ -7,8 +7,8 @@ from fencepost.cluster.storage.disk_space import (
     RECOVERY_BYTES,
     RESERVE_BYTES,
     DiskSpace,
-    boundless,
     free_bytes_of,
+    unlimited_space,
 )
 
 
@@ -30,10 +30,10 @@ def test_it_stays_full_until_there_is_clearly_space() -> None:
     room = DiskSpace(free)
     for now, full in ((RESERVE_BYTES + RECOVERY_BYTES - 1, True), (RESERVE_BYTES + RECOVERY_BYTES, False)):
         free.free = now
-        room.look()
+        room.refresh()
         assert room.full is full
     free.free = RESERVE_BYTES
-    room.look()
+    room.refresh()
     assert not room.full
 
 
@@ -45,10 +45,10 @@ def test_it_is_low_before_it_is_full_and_until_there_is_clearly_space() -> None:
         (LOW_BYTES - 1, True, False),
         (LOW_BYTES, True, False),
         (0, True, True),
-        (boundless(), False, False),
+        (unlimited_space(), False, False),
     ):
         free.free = now
-        room.look()
+        room.refresh()
         assert (room.low, room.full) == (low, full)
 
 
@@ -58,7 +58,7 @@ def test_what_the_tables_have_free_within_their_file_is_space_for_more_of_them()
 
 
 def test_the_trouble_says_how_much_is_free_and_how_much_is_needed() -> None:
-    assert DiskSpace(boundless).trouble is None
+    assert DiskSpace(unlimited_space).trouble is None
     words = str(DiskSpace(Free(3 << 20)).trouble)
     assert "3 MiB free" in words
     assert "40 MiB required" in words

@@ -27,7 +27,7 @@ class File:
         self.db.execute("BEGIN")
         self.db.executemany("INSERT OR REPLACE INTO t VALUES (?, ?)", [(first + n, content) for n in range(10)])
         self.db.execute("COMMIT")
-        self.sums.note()
+        self.sums.record_commits()
 
     def killed(self, name: str) -> Path:
         """Return a copy of the folder as kill -9 leaves it."""
@@ -44,7 +44,7 @@ def file(tmp_path: Path) -> File:
 def started(path: Path) -> bool:
     """Do what a start does, and tell whether it believes the file."""
     sums = PageSums(path)
-    sums.note()
+    sums.record_commits()
     db = open_writer(path, "NORMAL")
     wal.finish(db)
     db.close()
@@ -66,7 +66,7 @@ def test_whatever_was_copied_when_a_process_died_is_believed(file: File) -> None
         assert started(file.killed(f"killed{n}"))
         if n == 4:
             assert wal.finish(file.db) == (True, True)
-            file.sums.emptied()
+            file.sums.compact()
             assert started(file.killed("emptied"))
 
 
@@ -90,7 +90,7 @@ def test_pages_of_different_commits_are_found(file: File) -> None:
     assert wal.finish(file.db) == (True, True)
     file.commit(100)
     file.db.execute("UPDATE t SET b = zeroblob(1999)")
-    file.sums.note()
+    file.sums.record_commits()
     file.sums.sync()
     wal.backfill(file.path)
     path = file.killed("killed")
@@ -159,7 +159,7 @@ def test_what_a_killed_process_noted_is_on_disk_before_the_next_one_copies_its_w
     path = file.killed("killed")
     monkeypatch.setattr(page_sums.fsync, "sync_file", synced.append)
     sums = PageSums(path)
-    sums.note()
+    sums.record_commits()
     sums.sync()
     assert synced == [sums.path]
 
@@ -171,7 +171,7 @@ def test_the_sums_of_a_busy_file_stay_as_short_as_those_of_its_pages(file: File)
         if n % 5 == 0:
             file.sums.sync()
             assert wal.finish(file.db) == (True, True)
-            file.sums.emptied()
+            file.sums.compact()
     assert file.sums.path.stat().st_size < 600
     assert started(file.killed("killed"))
 

@@ -55,8 +55,8 @@ def test_a_sync_returns_only_when_the_disk_has_all_that_was_written(
     log.append(b"\x00command", 2, 1)
     log.sync()
     assert flushed == [("raft.db-wal", wal.stat().st_size), ("raft.mark", 2 * SLOT_BYTES)], "the mark never tells more"
-    assert (log.synced_index, log.synced_term, log.claims_unsynced) == (2, 1, False)
-    for step in (lambda: log.note_install(2, 1), log.forget_install, lambda: log.start_at(1, 0)):
+    assert (log.synced_index, log.synced_term, log.term_or_vote_unsynced) == (2, 1, False)
+    for step in (lambda: log.record_install_intent(2, 1), log.clear_install_intent, lambda: log.start_at(1, 0)):
         flushed.clear()
         step()
         assert flushed == [("raft.db-wal", wal.stat().st_size)]
@@ -71,10 +71,10 @@ def test_what_is_written_and_not_flushed_counts_for_nothing(path: Path) -> None:
     log.set_term(1, "node1")
     log.append(b"\x00command", 2, 1)
     assert log.write()
-    assert (log.synced_index, log.synced_term, log.claims_unsynced) == (1, 0, True)
+    assert (log.synced_index, log.synced_term, log.term_or_vote_unsynced) == (1, 0, True)
     log.flush()
     log.flushed()
-    assert (log.synced_index, log.synced_term, log.claims_unsynced) == (2, 1, False)
+    assert (log.synced_index, log.synced_term, log.term_or_vote_unsynced) == (2, 1, False)
     assert not log.write()
     log.close()
 
@@ -89,7 +89,7 @@ def test_a_flush_that_fails_stops_the_process(path: Path, monkeypatch: pytest.Mo
     log.set_term(1, "node1")
     with pytest.raises(FailStop, match=r"flushing raft\.db"):
         log.sync()
-    assert log.claims_unsynced
+    assert log.term_or_vote_unsynced
     log.close()
 
 
@@ -100,7 +100,7 @@ def test_what_was_synced_is_there_after_a_crash_and_nothing_else_is(path: Path) 
     log.sync()
     log.append(b"\x00lost", 5, 3)
     log.set_term(4, "node3")
-    assert (log.synced_index, log.last_index, log.claims_unsynced) == (4, 5, True)
+    assert (log.synced_index, log.last_index, log.term_or_vote_unsynced) == (4, 5, True)
     log = reopened(log, path)
     assert [(entry.index, entry.term) for entry in log.entries] == [(1, 0), (2, 1), (3, 1), (4, 2)]
     assert (log.term, log.voted_for, log.commit_index, log.synced_index) == (3, "node2", 3, 4)

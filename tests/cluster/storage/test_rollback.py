@@ -1,6 +1,6 @@
 import pytest
 
-from fencepost.cluster.storage.rollback import Floor, Mark, StartState, made_good, state_at_start, went_back
+from fencepost.cluster.storage.rollback import Floor, Mark, StartState, has_recovered, state_at_start, was_rolled_back
 
 ME = "node1"
 
@@ -29,7 +29,7 @@ ME = "node1"
 def test_what_a_voter_may_go_on_from(mark: Mark, store: tuple[int, int, str | None], state: StartState) -> None:
     syncs, term, voted_for = store
     assert state_at_start(mark, syncs=syncs, term=term, voted_for=voted_for, name=ME) == state
-    assert went_back(mark, syncs) == (syncs < mark.syncs)
+    assert was_rolled_back(mark, syncs) == (syncs < mark.syncs)
 
 
 @pytest.mark.parametrize(
@@ -50,7 +50,7 @@ def test_what_a_voter_may_go_on_from(mark: Mark, store: tuple[int, int, str | No
 def test_when_a_loss_is_made_good(
     leader_term: int, matched: int, matched_term: int, committed: int, good: bool
 ) -> None:
-    found = made_good(
+    found = has_recovered(
         Floor(3, 40), leader_term=leader_term, matched=matched, matched_term=matched_term, committed=committed
     )
     assert found is good

@@ -17,7 +17,7 @@ from random import Random
 from fencepost.cluster.errors import FailStop
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot.compaction import Bounds
-from fencepost.cluster.snapshot.installer import settle_pair
+from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
@@ -89,7 +89,7 @@ class Reopened:
         try:
             checkpoint = CheckpointStore(folder / CHECKPOINT, identity, Appends(), log.first_index)
             try:
-                settle_pair(log, checkpoint)
+                recover_stores(log, checkpoint)
                 for entry in log.after(checkpoint.applied_index, max(0, log.commit_index - checkpoint.applied_index)):
                     checkpoint.apply(entry)
                 return Found(log_view(log._db), checkpoint.applied_index, checkpoint.digest)

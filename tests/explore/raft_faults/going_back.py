@@ -8,7 +8,7 @@ from random import Random
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.snapshot.installer import settle_pair
+from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.disk import Disk
@@ -118,7 +118,7 @@ def _starts(folder: Path, identity: Identity) -> bool:
         with closing(log):
             checkpoint = CheckpointStore(folder / STATE, identity, Appends(), log.first_index)
             with closing(checkpoint):
-                settle_pair(log, checkpoint)
+                recover_stores(log, checkpoint)
     except Unfit:
         return False
     return True

@@ -140,7 +140,7 @@ def test_it_sees_what_is_released_early(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 def test_it_sees_a_batch_that_leaves_in_a_term_not_on_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(LogStore, "claims_unsynced", False)
+    monkeypatch.setattr(LogStore, "term_or_vote_unsynced", False)
     monkeypatch.setattr(Outbox, "release_early", Outbox.release)
     assert "speaks in term" in seen(lives_a_while(tmp_path))
 

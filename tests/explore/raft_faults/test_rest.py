@@ -47,7 +47,7 @@ def test_an_idle_cluster_ticks_for_its_heartbeats_and_for_little_else(
 def test_voters_that_name_no_instant_at_all_are_late_and_never_hang(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(Replica, "_instants", lambda _: ())
+    monkeypatch.setattr(Replica, "_deadlines", lambda _: ())
     world, leader = cluster(tmp_path)
     ops = [world.propose(leader.name) for _ in range(5)]
     assert world.run_until(lambda: world.acknowledged >= set(ops), 2.0)
@@ -82,8 +82,8 @@ def test_a_full_voter_is_not_kept_awake(tmp_path: Path, monkeypatch: pytest.Monk
 
 def test_a_restless_world_sees_an_instant_that_nobody_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Without this the simulator would take a voter that oversleeps for a slow one."""
-    instants = Voter.instants
-    monkeypatch.setattr(Voter, "instants", lambda voter: instants(voter)[1:])
+    deadlines = Voter.deadlines
+    monkeypatch.setattr(Voter, "deadlines", lambda voter: deadlines(voter)[1:])
     world = World(tmp_path, 7, 3, restless=True)
     for name in world.names:
         world.start(name)

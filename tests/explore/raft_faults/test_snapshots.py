@@ -237,7 +237,7 @@ def test_no_snapshot_decides_whose_state_is_right(tmp_path: Path, monkeypatch: p
     compacted_beyond(world, leader, late)
     come_back(world, late)
     digests = world.live[late if whose == "receiver" else leader.name].replica._trust.comparison
-    monkeypatch.setattr(digests, "_compare", lambda _: None)
+    monkeypatch.setattr(digests, "_check_divergence", lambda _: None)
     digests.dispute = "not decided yet"
     world.run(2.0)
     assert world.installed == 0
@@ -254,7 +254,7 @@ def test_a_voter_that_never_takes_its_snapshot_does_not_hold_up_the_log(
     compacted_beyond(world, leader, late)
     come_back(world, late)
     digests = world.live[late].replica._trust.comparison
-    monkeypatch.setattr(digests, "_compare", lambda _: None)
+    monkeypatch.setattr(digests, "_check_divergence", lambda _: None)
     digests.dispute = "not decided yet"
     first = leader.log.first_index
     for _ in range(30):
@@ -390,14 +390,14 @@ def test_a_voter_that_only_seems_to_lag_needs_no_snapshot(tmp_path: Path, monkey
     voter.followers[late].matched, voter.followers[late].next_index = 0, 2
     voter.heartbeat_due_s = 0.0
     held_up: list[int] = []
-    batches = voter._answer
+    batches = voter._send
 
     def watched(peer: object, message: object) -> None:
         if isinstance(message, Append) and not message.entries:
             held_up.append(message.prev_index)
         batches(peer, message)
 
-    monkeypatch.setattr(voter, "_answer", watched)
+    monkeypatch.setattr(voter, "_send", watched)
     leader.tick()
     monkeypatch.undo()
     work(world, leader, 10)

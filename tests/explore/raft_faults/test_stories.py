@@ -7,7 +7,7 @@ import pytest
 
 from fencepost.cluster.errors import Applied, NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.messages import Append, Frame, Matched, encode_frame
-from fencepost.cluster.raft.trust import COMPARE_EVERY_S
+from fencepost.cluster.raft.integrity import COMPARE_EVERY_S
 from fencepost.cluster.storage.disk_space import RESERVE_BYTES
 from tests.explore.raft_faults.network import End
 from tests.explore.raft_faults.recording import Event, StateWritten

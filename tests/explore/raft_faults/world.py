@@ -16,7 +16,7 @@ from fencepost.cluster.raft.proposals import Outcome
 from fencepost.cluster.raft.replica import Replica
 from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from fencepost.cluster.storage.disk_identity import Tables, create_disk, read_identity, replacement_identity
-from fencepost.cluster.storage.disk_space import RESERVE_BYTES, boundless
+from fencepost.cluster.storage.disk_space import RESERVE_BYTES, unlimited_space
 from tests import promises
 from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.network import End, Network
@@ -198,7 +198,7 @@ class World:
             create_disk(self.disks[name].folder, self.identities[name], tables(home) if restored else None)
             self.disks[name].disk_id = members[name]
         self.versions = dict.fromkeys(self.names, 1)  # of the program that each starts next
-        self.free = dict.fromkeys(self.names, boundless())
+        self.free = dict.fromkeys(self.names, unlimited_space())
         self.live: dict[str, Process] = {}
         self.network = Network(self.random, self.live, self.history)  # type: ignore[arg-type]  # a dict is invariant
         self.violations = self.order.violations
@@ -232,7 +232,7 @@ class World:
         process = self.live.pop(name)
         self.disks[name].die(power=power)
         log, checkpoint = process.log, process.checkpoint
-        checkpoint.stop_reading()
+        checkpoint.stop_scan()
         for file in (log._wal_flush, log._db, log._mark, checkpoint._db):
             file.close()
         for other in self.names:
@@ -361,7 +361,7 @@ class World:
 
     def empty(self, name: str) -> None:
         """Give a voter's disk its space back."""
-        self.free[name] = boundless()
+        self.free[name] = unlimited_space()
 
     def leader(self) -> Process | None:
         leaders = [process for process in self.live.values() if process.replica.leadership.role == "leader"]

@@ -5,7 +5,7 @@ from collections.abc import Callable, Mapping
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.assignment import rooms
+from fencepost.runner.workers.assignment import worker_capacities
 from fencepost.runner.workers.failure_detector import overdue, watch
 from fencepost.runner.workers.registry import Ask, AttemptKey, Contact, WorkerRegistry
 from fencepost.worker.protocol import VERSION, Held, Poll
@@ -55,7 +55,7 @@ def _listed(world: World, s: State, who: Life) -> Listed:
 
 
 def with_room(world: World, s: State) -> tuple[int, ...]:
-    """Return the lives that `assignment.rooms` offers work to, as they have just polled."""
+    """Return the lives that `assignment.worker_capacities` offers work to, as they have just polled."""
     polled = tuple((i, listed(world, s, i)) for i in s.heard if i != NOBODY and s.lives[i].alive)
     return world.once(("room", s.book, s.lives, polled), lambda: _with_room(world, s, polled))
 
@@ -67,7 +67,7 @@ def _with_room(world: World, s: State, polled: tuple[tuple[int, Listed], ...]) -
         held = {world.key(at): each for at, each, _ in lists}
         free = 0 if s.lives[i].closing else SLOTS - sum(mine for _, _, mine in lists)
         known.append(contact(s, i, held, complete=True, heard_s=0.0, slots=max(free, 0)))
-    found = rooms(known, by_worker(look.open), look.retired, served_s=0.0, poll_s=TIMING.poll_s)
+    found = worker_capacities(known, by_worker(look.open), look.retired, served_s=0.0, poll_s=TIMING.poll_s)
     names = {room.contact.incarnation for room in found}
     return tuple(i for i, _ in polled if s.lives[i].incarnation in names)
 

@@ -7,7 +7,7 @@ from contextlib import closing
 from random import Random
 from typing import TYPE_CHECKING
 
-from fencepost.cluster.storage.disk_space import boundless
+from fencepost.cluster.storage.disk_space import unlimited_space
 from tests.explore.raft_faults.recording import CHECKPOINT
 from tests.explore.simulate.when import When
 
@@ -230,7 +230,7 @@ class Faults:
         name, free = self.running(who), self._world.free
         if name is not None:
             free[name] = 0
-            self._later(length_s, free.__setitem__, name, boundless())
+            self._later(length_s, free.__setitem__, name, unlimited_space())
 
     def flaw(self, who: str, acts: int, down_s: float) -> None:
         """A disk fails after so many acts: its process must end."""

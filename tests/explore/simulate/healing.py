@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 
-from fencepost.cluster.storage.disk_space import boundless
+from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.worker.admission.reports import open_reports
 from fencepost.worker.ledger.row import LedgerRow
 from tests.explore.simulate.acting import Acting
@@ -80,7 +80,7 @@ class Healing:
         for process in (*world.live.values(), *world.working.values()):
             process.life.fuse = process.fuse.places = process.fuse.flaw = None
         for name in world.voters:
-            world.free[name] = boundless()
+            world.free[name] = unlimited_space()
         world.clocks_agree()
         world.whens.clear()
 

@@ -79,8 +79,8 @@ class PlainDisk:
         """
         assert not power, "this disk does not know what was synced"
         if self._checkpoint is not None:
-            self._checkpoint.stop_reading()
-            self._checkpoint._sums.note()  # SQLite copies the WAL as it is closed, which it would not if it were killed
+            self._checkpoint.stop_scan()
+            self._checkpoint._checksums.record_commits()  # SQLite copies the WAL as it is closed, which it would not if it were killed
         for each in gc.get_referrers(*self._open):
             if isinstance(each, sqlite3.Cursor):
                 each.close()

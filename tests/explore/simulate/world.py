@@ -11,7 +11,7 @@ from fencepost.cluster.errors import FailStop
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.storage.disk_identity import create_disk
-from fencepost.cluster.storage.disk_space import boundless
+from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.worker.protocol import Claim
 from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.recording import History
@@ -69,7 +69,7 @@ class World:
         self.buried: list[Life] = []
         self.pause_s = 0.0  # by how much the faults last longer
         self.dark_until_s = 0.0  # before that nothing starts
-        self.free = dict.fromkeys(self.voters, boundless())
+        self.free = dict.fromkeys(self.voters, unlimited_space())
         self.network.reply_lost = self.checker.crashes.reply_lost
         self.network.matters = self.checker.crashes.matters
         self.whens: list[When] = []
@@ -259,7 +259,7 @@ async def _moment() -> None:
 def _close_stores(voter: Voter) -> None:
     log, checkpoint = voter.log, voter.checkpoint
     if log is not None:
-        checkpoint.stop_reading()
+        checkpoint.stop_scan()
         for file in (log._wal_flush, log._db, log._mark, checkpoint._db):
             file.close()
 

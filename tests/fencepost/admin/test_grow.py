@@ -16,7 +16,7 @@ import pytest
 
 from fencepost.admin import grow
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.snapshot.lone_voter import whole_tables
+from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity
 from fencepost.config.files import load_node, load_worker
 from fencepost.main import main
@@ -34,7 +34,7 @@ def lone(folder: Path, *words: str, base: int = 7100) -> Path:
     assert main(["init", str(folder), "--voters=1", f"--base-port={base}", *words]) == 0
     data = folder / "data" / "node1"
     identity = read_identity(data)
-    with closing(sqlite3.connect(whole_tables(data, identity, Checkpoint(identity.cluster_id)).path)) as db:
+    with closing(sqlite3.connect(fully_applied_tables(data, identity, Checkpoint(identity.cluster_id)).path)) as db:
         put_schedule(db, spec("billing", "close"))
         db.commit()
     (data / "checkpoint.sums").unlink()  # so that what was written past the voter is believed

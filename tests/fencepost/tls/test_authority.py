@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from fencepost.tls.authority import LIFE, Authority, Certificate, Role, Unusable, certificates_in, new_request
+from fencepost.tls.authority import LIFETIME, Authority, Certificate, Role, Unusable, certificates_in, new_request
 from tests.rigs.certificates import shake_hands
 
 DAY_MS = 86_400_000
@@ -135,7 +135,7 @@ def test_only_the_key_of_a_request_counts() -> None:
         (other_kind.public_bytes(Encoding.PEM), "must use an EC P-256 key"),
     ]:
         with pytest.raises(Unusable, match=why):
-            Authority(*authority).issue(request, name="node1", role="voter", now_ms=NOW_MS, life=LIFE)
+            Authority(*authority).issue(request, name="node1", role="voter", now_ms=NOW_MS, life=LIFETIME)
 
 
 def test_an_authority_needs_a_key_and_its_certificate() -> None:

@@ -7,11 +7,11 @@ import pytest
 import structlog
 
 from fencepost.tls import renewal
-from fencepost.tls.authority import BACKDATED, LIFE, Authority, Certificate, Unusable, certificates_in, new_request
+from fencepost.tls.authority import BACKDATED, LIFETIME, Authority, Certificate, Unusable, certificates_in, new_request
 from fencepost.tls.contexts import Contexts
 from fencepost.tls.renewal import NotIssued, Renewal, is_due
 from fencepost.tls.voter import VoterTls
-from fencepost.tls.worker import keep, renewal_of
+from fencepost.tls.worker import renewal_of, save_certificate
 from tests.rigs.certificates import House, now_ms, shake_hands
 from tests.rigs.peer_links import until
 
@@ -35,13 +35,13 @@ def test_it_is_renewed_in_the_first_third_of_its_life_or_after_a_clock_was_set_r
     passed: timedelta, due: bool
 ) -> None:
     issued_ms = 1_800_000_000_000
-    certificate = Certificate("node1", "voter", issued_ms - ms(BACKDATED), issued_ms + ms(LIFE))
+    certificate = Certificate("node1", "voter", issued_ms - ms(BACKDATED), issued_ms + ms(LIFETIME))
     assert is_due(certificate, issued_ms + ms(passed)) is due
 
 
 async def test_a_voter_follows_its_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts with a clock of years ago, which is set right later."""
-    monkeypatch.setattr(renewal, "LOOK_S", 0.001)
+    monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.001)
     house, ahead_ms = House(), [-3 * 365 * 86_400_000]
     tls = VoterTls(house.ca, house.key, name="node1", hosts=["10.0.0.1"], now_ms=lambda: now_ms() + ahead_ms[0])
     await tls.renewal.renew()
@@ -72,7 +72,7 @@ async def test_a_worker_keeps_what_it_is_given_for_its_next_start(tmp_path: Path
 
 def test_what_is_kept_replaces_the_file_and_leaves_nothing_else(tmp_path: Path) -> None:
     (tmp_path / "worker1.pem").write_text("old")
-    keep(tmp_path / "worker1.pem", b"new")
+    save_certificate(tmp_path / "worker1.pem", b"new")
     assert {each.name: each.read_text() for each in tmp_path.iterdir()} == {"worker1.pem": "new"}
 
 
@@ -93,7 +93,7 @@ async def test_a_folder_that_takes_no_file_costs_the_next_start_alone(tmp_path: 
 
 
 async def test_why_it_is_not_renewed_is_said_once_until_that_changes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(renewal, "LOOK_S", 0.0)
+    monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.0)
     reasons = iter(["nobody is there"] * 5 + ["its disk is full"] * 5)
 
     async def issue(_: bytes) -> bytes:
@@ -112,7 +112,7 @@ async def test_why_it_is_not_renewed_is_said_once_until_that_changes(monkeypatch
 async def test_of_clocks_that_are_days_apart_it_is_told_and_nothing_is_renewed_in_a_circle(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(renewal, "LOOK_S", 0.0)
+    monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.0)
     house, asked = House(), []
 
     async def issue(request: bytes) -> bytes:

@@ -191,14 +191,14 @@ def test_a_credential_with_ever_new_incarnations_is_remembered_once() -> None:
             owned = one.runner.owned
             assert owned is not None
             kept = owned.workers
-            assert [len(kept._contacts), len(kept._bells), len(kept._told)] == [1, 0, 1]
+            assert [len(kept._contacts), len(kept._held_polls), len(kept._last_sent)] == [1, 0, 1]
             assert refused >= 149, "and only the life that stands is heard"
 
     simulate(story)
 
 
 def test_permit_requests_about_nothing_are_forgotten_and_bounded_until_then(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(service, "MAX_ASKS", 50)
+    monkeypatch.setattr(service, "MAX_PERMIT_REQUESTS", 50)
 
     async def story() -> None:
         one = voter()

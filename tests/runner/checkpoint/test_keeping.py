@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.owner.retention import look
+from fencepost.runner.owner.retention import scan_expired
 from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, Book, spec
 from tests.rigs.retention import DAY_MS, START_MS, kept, key_at, pruned, ran, row, rows_of, trigger
 
@@ -223,7 +223,7 @@ def test_what_forgetting_costs_depends_on_what_goes_and_never_on_what_stays(rete
     for keep in (20, 400):
         book = keeping(keep, overlap="queue_all", retention_s=retention_s)
         run_times(book, keep + 7)
-        acts = (lambda: look(book.db, "", book.now_ms, book.now_ms), lambda: pruned(book))  # noqa: B023 -- called at once
+        acts = (lambda: scan_expired(book.db, "", book.now_ms, book.now_ms), lambda: pruned(book))  # noqa: B023 -- called at once
         costs.add(tuple(steps(book, act) for act in (*acts, *acts)))
         assert len(kept(book)) == keep
     assert len(costs) == 1, costs

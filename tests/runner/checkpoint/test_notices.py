@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import drafts
 from fencepost.runner.management.api import reads
 from fencepost.runner.owner.notification_claims import with_notifications
-from fencepost.runner.owner.proposer import Slot
+from fencepost.runner.owner.proposer import BatchItem
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.rigs import rows
 from tests.rigs.checkpoint import HOUR_MS, Book, delivering, spec
@@ -345,7 +345,7 @@ def test_an_event_in_the_same_command_neither_blocks_the_claim_nor_is_lost() -> 
     (notice,) = notices(book)
     lose = ops.LoseOp(book.admitted(2_000), 1, "not_held")
     claim = ops.ClaimOp(notice.run_id, 1, "w1", "a", "w1-disk", ("default",))
-    slots = with_notifications([Slot(lose), Slot(claim)], drafts(book.db, [notice.run_id, lose.run_id]))
+    slots = with_notifications([BatchItem(lose), BatchItem(claim)], drafts(book.db, [notice.run_id, lose.run_id]))
     assert [each.kind for each in book.send(*(slot.op for slot in slots)).results] == ["claimed", "recorded"]
     assert lose.run_id in sent(book, notices(book)[1])["text"]
     assert downgrade(slots[0].op, 1) == claim

@@ -7,7 +7,7 @@ import pytest
 from fencepost.cluster.errors import Applied, OutcomeUnknown
 from fencepost.cluster.ports import Timing
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.owner.owned_epoch import BEARABLE_S, LEAST_OPS, next_batch_size
+from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, TARGET_COMMAND_S, next_batch_size
 from fencepost.runner.owner.turn import MAX_DRAINED
 from fencepost.worker.protocol import MAX_ITEMS, Answers, Reports
 from tests.rigs.admission import words
@@ -17,13 +17,13 @@ from tests.rigs.runner import FakeWorker, running, voter
 
 @pytest.mark.parametrize("each_s", [0.000_01, 0.000_1, 0.000_5, 0.001, 0.01])
 def test_commands_grow_to_what_is_bearable_and_no_further(each_s: float) -> None:
-    most, held = LEAST_OPS, []
+    most, held = MIN_BATCH_OPS, []
     for _ in range(10):
         held.append(min(most, MAX_DRAINED))
         most = next_batch_size(most, held[-1], 0.005 + held[-1] * each_s)
-    assert held[0] == LEAST_OPS
-    assert held[-1] * each_s <= BEARABLE_S or held[-1] == LEAST_OPS
-    assert held[-1] * each_s >= BEARABLE_S / 2 or held[-1] in {MAX_DRAINED, LEAST_OPS}
+    assert held[0] == MIN_BATCH_OPS
+    assert held[-1] * each_s <= TARGET_COMMAND_S or held[-1] == MIN_BATCH_OPS
+    assert held[-1] * each_s >= TARGET_COMMAND_S / 2 or held[-1] in {MAX_DRAINED, MIN_BATCH_OPS}
 
 
 def test_a_voter_that_grows_slower_gets_less_at_once() -> None:

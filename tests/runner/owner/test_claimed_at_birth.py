@@ -7,7 +7,7 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.owner.owned_epoch import LEAST_OPS
+from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS
 from tests.rigs.clock import simulate
 from tests.rigs.rows import NOON_MS, spec
 from tests.rigs.runner import FakeWorker, Voter, running, voter
@@ -76,7 +76,7 @@ def test_of_many_that_fall_due_at_once_each_command_claims_what_it_makes() -> No
         async with running(one):
             await FakeWorker(one, slots=1_000).poll()
             at_once = schedule_spec.At((NOON_MS + 3_000,))
-            many = [spec(f"one{n}", at_once) for n in range(LEAST_OPS + 10)]
+            many = [spec(f"one{n}", at_once) for n in range(MIN_BATCH_OPS + 10)]
             await one.apply(*many, pools=(schedule_spec.PoolSpec("default", len(many)),))
             await asyncio.sleep(4)
             assert len(births(one)) > 1, "they do not fit into one command"

@@ -45,7 +45,7 @@ def test_a_turn_that_hangs_outside_of_a_proposal_steps_down_too() -> None:
         async with running(one):
             await asyncio.sleep(3)
             one.node.read = hung
-            one.runner.look()
+            one.runner.request_turn()
             begun_s = elapsed_s()
             while not one.node.resigned:  # noqa: ASYNC110 -- virtual time: the node has no hook only for tests
                 await asyncio.sleep(0.05)

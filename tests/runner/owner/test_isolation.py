@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.owner.proposer import MAX_REFUSED
-from fencepost.runner.owner.quarantine import ASIDE_S, Quarantine
+from fencepost.runner.owner.quarantine import QUARANTINE_S, Quarantine
 from fencepost.worker.protocol import Answers, Reports
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, triggered, voter
@@ -71,7 +71,7 @@ def test_an_own_operation_that_cannot_be_applied_is_named_once_and_left_out_for_
             assert one.node.refused <= 3, "not in every turn"
             assert {row.schedule for row in one.runs()} == {"good"}
             one.node.unbearable = lambda _: False
-            await asyncio.sleep(ASIDE_S)
+            await asyncio.sleep(QUARANTINE_S)
             assert {row.schedule for row in one.runs()} == {"good", "bad"}, "and then it is tried again"
 
     simulate(story)
@@ -173,8 +173,8 @@ def test_what_was_set_aside_is_forgotten_after_its_time() -> None:
     aside = Quarantine()
     assert aside.put(("CloseOp", "r1"), 10.0)
     assert not aside.put(("CloseOp", "r1"), 20.0), "named once"
-    assert aside.holds(("CloseOp", "r1"), 10.0 + ASIDE_S - 0.1)
-    assert not aside.holds(("CloseOp", "r1"), 10.0 + ASIDE_S)
+    assert aside.holds(("CloseOp", "r1"), 10.0 + QUARANTINE_S - 0.1)
+    assert not aside.holds(("CloseOp", "r1"), 10.0 + QUARANTINE_S)
     assert not aside.holds(("CloseOp", "r2"), 10.0)
-    aside.put(("CloseOp", "r2"), 10.0 + ASIDE_S)
+    aside.put(("CloseOp", "r2"), 10.0 + QUARANTINE_S)
     assert set(aside._until_s) == {("CloseOp", "r2")}

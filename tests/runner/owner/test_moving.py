@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.owner.successor import could_follow, could_move
+from fencepost.runner.owner.successor import can_transfer, has_successor
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.failure_detector import fell_together
 from fencepost.runner.workers.registry import Contact
@@ -72,7 +72,7 @@ def test_who_could_own_next(others: list[PeerStatus], move: bool, follow: bool) 
     async def story() -> None:
         one = voter()
         one.node.others = others
-        assert (could_move(one.node.status()), could_follow(one.node.status())) == (move, follow)
+        assert (can_transfer(one.node.status()), has_successor(one.node.status())) == (move, follow)
 
     simulate(story)
 

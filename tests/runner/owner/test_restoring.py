@@ -13,7 +13,7 @@ from fencepost.runner.admission.lineage import LineageRefused
 from fencepost.runner.admission.routes import problem_of
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.records import Head, SkipRange
-from fencepost.runner.planning.due_schedules import Bar, bars, catch_up, due
+from fencepost.runner.planning.due_schedules import Cutoff, catch_up, cutoffs, due
 from fencepost.worker.protocol import Fences, Permits, Reports
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import CLUSTER_ID
@@ -164,7 +164,7 @@ def test_a_worker_is_told_to_stop_what_was_cancelled_before_the_restore() -> Non
 
 def test_the_agenda_plans_barred_instants_first() -> None:
     row = schedule(trigger=schedule_spec.Every(10))
-    restored = (Bar(NOON_MS + 35_000, "restored"),)
+    restored = (Cutoff(NOON_MS + 35_000, "restored"),)
     first, reached = catch_up(row, NOON_MS + 60_000, restored)
     assert reached
     assert [(op.after_ms - NOON_MS, op.until_ms - NOON_MS) for op in first] == [(0, 35_000), (35_000, 60_000)]
@@ -173,8 +173,8 @@ def test_the_agenda_plans_barred_instants_first() -> None:
     assert due([row], {}, NOON_MS + 60_000, 10, restored) == []
     later = schedule(trigger=schedule_spec.Every(10), watermark_ms=NOON_MS + 40_000)
     assert catch_up(later, NOON_MS + 60_000, restored)[0][0].missed == ()
-    assert bars(head(None)) == ()
-    assert bars(head(5)) == (Bar(5, "restored"),)
+    assert cutoffs(head(None)) == ()
+    assert cutoffs(head(5)) == (Cutoff(5, "restored"),)
 
 
 def head(restored_ms: int | None) -> Head:

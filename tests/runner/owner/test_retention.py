@@ -10,8 +10,8 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner import retention
-from fencepost.runner.owner.retention import RetentionScan, ScanResult, look
-from fencepost.runner.owner.trusted_time import Reckoning
+from fencepost.runner.owner.retention import RetentionScan, ScanResult, scan_expired
+from fencepost.runner.owner.trusted_time import TimeEstimate
 from tests.rigs.checkpoint import Book, spec
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
@@ -64,7 +64,7 @@ def test_a_takeover_with_clocks_that_are_not_believed_forgets_nothing() -> None:
             assert owned.retention_after == ""
             one.clock.step_ms += 40 * DAY_MS
             await asyncio.sleep(2.0)
-            assert isinstance(owned.reckoning, Reckoning)
+            assert isinstance(owned.reckoning, TimeEstimate)
             assert owned.reckoning.stepped
             assert owned.retention_after is None
             assert len(one.runs()) == 1
@@ -103,7 +103,7 @@ def forget(book: Book, sweep: RetentionScan, served_s: float) -> list[str]:
 
 
 def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(retention, "MAX_LOOKED", 10)
+    monkeypatch.setattr(retention, "MAX_SCANNED", 10)
     monkeypatch.setattr(retention, "MAX_PRUNES", 3)
     monkeypatch.setattr(retention, "MAX_ROWS", 6)
     book = full_book(25, 3)
@@ -115,9 +115,9 @@ def test_one_look_is_bounded_and_a_round_reaches_every_schedule(monkeypatch: pyt
         served_s = sweep.at_s
         after = sweep.wanted(served_s)
         assert after is not None
-        looks.append(look(book.db, after, book.now_ms, book.now_ms))
+        looks.append(scan_expired(book.db, after, book.now_ms, book.now_ms))
         sweep.take(looks[-1], served_s)
-        assert sweep.at_s - served_s == (retention.NEXT_LOOK_S if looks[-1].reached else 60.0)
+        assert sweep.at_s - served_s == (retention.NEXT_SCAN_S if looks[-1].reached else 60.0)
     names = [f"s{n:03d}" for n in range(25)]
     assert [list(each.found) for each in looks] == [names[:10], names[10:20], names[20:]]
     served_s, turns = 100.0, []
@@ -142,7 +142,7 @@ def test_who_had_something_to_forget_has_its_turn_after_a_handful_of_runs() -> N
     assert sweep.prunes(10.0, 7, lambda _: False) == ()
     assert sweep.prunes(11.0, 7, lambda _: False) == (ops.Prune("a", 7, retention.MAX_ROWS),)
     sweep.committed(ops.Prune("a", 7, 1), some, 11.0)
-    grow(sweep, "a", retention.HANDFUL - 1)
+    grow(sweep, "a", retention.PRUNE_EVERY_RUNS - 1)
     grow(sweep, "b", 99)
     assert sweep.wait_s(11.0) is None, "b had nothing: the round will find it"
     grow(sweep, "a", 1)
@@ -166,7 +166,7 @@ def test_a_thousand_schedules_that_run_each_second_are_kept_up_with() -> None:
                 detail = {"runs": gone, "more": 2 * gone == op.limit}
                 sweep.committed(op, OpResult("done", detail=detail), served_s)
         most = max(most, *surplus.values())
-    assert most <= 3 * retention.HANDFUL
+    assert most <= 3 * retention.PRUNE_EVERY_RUNS
 
 
 async def ran_each_second(one: Voter, count: int) -> list[str]:
@@ -191,8 +191,8 @@ def test_a_number_of_runs_is_kept_while_more_are_made() -> None:
             done = await ran_each_second(one, 150)
             left = left_of(one, done)
             assert left == done[-len(left) :]
-            assert 5 <= len(left) <= 5 + retention.HANDFUL + 1
-            assert len(prunes(one.log.commands)) <= 150 / retention.HANDFUL + 5, "not one command for each run"
+            assert 5 <= len(left) <= 5 + retention.PRUNE_EVERY_RUNS + 1
+            assert len(prunes(one.log.commands)) <= 150 / retention.PRUNE_EVERY_RUNS + 5, "not one command for each run"
 
     simulate(story)
 
@@ -203,7 +203,7 @@ def test_a_run_is_there_for_a_minute_after_its_end_however_few_are_kept() -> Non
         async with running(one):
             await one.apply(tick(every_s=1, keep=1, retention_s=1))
             done = await ran_each_second(one, 200)
-            assert 60 <= len(left_of(one, done)) <= 60 + retention.HANDFUL + 2
+            assert 60 <= len(left_of(one, done)) <= 60 + retention.PRUNE_EVERY_RUNS + 2
 
     simulate(story)
 
@@ -229,5 +229,5 @@ def test_deleted_schedules_are_swept_too() -> None:
     book = full_book(1, 1)
     book.do(ops.Delete(book.operation(), "demo", "s000"))
     later_ms = 31 * DAY_MS
-    assert look(book.db, "", later_ms, later_ms) == ScanResult(("s000",), None)
-    assert look(book.db, "s000", later_ms, later_ms) == ScanResult((), None)
+    assert scan_expired(book.db, "", later_ms, later_ms) == ScanResult(("s000",), None)
+    assert scan_expired(book.db, "s000", later_ms, later_ms) == ScanResult((), None)

@@ -1,7 +1,14 @@
 import pytest
 
 from fencepost.cluster.ports import PeerClock
-from fencepost.runner.owner.trusted_time import ClockState, Reckoning, accepted, fresh_clocks, look, state_of
+from fencepost.runner.owner.trusted_time import (
+    ClockState,
+    TimeEstimate,
+    accepted,
+    estimate_time,
+    fresh_clocks,
+    state_of,
+)
 from fencepost.runner.settings import Timing
 
 TIMING = Timing()
@@ -10,12 +17,12 @@ T0 = 1_000_000_000
 
 def looks(
     rows: list[tuple[float, list[int]]], *, voters: int = 3, committed_ms: int = T0, unset_ms: int | None = None
-) -> list[Reckoning]:
+) -> list[TimeEstimate]:
     """Look once per (mono_s, clocks) row; return every reckoning."""
-    found: list[Reckoning] = []
+    found: list[TimeEstimate] = []
     before = None
     for mono_s, clocks in rows:
-        before = look(
+        before = estimate_time(
             before,
             sorted(clocks),
             mono_s=mono_s,
@@ -142,7 +149,7 @@ def test_a_person_may_say_that_a_leap_is_true() -> None:
     far = 60 * 3_600_000
     found = looks([at(0.0, 0, 0, 0), *(at(float(s), far, far, far) for s in range(1, 90))])
     now = at(90.0, far, far, far)
-    after = look(
+    after = estimate_time(
         accepted(found[-1]), now[1], mono_s=now[0], committed_ms=T0 + 89_000, unset_ms=T0, voters=3, timing=TIMING
     )
     assert (after.stepped, after.now_ms) == (False, T0 + 90_000 + far)

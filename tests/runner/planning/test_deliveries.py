@@ -4,7 +4,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar.planning import MAX_ALL
 from fencepost.runner.checkpoint.records import Schedule
-from fencepost.runner.planning.due_schedules import Bar, NextFireTime, due, next_fire_time_of
+from fencepost.runner.planning.due_schedules import Cutoff, NextFireTime, due, next_fire_time_of
 from fencepost.runner.schedule_spec import Cron, Every
 from tests.rigs.rows import NOON_MS, schedule, webhook
 
@@ -17,7 +17,7 @@ def hook(every_s: int = 1, **changes: object) -> Schedule:
     return replace(schedule("s1"), spec=spec)
 
 
-def all_due(row: Schedule, now_ms: int, *bars: Bar) -> tuple[list[int], list[tuple[int, str]]]:
+def all_due(row: Schedule, now_ms: int, *bars: Cutoff) -> tuple[list[int], list[tuple[int, str]]]:
     """Plan turn after turn until nothing is left; return the instants that run, and the ranges that do not."""
     runs: list[int] = []
     ranges: list[tuple[int, str]] = []
@@ -57,8 +57,8 @@ def test_what_is_excluded_is_not_delivered() -> None:
 
 def test_a_restore_bars_no_delivery_and_its_deadline_counts_from_there() -> None:
     restored_ms = NOON_MS + 10 * DAY_MS
-    runs, ranges = all_due(hook(86_400), restored_ms + HOUR_MS, Bar(restored_ms, "restored"))
+    runs, ranges = all_due(hook(86_400), restored_ms + HOUR_MS, Cutoff(restored_ms, "restored"))
     assert runs == [NOON_MS + n * DAY_MS for n in range(1, 11)]
     assert ranges == []
-    runs, ranges = all_due(hook(86_400), restored_ms + 2 * DAY_MS, Bar(restored_ms, "restored"))
+    runs, ranges = all_due(hook(86_400), restored_ms + 2 * DAY_MS, Cutoff(restored_ms, "restored"))
     assert (len(runs), ranges) == (2, [(10, "missed_window")]), "nobody looked for so long"

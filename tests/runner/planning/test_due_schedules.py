@@ -3,7 +3,7 @@ import itertools
 from fencepost.runner.calendar.planning import MAX_COUNTED
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import (
-    INSTANTS_A_DAY,
+    COST_PER_DAY,
     MAX_CHAINED,
     MAX_WALKED,
     NextFireTime,
@@ -50,7 +50,7 @@ def test_many_schedules_that_were_down_for_long_are_planned_over_several_turns()
     assert [op.schedule_id for op, _ in found] == ["s0", "s1", "s10", "s11"]
     counted = [schedule(f"s{n}", Cron("* * * * *")) for n in range(20)]
     found = due(counted, fire_times(*counted), NOON_MS + 99 * 24 * HOUR_MS, 20)
-    assert len(found) == -(-MAX_WALKED // (99 * INSTANTS_A_DAY))
+    assert len(found) == -(-MAX_WALKED // (99 * COST_PER_DAY))
     elapsed = [schedule(f"s{n}", Every(1)) for n in range(20)]
     found = due(elapsed, fire_times(*elapsed), NOON_MS + 100 * HOUR_MS, 20)
     assert len(found) == 20, "an interval's instants are counted without walking them"

@@ -42,18 +42,18 @@ def looks(monkeypatch: pytest.MonkeyPatch) -> list[None]:
 
 def test_an_aim_is_reckoned_again_only_when_definition_or_watermark_moved(looks: list[None]) -> None:
     fire_times = NextFireTimes()
-    fire_times.line_up(["s1"])
+    fire_times.queue_all(["s1"])
     assert not fire_times.complete
     assert fire_times.wanted(NOON_MS) == ("s1",)
     assert fire_times.take([schedule()]) == []
     assert fire_times.complete
-    assert (fire_times.next_look_ms, len(looks)) == (NOON_MS + 1_000, 1)
+    assert (fire_times.earliest_ms, len(looks)) == (NOON_MS + 1_000, 1)
     fire_times.take([schedule(revision=9)])
     assert len(looks) == 1, "neither moved"
     fire_times.take([schedule(watermark_ms=NOON_MS + 1_000)])
-    assert (fire_times.next_look_ms, len(looks)) == (NOON_MS + 2_000, 2)
+    assert (fire_times.earliest_ms, len(looks)) == (NOON_MS + 2_000, 2)
     fire_times.forget(["s1"])
-    assert (fire_times.next_look_ms, fire_times.complete) == (None, False)
+    assert (fire_times.earliest_ms, fire_times.complete) == (None, False)
     fire_times.take([schedule(enabled=False)])
     assert (fire_times.known, fire_times.complete) == ({}, True)
 
@@ -61,7 +61,7 @@ def test_an_aim_is_reckoned_again_only_when_definition_or_watermark_moved(looks:
 def test_a_turn_reads_those_due_longest_and_the_first_in_line() -> None:
     rows = [schedule(f"s{n:04}", Every(1 + n)) for n in range(MAX_DUE + 10)]
     fire_times = NextFireTimes()
-    fire_times.line_up(row.schedule_id for row in rows)
+    fire_times.queue_all(row.schedule_id for row in rows)
     for slice_ in _batches(rows):
         assert fire_times.wanted(NOON_MS) == tuple(row.schedule_id for row in slice_)
         fire_times.take(slice_)
@@ -92,7 +92,7 @@ def test_a_pulse_touches_what_is_due_however_many_schedules_there_are(monkeypatc
         for n in range(size):
             every_s = 10 + n % 7 if n < 3 else 3_600
             fire_times.take([schedule(f"s{n}", Every(every_s))])
-        assert fire_times.next_look_ms == NOON_MS + 10_000
+        assert fire_times.earliest_ms == NOON_MS + 10_000
         touched.clear()
         assert fire_times.wanted(NOON_MS + 30_000) == ("s0", "s1", "s2")
         assert len(touched) == 3
@@ -127,7 +127,7 @@ def test_what_is_outdated_does_not_pile_up() -> None:
 def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
     rows = [schedule(f"s{n}", RARE) for n in range(3 * MAX_COMPUTED)]
     fire_times = NextFireTimes()
-    fire_times.line_up(row.schedule_id for row in rows)
+    fire_times.queue_all(row.schedule_id for row in rows)
     for turn in range(1, 4):
         assert not fire_times.complete
         fire_times.take(rows)
@@ -138,11 +138,11 @@ def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
 def test_a_zone_that_is_gone_is_told_once() -> None:
     bad = schedule("s2", Cron("* * * * *"), timezone="Mars/Base")
     fire_times = NextFireTimes()
-    fire_times.line_up(["s2"])
+    fire_times.queue_all(["s2"])
     ((schedule_id, fault),) = fire_times.take([bad])
     assert schedule_id == "s2"
     assert "Mars/Base" in fault
-    assert (fire_times.take([bad]), fire_times.complete, fire_times.next_look_ms) == ([], True, None)
+    assert (fire_times.take([bad]), fire_times.complete, fire_times.earliest_ms) == ([], True, None)
 
 
 async def grown(log: FakeLog, *specs: schedule_spec.ScheduleSpec) -> None:

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool
 from fencepost.runner.checkpoint.tables.claimable import Claimable, Served
 from fencepost.runner.schedule_spec import REMOTE
-from fencepost.runner.workers.assignment import Room, match, rooms, taken_by
+from fencepost.runner.workers.assignment import WorkerCapacity, match, taken_by, worker_capacities
+from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.frozen_target import target_bytes
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
@@ -24,20 +24,20 @@ def free(
     retired: Collection[tuple[str, str]] = (),
     served_s: float = 0.0,
 ) -> dict[str, int]:
-    found = rooms(contacts, by_worker(attempts), retired, served_s=served_s, poll_s=5.0)
+    found = worker_capacities(contacts, by_worker(attempts), retired, served_s=served_s, poll_s=5.0)
     return {room.contact.worker: room.free for room in found}
 
 
-def roomy(*contacts: Contact) -> list[Room]:
-    return rooms(contacts, {}, [], served_s=0.0, poll_s=5.0)
+def roomy(*contacts: Contact) -> list[WorkerCapacity]:
+    return worker_capacities(contacts, {}, [], served_s=0.0, poll_s=5.0)
 
 
 def done_by(*contacts: Contact) -> frozenset[str]:
-    return wanted_runs(roomy(*contacts), {"default": pool()})["command"].does
+    return run_filters(roomy(*contacts), {"default": pool()})["command"].does
 
 
 def served(*contacts: Contact, pools: Mapping[str, Pool]) -> Served:
-    return wanted_runs(roomy(*contacts), pools)["command"].served
+    return run_filters(roomy(*contacts), pools)["command"].served
 
 
 def waits(run_id: str = "r1", *, namespace: str = "demo", pool: str = "default", attempt: int = 1) -> Claimable:
@@ -45,7 +45,7 @@ def waits(run_id: str = "r1", *, namespace: str = "demo", pool: str = "default",
 
 
 def matched(runs: list[Claimable], contacts: list[Contact], **pools: int) -> list[tuple[str, str]]:
-    room = rooms(contacts, {}, [], served_s=0.0, poll_s=5.0)
+    room = worker_capacities(contacts, {}, [], served_s=0.0, poll_s=5.0)
     limits = {name: pool(name, limit) for name, limit in ({"default": 64} | pools).items()}
     found = match(runs, room, limits, {})
     return [(one.op.run_id, one.op.worker) for one in found]
@@ -122,11 +122,11 @@ def test_a_pool_is_never_overbooked_in_one_command() -> None:
 
 
 def test_a_claim_carries_the_workers_pools_and_the_attempts_number() -> None:
-    (room,) = rooms([contact(pools=frozenset({"default", "a"}))], {}, [], served_s=0.0, poll_s=5.0)
+    (room,) = worker_capacities([contact(pools=frozenset({"default", "a"}))], {}, [], served_s=0.0, poll_s=5.0)
     (found,) = match([waits(attempt=2)], [room], {"default": pool()}, {})
     op = found.op
     assert (op.attempt, op.incarnation, op.ledger, op.authorities) == (2, "i1", "l1", ("a", "default"))
-    (room,) = rooms([contact(pools=None)], {}, [], served_s=0.0, poll_s=5.0)
+    (room,) = worker_capacities([contact(pools=None)], {}, [], served_s=0.0, poll_s=5.0)
     (found,) = match([waits()], [room], {"default": pool()}, {})
     assert found.op.authorities == ("default",)
 
@@ -139,7 +139,7 @@ def waiting(**counts: int) -> list[Claimable]:
 
 
 def turns(candidates: list[Claimable], slots: int, last: dict[str, int] | None = None) -> list[str]:
-    room = rooms([contact(slots=slots)], {}, [], served_s=0.0, poll_s=5.0)
+    room = worker_capacities([contact(slots=slots)], {}, [], served_s=0.0, poll_s=5.0)
     return [one.op.run_id for one in match(candidates, room, {"default": pool(limit=1_000)}, last or {})]
 
 
@@ -175,7 +175,7 @@ def test_no_namespace_gets_two_claims_more_than_another_that_still_could(
     runs = [waits(f"r{n:03}", namespace=name, pool=where) for n, (name, where) in enumerate(counts)]
     workers = [contact(f"w{n}", slots=free) for n, free in enumerate(slots)]
     limits = {"default": pool(limit=1_000), "small": pool("small", small)}
-    found = match(runs, rooms(workers, {}, [], served_s=0.0, poll_s=5.0), limits, last)
+    found = match(runs, worker_capacities(workers, {}, [], served_s=0.0, poll_s=5.0), limits, last)
     assert len({one.op.run_id for one in found}) == len(found) <= sum(slots)
     for worker in workers:
         assert sum(one.op.worker == worker.worker for one in found) <= worker.slots
@@ -192,7 +192,7 @@ def test_no_namespace_gets_two_claims_more_than_another_that_still_could(
 def test_only_workers_that_send_webhooks_have_room_for_them() -> None:
     sends = contact("a", slots=3, pools=frozenset({"gpu"}), serves=frozenset({"webhook"}))
     both, runs_commands = contact("b"), contact("c", slots=8, serves=frozenset({"command"}))
-    found = wanted_deliveries(roomy(sends, both, runs_commands), {"default": pool(), "gpu": pool("gpu")})
+    found = delivery_filter(roomy(sends, both, runs_commands), {"default": pool(), "gpu": pool("gpu")})
     assert found.by_pool == {"default": 4, "gpu": 7}
 
 

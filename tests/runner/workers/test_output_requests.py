@@ -65,8 +65,8 @@ def test_so_many_readers_wait_at_once_and_no_more() -> None:
         await asyncio.sleep(0)
         with pytest.raises(NotRead, match="too many"):
             await requests.read("w1", 1, ("r1", 1), "out", 0, woken.append)
-        requests.answered("w1", [piece(each) for each in requests.tell("w1")])
+        requests.answered("w1", [piece(each) for each in requests.take_unsent("w1")])
         assert len(await asyncio.gather(*reading)) == MAX_OPEN == len(woken)
-        assert not requests.has_news("w1")
+        assert not requests.has_unsent("w1")
 
     simulate(story)

@@ -10,10 +10,10 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.planned import Planned
 from fencepost.runner.schedule_spec import REMOTE
-from fencepost.runner.workers.assignment import match, rooms
+from fencepost.runner.workers.assignment import match, worker_capacities
+from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
-from fencepost.runner.workers.wanted import wanted_deliveries, wanted_runs
 from fencepost.worker.protocol.slots import KINDS, Kind, Places, Taken
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.rows import attempt, by_worker, contact, held, pool
@@ -47,7 +47,9 @@ def runs(wanted: Iterable[Work], namespace: str = "demo") -> list[Claimable]:
 def given_out(wanted: Sequence[Work], *workers: Contact, claimed: Sequence[Attempt] = ()) -> list[tuple[str, Work]]:
     """Return which worker gets what, in order."""
     known = {run.run_id: (run.kind, run.pool) for run in runs(wanted)}
-    found = match(runs(wanted), rooms(workers, by_worker(claimed), (), served_s=0.0, poll_s=5.0), LIMITS, {})
+    found = match(
+        runs(wanted), worker_capacities(workers, by_worker(claimed), (), served_s=0.0, poll_s=5.0), LIMITS, {}
+    )
     return [(each.op.worker, known[each.op.run_id]) for each in found]
 
 
@@ -78,16 +80,16 @@ def test_a_claim_that_the_last_poll_could_not_know_of_takes_a_place_of_its_own_k
 def test_only_work_is_read_that_finds_a_place() -> None:
     """Else the many runs that wait for a full kind would hide the few of another one."""
     full: list[Work] = [("remote", "default")] * 2
-    room = rooms([worker(Places(3, {"remote": 2}, {"gpu": 1}), full)], {}, (), served_s=0.0, poll_s=5.0)
-    found = wanted_runs(room, LIMITS)
+    room = worker_capacities([worker(Places(3, {"remote": 2}, {"gpu": 1}), full)], {}, (), served_s=0.0, poll_s=5.0)
+    found = run_filters(room, LIMITS)
     assert {kind: (each.does, each.room) for kind, each in found.items()} == {
         "command": ({""}, 2),
         "task": ({"t"}, 2),
         "remote": (set(), 0),
     }
-    assert wanted_deliveries(room, LIMITS).by_pool == {"default": 2, "big": 2, "gpu": 1}
-    shared = rooms([contact(slots=3)], {}, (), served_s=0.0, poll_s=5.0)
-    assert wanted_runs(shared, LIMITS).keys() == {"command"}, "one look is enough where all share their places"
+    assert delivery_filter(room, LIMITS).by_pool == {"default": 2, "big": 2, "gpu": 1}
+    shared = worker_capacities([contact(slots=3)], {}, (), served_s=0.0, poll_s=5.0)
+    assert run_filters(shared, LIMITS).keys() == {"command"}, "one look is enough where all share their places"
 
 
 def test_hanging_commands_of_one_namespace_leave_another_a_place_for_commands() -> None:
@@ -97,7 +99,7 @@ def test_hanging_commands_of_one_namespace_leave_another_a_place_for_commands() 
     busy = contact(slots=6, places=places, taken=[Taken("command", "default", 2)], held=mine)
     planned = tuple(Planned("default", "command", name) for name in "ab")
     shared = tenants(planned, hang, {"w1": busy}.get)
-    room = rooms([busy], by_worker(hang), (), served_s=0.0, poll_s=5.0)
+    room = worker_capacities([busy], by_worker(hang), (), served_s=0.0, poll_s=5.0)
     for namespace, count in (("a", 0), ("b", 1)):
         assert len(match(runs([("command", "default")] * 3, namespace), room, LIMITS, {}, shared)) == count
 

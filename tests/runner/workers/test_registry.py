@@ -7,8 +7,8 @@ from fencepost.cluster.errors import NotApplied
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.registry import (
-    MAX_COPIES,
     MAX_HELD,
+    MAX_INSTANCES,
     Ask,
     Contact,
     IncarnationRefused,
@@ -132,9 +132,9 @@ async def test_ringing_all_wakes_every_poll_without_ending_it() -> None:
 
 def test_asks_are_kept_for_open_attempts_only() -> None:
     contacts = WorkerRegistry()
-    contacts.record_ask(("r1", 1), Ask("i1", 1, 0.0))
-    contacts.record_ask(("r2", 1), Ask("i1", 2, 0.0))
-    contacts.forget_asks([("r2", 1)])
+    contacts.record_permit_request(("r1", 1), Ask("i1", 1, 0.0))
+    contacts.record_permit_request(("r2", 1), Ask("i1", 2, 0.0))
+    contacts.prune_permit_requests([("r2", 1)])
     assert list(contacts.asks) == [("r2", 1)]
 
 
@@ -182,7 +182,7 @@ def test_copies_of_a_program_that_have_long_gone_are_forgotten_and_no_other_work
     for worker in ("w1", "web/00000001", "web/00000002", "web/00000003"):
         hear(contacts, poll(), worker=worker, served_s=1.0)
     hear(contacts, poll(2), worker="web/00000003", served_s=500.0)
-    contacts.forget_gone({"web/00000002"}, 700.0)
+    contacts.evict_gone({"web/00000002"}, 700.0)
     assert [one.worker for one in contacts] == ["w1", "web/00000002", "web/00000003"]
 
 
@@ -192,7 +192,7 @@ def test_a_worker_that_ends_as_planned_is_forgotten_once_it_works_on_nothing() -
     hear(contacts, poll(slots=0, leaves=True, held=[Held("r2", 1, "ended", observable=True)]), "reports")
     hear(contacts, poll(slots=0), "full")
     hear(contacts, poll(slots=0, leaves=True), "left")
-    contacts.forget_gone({"reports"}, 1.0)
+    contacts.evict_gone({"reports"}, 1.0)
     assert [one.worker for one in contacts] == ["full", "reports", "runs"]
 
 
@@ -202,7 +202,7 @@ def task(name: str, size: int = 10) -> TaskForm:
 
 def test_one_credential_takes_the_room_of_so_many_copies_and_silent_ones_give_way() -> None:
     contacts = WorkerRegistry()
-    for n in range(MAX_COPIES):
+    for n in range(MAX_INSTANCES):
         hear(contacts, poll(), f"web/{n:08x}", served_s=n / 100)
     with pytest.raises(NotApplied, match="300 workers share the credential web"):
         hear(contacts, poll(), "web/ffffffff", served_s=29.9)
@@ -210,7 +210,7 @@ def test_one_credential_takes_the_room_of_so_many_copies_and_silent_ones_give_wa
     hear(contacts, poll(2), "web/00000000", served_s=29.9)
     hear(contacts, poll(), "web/ffffffff", served_s=30.1)
     assert contacts.get("web/00000001") is None
-    assert len(list(contacts)) == MAX_COPIES + 1
+    assert len(list(contacts)) == MAX_INSTANCES + 1
 
 
 def test_copies_of_a_program_tell_of_its_tasks_once_and_one_credential_tells_no_end_of_them() -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.planned import Planned
-from fencepost.runner.workers.assignment import match, rooms
+from fencepost.runner.workers.assignment import match, worker_capacities
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
 from fencepost.worker.protocol.slots import Kind
@@ -38,7 +38,7 @@ def claimed(
 ) -> Counter[str]:
     """Return how many claims each namespace gets, and at which worker."""
     contacts = {each.worker: each for each in workers}
-    room = rooms(workers, by_worker(hang), (), served_s=0.0, poll_s=5.0)
+    room = worker_capacities(workers, by_worker(hang), (), served_s=0.0, poll_s=5.0)
     pools = {name: pool(name, limit) for name, limit in ({"default": 64} | limits).items()}
     shared = tenants(planned, hang, contacts.get)
     return Counter(f"{one.namespace}@{one.op.worker}" for one in match(runs, room, pools, {}, shared))
@@ -114,7 +114,7 @@ def test_however_work_comes_one_namespace_never_has_all_places_unless_there_is_b
         contacts = {each.worker: each for each in workers}
         found = match(
             runs,
-            rooms(workers, by_worker(opened), (), served_s=0.0, poll_s=5.0),
+            worker_capacities(workers, by_worker(opened), (), served_s=0.0, poll_s=5.0),
             {"default": pool(limit=99)},
             {},
             tenants(planned, opened, contacts.get),

@@ -2,7 +2,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.workers.task_fit import fault_of, trouble_of
+from fencepost.runner.workers.task_fit import first_argument_error, trouble_of
 from fencepost.worker.protocol import TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.rows import contact
@@ -26,7 +26,7 @@ CLOSE = TaskForm(
     ],
 )
 def test_a_call_is_held_against_what_a_program_says_of_its_task(args: dict[str, Any], words: str | None) -> None:
-    found = fault_of(TaskTarget("close", args), CLOSE)
+    found = first_argument_error(TaskTarget("close", args), CLOSE)
     assert found is None if words is None else words in str(found)
 
 

@@ -7,7 +7,7 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 from fencepost.cluster.messages import Matched, Vote, decode_frame
-from fencepost.cluster.snapshot.installer import settle_pair
+from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.raft_db import LogStore
 from tests.explore.raft_faults.hazards.rig import APPLIED, SMALL, Rig
@@ -59,7 +59,7 @@ def reopened(rig: Rig, left: Path) -> Iterator[LogStore]:
     try:
         checkpoint = CheckpointStore(left / "checkpoint.db", rig.world.identities[TWO], Appends(), log.first_index)
         try:
-            settle_pair(log, checkpoint)
+            recover_stores(log, checkpoint)
             yield log
         finally:
             checkpoint.close()

@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.messages import Alive, Conflict, Matched, Message, PreVote, VoterStatus
-from fencepost.cluster.raft.rest import Rest
+from fencepost.cluster.raft.tick_timer import TickTimer
 from tests.rigs.raft import TIMING, Bench, elect, settle
 
 NEVER = float("inf")
@@ -22,7 +22,7 @@ NEVER = float("inf")
     ],
 )
 def test_a_rest_ends_with_the_first_instant_to_come(instants: tuple[float, ...], length_s: float) -> None:
-    rest = Rest(TIMING, 0.0)
+    rest = TickTimer(TIMING, 0.0)
     rest.begin(100.0, instants)
     assert (rest.until_mono_s, rest.length_s) == pytest.approx((100.0 + length_s, length_s))
 

@@ -6,12 +6,12 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Pool
 from fencepost.runner.checkpoint.tables.claimable import Served
-from fencepost.runner.workers.assignment import Room
+from fencepost.runner.workers.assignment import WorkerCapacity
 from fencepost.worker.protocol.slots import Kind
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class ClaimFilter:
     """A filter for runs that available workers can accept.
 
     Attributes:
@@ -31,23 +31,23 @@ _DELIVERIES: Final[tuple[Kind, ...]] = ("webhook",)
 _RUNS: Final[tuple[Kind, ...]] = ("command", "task", "remote")
 
 
-def wanted_deliveries(rooms: Sequence[Room], pools: Mapping[str, Pool]) -> Wanted:
+def delivery_filter(rooms: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:
     """Return the filter for webhook deliveries."""
-    return _wanted(_DELIVERIES, rooms, pools)
+    return _build_filter(_DELIVERIES, rooms, pools)
 
 
-def wanted_runs(rooms: Sequence[Room], pools: Mapping[str, Pool]) -> dict[Kind, Wanted]:
+def run_filters(rooms: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> dict[Kind, ClaimFilter]:
     """Return the filters for runs other than webhooks, keyed by each scan's first kind.
 
     One scan normally covers all kinds. If a worker has per-kind limits, each kind is scanned separately, so that one
     kind's backlog cannot hide another's runs.
     """
     if any(each.occupied is not None and each.occupied.places.kinds for each in rooms):
-        return {kind: _wanted((kind,), rooms, pools) for kind in _RUNS}
-    return {"command": _wanted(_RUNS, rooms, pools)}
+        return {kind: _build_filter((kind,), rooms, pools) for kind in _RUNS}
+    return {"command": _build_filter(_RUNS, rooms, pools)}
 
 
-def _wanted(kinds: Collection[Kind], rooms: Iterable[Room], pools: Mapping[str, Pool]) -> Wanted:
+def _build_filter(kinds: Collection[Kind], rooms: Iterable[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:
     roomy = {name for name, pool in pools.items() if pool.held < pool.limit}
     served: dict[str, frozenset[str] | None] = {}
     by_pool: dict[str, int] = {}
@@ -65,4 +65,4 @@ def _wanted(kinds: Collection[Kind], rooms: Iterable[Room], pools: Mapping[str, 
             most = max(most, *free.values())
             does.update(*(contact.needs_met(kind) for kind in free))
         room += most
-    return Wanted(served, frozenset(does), room, by_pool)
+    return ClaimFilter(served, frozenset(does), room, by_pool)

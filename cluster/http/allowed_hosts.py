@@ -16,7 +16,7 @@ MAX_SHOWN: Final = 80
 ALWAYS: Final = "localhost"
 
 
-def demand_own(hosts: Sequence[str], origins: Sequence[str], names: Collection[str] | None) -> None:
+def check_host_and_origin(hosts: Sequence[str], origins: Sequence[str], names: Collection[str] | None) -> None:
     """Validate a request's Host and Origin headers.
 
     Args:
@@ -31,7 +31,7 @@ def demand_own(hosts: Sequence[str], origins: Sequence[str], names: Collection[s
             raise Problem(403, "Forbidden", "This listener does not accept requests from a browser.", "not_done")
         return
     host = ", ".join(hosts)
-    if len(hosts) > 1 or (hosts and not is_own(host_of(f"//{host}"), names)):  # a browser sends exactly one
+    if len(hosts) > 1 or (hosts and not is_allowed_host(host_of(f"//{host}"), names)):  # a browser sends exactly one
         detail = f"Host {host[:MAX_SHOWN]!r} is not allowed. To allow it, add it to `hosts` under [listen] in each nodeN.toml, or have your proxy send `Host: localhost`."
         raise Problem(421, "Misdirected Request", detail, "not_done")
     for origin in origins:
@@ -41,7 +41,7 @@ def demand_own(hosts: Sequence[str], origins: Sequence[str], names: Collection[s
             raise Problem(403, "Forbidden", detail, "not_done")
 
 
-def is_own(host: str, names: Collection[str]) -> bool:
+def is_allowed_host(host: str, names: Collection[str]) -> bool:
     """Whether a host is `localhost`, an IP address or one of `names`."""
     if host == ALWAYS or host in names:
         return True

@@ -5,14 +5,14 @@ from typing import Final
 
 import structlog
 
-SILENCE_S: Final = 3_600.0
+SUPPRESS_S: Final = 3_600.0
 """How long to suppress a repeated error from one address. Voters redial several times a second."""
-MOST_NOTED: Final = 1_000
+MAX_TRACKED: Final = 1_000
 
 _log = structlog.get_logger("cluster.listener")
 
 
-class Strangers:
+class ProtocolErrorLog:
     """Remembers recently logged errors by address."""
 
     def __init__(self, mono_s: Callable[[], float]) -> None:
@@ -20,12 +20,12 @@ class Strangers:
         self._noted: dict[tuple[str, str], float] = {}
 
     def note(self, address: str, why: str) -> None:
-        """Log a client's protocol error, unless it was logged within `SILENCE_S`."""
+        """Log a client's protocol error, unless it was logged within `SUPPRESS_S`."""
         now_s = self._mono_s()
-        if now_s - self._noted.get((address, why), -SILENCE_S) < SILENCE_S:
+        if now_s - self._noted.get((address, why), -SUPPRESS_S) < SUPPRESS_S:
             return
         self._noted.pop((address, why), None)
-        if len(self._noted) >= MOST_NOTED:  # bounds memory use
+        if len(self._noted) >= MAX_TRACKED:  # bounds memory use
             del self._noted[next(iter(self._noted))]
         self._noted[address, why] = now_s
         _log.warning("client protocol error", caller=address, why=why)

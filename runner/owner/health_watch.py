@@ -9,16 +9,16 @@ from fencepost.runner.checkpoint.ops import ClusterTrouble
 from fencepost.runner.ids import is_named
 from fencepost.runner.workers.registry import Contact
 
-LASTS_S: Final = 300.0
+MIN_DURATION_S: Final = 300.0
 """Shorter problems cause no notification."""
-LOOK_EVERY_S: Final = 5.0
+CHECK_EVERY_S: Final = 5.0
 
-Trouble = tuple[str, str]
+HealthProblem = tuple[str, str]
 """The kind, and the pool or voter."""
 
 
 @dataclass(slots=True, eq=False)
-class TroubleWatch:
+class HealthWatch:
     """Tracks how long each health problem has lasted.
 
     Attributes:
@@ -26,22 +26,22 @@ class TroubleWatch:
     """
 
     look_at_s: float = 0.0
-    _since_s: dict[Trouble, float] = field(default_factory=dict)
+    _since_s: dict[HealthProblem, float] = field(default_factory=dict)
 
     def take(
-        self, found: Iterable[Trouble], on_record: Collection[Trouble], served_s: float
+        self, found: Iterable[HealthProblem], on_record: Collection[HealthProblem], served_s: float
     ) -> Iterator[ClusterTrouble]:
-        """Yield operations that record problems lasting `LASTS_S`, and that clear recorded ones no longer found."""
-        self.look_at_s = served_s + LOOK_EVERY_S
+        """Yield operations that record problems lasting `MIN_DURATION_S`, and that clear recorded ones no longer found."""
+        self.look_at_s = served_s + CHECK_EVERY_S
         self._since_s = {each: self._since_s.get(each, served_s) for each in found}
         for each, since_s in sorted(self._since_s.items()):
-            if served_s - since_s >= LASTS_S and each not in on_record:
+            if served_s - since_s >= MIN_DURATION_S and each not in on_record:
                 yield _op(each, is_over=False)
         for each in sorted(set(on_record) - self._since_s.keys()):
             yield _op(each, is_over=True)
 
 
-def troubles(
+def find_problems(
     away: Iterable[str],
     waiting: Iterable[str],
     contacts: Collection[Contact],
@@ -49,7 +49,7 @@ def troubles(
     *,
     served_s: float,
     contact_s: float,
-) -> Iterator[Trouble]:
+) -> Iterator[HealthProblem]:
     """Yield the current problems: unreachable voters, and pools with waiting runs but no available worker.
 
     Args:
@@ -67,6 +67,6 @@ def troubles(
             yield "no_worker", pool
 
 
-def _op(trouble: Trouble, *, is_over: bool) -> ClusterTrouble:
+def _op(trouble: HealthProblem, *, is_over: bool) -> ClusterTrouble:
     kind, of = trouble
     return ClusterTrouble(cast("ClusterNewsKind", kind), of, is_over)

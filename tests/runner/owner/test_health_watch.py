@@ -1,35 +1,35 @@
 """The owner tells of the cluster's own troubles once they have lasted, and of their end."""
 
 from fencepost.runner.checkpoint.ops import ClusterTrouble
-from fencepost.runner.owner.troubles import LASTS_S, TroubleWatch, troubles
+from fencepost.runner.owner.health_watch import MIN_DURATION_S, HealthWatch, find_problems
 from tests.rigs import rows
 
 AWAY = ("voter_away", "node3")
 
 
 def test_what_ends_soon_is_told_to_nobody() -> None:
-    watch = TroubleWatch()
+    watch = HealthWatch()
     assert list(watch.take([AWAY], [], 10.0)) == []
-    assert list(watch.take([], [], 10.0 + LASTS_S)) == []
-    assert list(watch.take([AWAY], [], 20.0 + LASTS_S)) == [], "it counts anew"
+    assert list(watch.take([], [], 10.0 + MIN_DURATION_S)) == []
+    assert list(watch.take([AWAY], [], 20.0 + MIN_DURATION_S)) == [], "it counts anew"
 
 
 def test_what_lasts_is_told_once_and_its_end_at_once() -> None:
-    watch = TroubleWatch()
+    watch = HealthWatch()
     list(watch.take([AWAY], [], 10.0))
-    assert list(watch.take([AWAY], [], 10.0 + LASTS_S)) == [ClusterTrouble(*AWAY, is_over=False)]  # type: ignore[arg-type]
-    assert list(watch.take([AWAY], [AWAY], 20.0 + LASTS_S)) == []
-    assert list(watch.take([], [AWAY], 30.0 + LASTS_S)) == [ClusterTrouble(*AWAY, is_over=True)]  # type: ignore[arg-type]
+    assert list(watch.take([AWAY], [], 10.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=False)]  # type: ignore[arg-type]
+    assert list(watch.take([AWAY], [AWAY], 20.0 + MIN_DURATION_S)) == []
+    assert list(watch.take([], [AWAY], 30.0 + MIN_DURATION_S)) == [ClusterTrouble(*AWAY, is_over=True)]  # type: ignore[arg-type]
 
 
 def test_a_new_owner_tells_nothing_twice_and_no_end_that_it_has_not_seen() -> None:
-    assert list(TroubleWatch().take([AWAY], [AWAY], 0.0)) == []
+    assert list(HealthWatch().take([AWAY], [AWAY], 0.0)) == []
 
 
 def test_a_pool_needs_a_worker_that_is_heard_serves_it_and_is_not_drained() -> None:
     def found(*contacts: object, drained: tuple[str, ...] = ()) -> list[tuple[str, str]]:
         off = dict.fromkeys(drained, 0)
-        return list(troubles((), ["reports"], contacts, off, served_s=100.0, contact_s=30.0))  # type: ignore[arg-type]
+        return list(find_problems((), ["reports"], contacts, off, served_s=100.0, contact_s=30.0))  # type: ignore[arg-type]
 
     alone = [("no_worker", "reports")]
     w1 = rows.contact("w1", served_s=90.0)

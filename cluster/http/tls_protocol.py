@@ -18,7 +18,7 @@ GOODBYE_S: Final = 1.0
 """TLS shutdown timeout."""
 
 
-class TlsEnds:
+class TlsProtocolFactory:
     """A protocol factory that wraps each HTTP connection in TLS."""
 
     def __init__(self, http: GuardedServer, context: ssl.SSLContext) -> None:
@@ -29,10 +29,10 @@ class TlsEnds:
 
     def __call__(self) -> asyncio.BaseProtocol:
         """Return the protocol of one new connection."""
-        return _TlsEnd(self._http(), self._context, self._loop, self._http.strangers.note)
+        return _TlsProtocol(self._http(), self._context, self._loop, self._http.protocol_errors.note)
 
 
-class _TlsEnd(SSLProtocol):
+class _TlsProtocol(SSLProtocol):
     """Performs the handshake, and hands the connection to HTTP only on success."""
 
     max_size = 32 * 1024  # per-connection buffer; asyncio's default is eight times larger
@@ -47,9 +47,9 @@ class _TlsEnd(SSLProtocol):
         self._guarded = connection
         self._note = note
         self._address = "?"
-        self._was_told_something = False
+        self._received_data = False
         shaken: asyncio.Future[None] = loop.create_future()
-        shaken.add_done_callback(self._judge)
+        shaken.add_done_callback(self._log_handshake_failure)
         super().__init__(
             loop,
             connection,
@@ -64,24 +64,24 @@ class _TlsEnd(SSLProtocol):
         """Start the handshake if a connection slot is available."""
         assert isinstance(transport, asyncio.Transport)
         self._address = str((transport.get_extra_info("peername") or "?")[0])
-        if self._guarded.arrive(transport, shakes=True):
+        if self._guarded.reserve_slot(transport, shakes=True):
             super().connection_made(transport)
         else:
             transport.abort()
 
     def buffer_updated(self, nbytes: int) -> None:
-        self._was_told_something = True
+        self._received_data = True
         super().buffer_updated(nbytes)
 
     def connection_lost(self, exc: BaseException | None) -> None:
         """Release the slot, even if the handshake failed."""
-        self._guarded.leave()
+        self._guarded.release_slot()
         super().connection_lost(exc)
 
-    def _judge(self, shaken: asyncio.Future[None]) -> None:
+    def _log_handshake_failure(self, shaken: asyncio.Future[None]) -> None:
         """Log a failed handshake, except for port probes that sent no data."""
         fault = shaken.exception()
-        if fault is None or not self._was_told_something:
+        if fault is None or not self._received_data:
             return
         if isinstance(fault, ConnectionResetError):
             self._note(self._address, "the client disconnected on receiving this host's certificate; see its log")

@@ -5,10 +5,10 @@ from typing import Final
 
 from fencepost.cluster.ports import Timing
 
-LEAST_S: Final = 0.001  # timers may fire slightly early
+MIN_INTERVAL_S: Final = 0.001  # timers may fire slightly early
 
 
-class Rest:
+class TickTimer:
     """Schedules the next tick at the earliest deadline, at most half the minimum election timeout away.
 
     The cap ensures that work without a registered deadline is only late, never stuck. Deadlines before the last tick
@@ -26,5 +26,5 @@ class Rest:
     def begin(self, ticked_mono_s: float, instants: Iterable[float]) -> None:
         """Schedule the tick after the one that started at `ticked_mono_s`."""
         first_s = min((each for each in instants if each >= ticked_mono_s), default=float("inf"))
-        self.length_s = min(self._longest_s, max(LEAST_S, first_s - ticked_mono_s))
+        self.length_s = min(self._longest_s, max(MIN_INTERVAL_S, first_s - ticked_mono_s))
         self.until_mono_s = ticked_mono_s + self.length_s

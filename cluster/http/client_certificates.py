@@ -11,19 +11,19 @@ _ROLES: Final[Mapping[str, str]] = MappingProxyType({"cluster": "voter", "worker
 """The certificate role required for each token role. Other roles need no certificate."""
 
 
-def holder_of(shown: Mapping[str, Any] | None) -> tuple[str, str]:
+def certificate_subject(shown: Mapping[str, Any] | None) -> tuple[str, str]:
     """Return the role and name in a `getpeercert()` result; empty strings if there is no certificate."""
     parts = {key: value for part in (shown or {}).get("subject", ()) for key, value in part}
     return parts.get("organizationalUnitName", ""), parts.get("commonName", "")
 
 
-def demand_certificate(shown: Mapping[str, Any] | None, principal: Principal) -> None:
+def require_certificate(shown: Mapping[str, Any] | None, principal: Principal) -> None:
     """Raise a 403 `Problem` if the principal needs a matching certificate and did not present it.
 
     Voters share one token, so their names are checked against the hello instead.
     """
     wanted = _ROLES.get(principal.role)
-    role, name = holder_of(shown)
+    role, name = certificate_subject(shown)
     if wanted is None or (role == wanted and (wanted == "voter" or name == principal.name)):
         return
     whose = "a voter" if wanted == "voter" else principal.name

@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.cluster.http.own_names import demand_own
+from fencepost.cluster.http.allowed_hosts import check_host_and_origin
 from fencepost.cluster.http.problem import Problem
 
 NAMES = frozenset({"jobs.example.org"})
@@ -23,8 +23,8 @@ NAMES = frozenset({"jobs.example.org"})
     ],
 )
 def test_names_of_its_own_and_addresses_are_taken(host: str) -> None:
-    demand_own([host], [], NAMES)
-    demand_own([host], [f"https://{host.lower()}"], NAMES)
+    check_host_and_origin([host], [], NAMES)
+    check_host_and_origin([host], [f"https://{host.lower()}"], NAMES)
 
 
 @pytest.mark.parametrize(
@@ -43,7 +43,7 @@ def test_names_of_its_own_and_addresses_are_taken(host: str) -> None:
 )
 def test_any_other_name_is_refused_with_what_to_do(hosts: list[str]) -> None:
     with pytest.raises(Problem) as refused:
-        demand_own(hosts, [], NAMES)
+        check_host_and_origin(hosts, [], NAMES)
     assert (refused.value.status, refused.value.certainty) == (421, "not_done")
     assert "add it to `hosts` under [listen]" in refused.value.detail
 
@@ -54,19 +54,19 @@ def test_any_other_name_is_refused_with_what_to_do(hosts: list[str]) -> None:
 )
 def test_a_page_of_somebody_else_is_refused(origin: str) -> None:
     with pytest.raises(Problem) as refused:
-        demand_own(["localhost:7301"], [origin], NAMES)
+        check_host_and_origin(["localhost:7301"], [origin], NAMES)
     assert refused.value.status == 403
     with pytest.raises(Problem):
-        demand_own([], [origin], NAMES)
+        check_host_and_origin([], [origin], NAMES)
 
 
 def test_the_page_of_a_console_behind_a_proxy_that_names_the_voter_itself_is_taken() -> None:
-    demand_own(["127.0.0.1:7301"], ["https://jobs.example.org"], NAMES)
+    check_host_and_origin(["127.0.0.1:7301"], ["https://jobs.example.org"], NAMES)
 
 
 def test_where_programs_alone_ask_any_name_will_do_and_no_page() -> None:
-    demand_own(["node1.internal:7101"], [], None)
-    demand_own([], [], None)
-    demand_own([], [], NAMES)
+    check_host_and_origin(["node1.internal:7101"], [], None)
+    check_host_and_origin([], [], None)
+    check_host_and_origin([], [], NAMES)
     with pytest.raises(Problem, match="browser"):
-        demand_own(["127.0.0.1:7101"], ["http://127.0.0.1:7101"], None)
+        check_host_and_origin(["127.0.0.1:7101"], ["http://127.0.0.1:7101"], None)

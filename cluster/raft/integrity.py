@@ -30,13 +30,13 @@ COMPARE_SOON_S: Final = 10.0  # after a voter connects, since it may have been c
 SLICE_EVERY_S: Final = 0.1
 MAX_WAL_BYTES: Final = 64 << 20  # a scan pins the WAL and is aborted at this size
 
-_OTHERS_HELP: Final = "this voter cannot be the owner until it has received a snapshot from the leader"
-_NOBODY_HELPS: Final = f"no other voter has a copy: check the disk, and {RESTORE}"
+_AWAITING_SNAPSHOT: Final = "this voter cannot be the owner until it has received a snapshot from the leader"
+_RESTORE_NEEDED: Final = f"no other voter has a copy: check the disk, and {RESTORE}"
 
 _log = structlog.get_logger("cluster.trust")
 
 
-class Trust:
+class IntegrityMonitor:
     """Tracks whether this voter's tables are intact.
 
     Attributes:
@@ -57,11 +57,11 @@ class Trust:
         if checkpoint.applied_index == INITIAL_INDEX or checkpoint.believed:
             log.set_doubt(None)
         if checkpoint.void:
-            self.lose("detected at startup")
+            self.mark_corrupt("detected at startup")
 
     # ---- doubt
 
-    def lose(self, why: str) -> None:
+    def mark_corrupt(self, why: str) -> None:
         """Mark the tables as corrupt. Only the first reason is kept."""
         if not self.in_doubt:
             _log.error("checkpoint.db is corrupt", why=why)
@@ -80,11 +80,11 @@ class Trust:
         return self._log.doubt is not None
 
     @property
-    def steps_back(self) -> bool:
+    def must_not_lead(self) -> bool:
         """Whether doubt bars this voter from leading."""
         return self.in_doubt and not self._alone
 
-    def helps(self, index: int) -> bool:
+    def wants_snapshot(self, index: int) -> bool:
         """Whether to accept a snapshot: one ahead of the tables or, in doubt, any that the log can continue."""
         return index >= self._log.first_index if self.in_doubt else index > self._checkpoint.applied_index
 
@@ -98,7 +98,9 @@ class Trust:
         """The corruption or divergence message for operators, or None."""
         if self._log.doubt is None:
             return self.dispute
-        return f"checkpoint.db is corrupt: {self._log.doubt}; " + (_NOBODY_HELPS if self._alone else _OTHERS_HELP)
+        return f"checkpoint.db is corrupt: {self._log.doubt}; " + (
+            _RESTORE_NEEDED if self._alone else _AWAITING_SNAPSHOT
+        )
 
     # ---- comparing with the other voters
 
@@ -109,7 +111,7 @@ class Trust:
     def compare(self, voter: str, digests: Digests, leader: str | None) -> None:
         """Compare a peer's digests, or our own, and raise `FailStop` if this voter has diverged."""
         self.comparison.compare(voter, digests.digests, leader)
-        self._judge(voter, digests.contents)
+        self._compare_contents(voter, digests.contents)
 
     def linked(self, voter: str) -> None:
         """Drop a reconnected voter's old digests and schedule an early comparison."""
@@ -118,17 +120,17 @@ class Trust:
         soon_s = max(self._now_s(), self._compared_s + COMPARE_EVERY_S / 10) + COMPARE_SOON_S
         self._compare_due_s = min(self._compare_due_s, soon_s)
 
-    def ask(self, proposals: Proposals) -> None:
+    def propose_comparison(self, proposals: Proposals) -> None:
         """Propose a comparison entry if one is due. The leader calls this every second."""
         if self._now_s() >= self._compare_due_s and not self._alone:
-            self._put_off()
+            self._reschedule_comparison()
             proposals.offer_comparison()
 
-    def _put_off(self) -> None:
+    def _reschedule_comparison(self) -> None:
         self._compared_s = self._now_s()
         self._compare_due_s = self._compared_s + COMPARE_EVERY_S
 
-    def read_on(self) -> None:
+    def advance_scan(self) -> None:
         """Collect the last slice of the contents scan or start the next one. Runs after a tick's commit."""
         reading = self._checkpoint.reading
         if self._slice is not None and self._slice.done():
@@ -137,23 +139,23 @@ class Trust:
                 read = done.result()
             except sqlite3.OperationalError as error:
                 _log.warning("table comparison failed", error=str(error))
-                self._checkpoint.stop_reading()
+                self._checkpoint.stop_scan()
             except sqlite3.Error as error:
-                self.lose(f"it cannot be read ({error})")
-                self._checkpoint.stop_reading()
+                self.mark_corrupt(f"it cannot be read ({error})")
+                self._checkpoint.stop_scan()
             else:
                 if read is not None:
                     if reading is not None and reading.index == read[0]:
-                        self._checkpoint.stop_reading()
-                    self._put_off()
-                    self._judge(self._name, [read])
+                        self._checkpoint.stop_scan()
+                    self._reschedule_comparison()
+                    self._compare_contents(self._name, [read])
         elif self._slice is None and reading is not None and self._now_s() >= self._slice_due_s:
             if wal.size(self._checkpoint.path) > MAX_WAL_BYTES:
-                self._checkpoint.stop_reading()
+                self._checkpoint.stop_scan()
                 return
             self._slice_due_s = self._now_s() + SLICE_EVERY_S
             self._slice = self._executor.submit(reading.read_on)
 
-    def _judge(self, voter: str, contents: Iterable[IndexedDigest]) -> None:
+    def _compare_contents(self, voter: str, contents: Iterable[IndexedDigest]) -> None:
         if not self.in_doubt and (why := self._contents.compare(voter, contents)) is not None:
-            self.lose(why)
+            self.mark_corrupt(why)
