@@ -83,9 +83,13 @@ def run(
     return 0
 
 
-def _own_cgroup() -> str:
+def _own_cgroup() -> str | None:
+    """Enter a new child cgroup and return its path; None, with a warning, if the host cannot support that."""
     try:
         return cgroup.enter_own()
+    except cgroup.CgroupsUnsupported as fault:
+        _log.warning("own_cgroup_unavailable", why=str(fault), effect="an empty cgroup cannot resolve Unknown runs")
+        return None
     except OSError as fault:
         raise Unfit(f"--own-cgroup: {fault}; add Delegate=yes to its systemd unit, or leave the option out") from fault
 

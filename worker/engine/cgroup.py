@@ -13,6 +13,10 @@ _PREFIX: Final = "fencepost-"
 _HOST_NAMESPACE: Final = "cgroup:[4026531835]"  # the kernel's fixed ID for the host's namespace
 
 
+class CgroupsUnsupported(OSError):
+    """Cgroups cannot serve as proof on this host, however the service is configured."""
+
+
 def enter_own() -> str:
     """Move this process into a new child of its current cgroup and return the path.
 
@@ -58,10 +62,12 @@ def _is_populated(cgroup: Path) -> bool:
 def _current_cgroup() -> Path:
     """Return the directory of this process's cgroup. Raises OSError."""
     if os.readlink("/proc/self/ns/cgroup") != _HOST_NAMESPACE:  # noqa: PTH115 - the link target is not a path
-        raise OSError("cgroups cannot be identified reliably inside a container")
+        raise CgroupsUnsupported("cgroups cannot be identified reliably inside a container")
     mounts = [line.split() for line in Path("/proc/self/mountinfo").read_text().splitlines() if " - cgroup2 " in line]
     roots = [fields[4] for fields in mounts if fields[3] == "/"]
     paths = [line[3:] for line in Path("/proc/self/cgroup").read_text().splitlines() if line.startswith("0::")]
-    if not roots or not paths or paths == ["/"]:
+    if not roots or not paths:
+        raise CgroupsUnsupported("cgroup v2 is not mounted")
+    if paths == ["/"]:
         raise OSError("this process is not in a dedicated cgroup v2")
     return Path(roots[0] + paths[0])
