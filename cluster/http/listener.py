@@ -280,7 +280,7 @@ class Listener:
         return _problem_response(answer)
 
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
-        is_open = self._open.get((request.method, request.rel_url.raw_path))
+        is_open = self._open.get((_routed_method(request), request.rel_url.raw_path))
         if is_open is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
             return _response(await is_open.handler(_request(request, {}, ANYONE, b"")))
         principal = await self._bearers.recognise(
@@ -299,7 +299,7 @@ class Listener:
     def _route_of(self, request: web.BaseRequest) -> str:
         """Return the matched route pattern or the listener's name, never caller-supplied text."""
         try:
-            (_, route), _ = self._table.find(request.method, request.rel_url.raw_path)
+            (_, route), _ = self._table.find(_routed_method(request), request.rel_url.raw_path)
         except Problem:
             return self._name
         return f"{route.method} {route.path}"
@@ -308,7 +308,7 @@ class Listener:
         check_host_and_origin(_header_values(request, b"host"), _header_values(request, b"origin"), self._names)
         if self._tls is not None and self._tls.verify_mode is not ssl.CERT_NONE:
             require_certificate(request.get_extra_info("peercert"), principal)
-        (access, route), params = self._table.find(request.method, request.rel_url.raw_path)
+        (access, route), params = self._table.find(_routed_method(request), request.rel_url.raw_path)
         access.demand(principal)
         connection = request.protocol
         assert isinstance(connection, GuardedConnection)
@@ -320,9 +320,14 @@ class Listener:
             return _response(await route.handler(_request(request, params, principal, body)))
 
 
+def _routed_method(request: web.BaseRequest) -> str:
+    """Return the method to route and authorize by. HEAD is handled as GET, and aiohttp omits the body."""
+    return "GET" if request.method == "HEAD" else request.method
+
+
 def _request(request: web.BaseRequest, params: Mapping[str, str], principal: Principal, body: bytes) -> Request:
     return Request(
-        method=request.method,
+        method=_routed_method(request),
         path=request.path,
         params=params,
         query=query_of(request),

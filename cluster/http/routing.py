@@ -39,7 +39,7 @@ class RouteTable(Generic[T]):
         methods, params = self._match(segments)
         target = methods.get(method, methods.get(ANY_METHOD))
         if target is None:
-            allowed = ", ".join(sorted(methods))
+            allowed = ", ".join(sorted({*methods, "HEAD"} if "GET" in methods else methods))
             raise Problem(
                 405,
                 "Method Not Allowed",

@@ -41,7 +41,7 @@ def test_unknown_path(path: str) -> None:
 def test_unknown_method_names_the_known_ones() -> None:
     with pytest.raises(Problem) as refusal:
         TABLE.find("PUT", "/v1/runs/r1")
-    assert (refusal.value.status, refusal.value.headers["Allow"]) == (405, "GET, POST")
+    assert (refusal.value.status, refusal.value.headers["Allow"]) == (405, "GET, HEAD, POST")
 
 
 def test_two_routes_for_one_thing_are_a_fault_of_the_program() -> None:

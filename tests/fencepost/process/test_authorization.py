@@ -373,3 +373,11 @@ async def test_standard_input_may_what_the_table_says() -> None:
 
 def test_the_table_knows_no_other_role() -> None:
     assert {role for *_, access in rows() for role in access.roles} == set(ROLES)
+
+
+@pytest.mark.slow
+async def test_head_is_authorized_like_get(house):
+    assert await house.ask("probes", "HEAD", "/healthz", None) == (200, "")
+    for holder, status in (("nobody", 401), ("worker", 403), ("viewer", 200)):
+        assert await house.ask("management", "HEAD", "/v1/status", house.tokens[holder]) == (status, "")
+    assert await house.ask("management", "HEAD", "/v1/freeze", house.tokens["operator"]) == (405, "")
