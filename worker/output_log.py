@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
 from threading import Event, Thread
-from typing import Final
+from typing import Annotated, Final
 
 import msgspec
 
@@ -21,7 +21,7 @@ from fencepost.worker.ledger.ledger import Key, Ledger
 from fencepost.worker.ledger.row import RowState
 from fencepost.worker.log_sink import MAX_LINE_BYTES, LogSink, SinkClosed
 from fencepost.worker.ports import Clock
-from fencepost.worker.protocol import Claim
+from fencepost.worker.protocol import Claim, Count, Ordinal
 from fencepost.worker.protocol.slots import MAX_PLACES
 
 MAX_BACKLOG: Final = 2 * MAX_PLACES
@@ -40,9 +40,9 @@ class _Cursor(msgspec.Struct):
 
     namespace: str
     schedule: str
-    run_id: str
-    attempt: int
-    offsets: dict[str, int]
+    run_id: Annotated[str, msgspec.Meta(pattern=r"^[\w-]{1,64}\Z")]
+    attempt: Ordinal
+    offsets: dict[str, Count]
 
 
 @dataclass(slots=True)
@@ -78,7 +78,7 @@ class OutputLog:
         for path in sorted(self._cursors.glob("*.json")):
             try:
                 cursor = msgspec.json.decode(path.read_bytes(), type=_Cursor)
-            except (OSError, ValueError, msgspec.MsgspecError):  # cursors are not synced, so power loss can empty one
+            except (OSError, ValueError, RecursionError, msgspec.MsgspecError):  # power loss can corrupt a cursor
                 self._dropped += 1
                 with suppress(OSError):
                     path.unlink()
