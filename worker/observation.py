@@ -63,6 +63,7 @@ async def await_result(work: Work, key: Key, store_receipt: Callable[[KeepReceip
 
 
 async def _observe_once(work: Work, key: Key) -> End | Lose | Receipt:
+    """Await `work.observe()` and convert its outcome or error to a ledger command. A receipt passes through."""
     try:
         result = await work.observe()
         return result if isinstance(result, Receipt) else End(result)

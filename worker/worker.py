@@ -251,6 +251,7 @@ class Worker:
         await self._wait_until_empty(self._in_process_attempts, self._timing.flush_s)
 
     def _attempts_to_await(self) -> list[Key]:
+        """Return the attempts that shutdown waits for: all except those that are handed over."""
         return [key for key, watched in self._live.items() if not (self._hands_over and watched.outlives_worker)]
 
     def _in_process_attempts(self) -> list[Key]:

@@ -175,6 +175,7 @@ class HttpAdmission:
     def _decode_response(
         self, url: str, status: int, headers: Mapping[str, str], raw: bytes, read: Callable[[bytes], T]
     ) -> T:
+        """Decode a 200 response with `read`, or raise NotAnswered. A 421 also updates the route."""
         try:
             if status == _OK:
                 return read(raw)
@@ -210,6 +211,7 @@ def _error_for_response(url: str, status: int, headers: Mapping[str, str], raw: 
 
 
 def _parse_problem(raw: bytes) -> _Problem:
+    """Decode an error body; return an empty problem if it is malformed."""
     try:
         return msgspec.json.decode(raw, type=_Problem)
     except msgspec.MsgspecError:

@@ -32,6 +32,7 @@ def read_poll_reply(raw: bytes) -> PollReply:
 
 
 def _readable_items(items: object, form: type) -> Iterator[object]:
+    """Yield the items that are valid as `form`, and log the others. Claims may get a placeholder target."""
     for item in items if isinstance(items, list) else ():
         try:
             msgspec.convert(item, form)

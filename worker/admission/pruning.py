@@ -79,6 +79,7 @@ class LedgerPruner:
         return PAUSE_S
 
     def _delete(self, rows: Sequence[LedgerRow]) -> None:
+        """Delete each attempt's files and then its row, so that a crash leaves no orphaned files."""
         for row in rows:
             self._forget(*_key(row))
         self._ledger.forget([_key(row) for row in rows])

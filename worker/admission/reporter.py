@@ -168,6 +168,7 @@ class Reporter:
         return 0.0
 
     async def _store_answers(self, due: Sequence[OpenReport], answers: Sequence[Answer]) -> None:
+        """Record the owner's answers in the ledger, and delay the repetition of denied reports."""
         changes: list[tuple[Key, Command]] = []
         for report, answer in zip(due, answers, strict=True):
             key = key_of(report)

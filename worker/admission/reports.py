@@ -117,6 +117,7 @@ def _subject(row: LedgerRow) -> _Subject:
 
 
 def _phase(row: LedgerRow) -> Phase:
+    """Return the furthest launch step that a row reached."""
     if row.receipt is not None:
         return "accepted"
     return "consumed" if row.consumed_ms is not None else "reserved"
@@ -171,6 +172,7 @@ def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
 
 
 def _fenced_report(row: LedgerRow) -> OpenReport:
+    """Return a fenced row's next message: a confirmed stop if cancelled, else a fence request or a forfeit."""
     if row.stop_noted_ms is not None:
         return _stop_report(row, consumed=False)
     if not row.permit_known:

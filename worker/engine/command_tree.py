@@ -129,9 +129,8 @@ class CommandTree:
         fresh = [each for each in alive if each.key not in self._signalled]
         if late_s >= 0:
             for each in alive:
-                host.kill_with_group(
-                    each.key
-                )  # the tree has its own sessions, so its groups contain no unrelated process
+                # The tree has its own sessions, so its groups contain no unrelated process.
+                host.kill_with_group(each.key)
         else:
             if self._signalled:  # the first scan precedes any cleanup; later ones signal only what it missed
                 fresh = [each for each in fresh if each.started_ticks < self._stop_ticks]

@@ -45,6 +45,7 @@ def _unblock_signals() -> None:
 
 
 def _in_child() -> None:
+    """After a fork, drop the worker's tracker, signal handlers and registered resources."""
     CURRENT_TRACKER.set(None)  # another thread may have held the tracker's lock
     if getattr(_forking, "mask", None) is not None:
         _conditions.clear()  # handlers that the child installs are its own

@@ -60,6 +60,7 @@ def install_task_factory(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _wrap(owner: object, name: str, tracked: Original) -> None:
+    """Patch `owner.name` to call `tracked(tracker, original, ...)` while an attempt is active."""
     original = getattr(owner, name)
 
     @wraps(original)
@@ -113,6 +114,7 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
 
 
 def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
+    """Start a thread, and track it if application code started it."""
     setattr(thread, _MARK, True)
     if not _called_by_application(tracker):
         start(thread)
@@ -129,6 +131,7 @@ def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
 
 
 def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
+    """Start a process, and track it if application code started it."""
     start(process, *args, **kwargs)
     if _called_by_application(tracker):
         tracker.add_process(process.pid, background=True)
@@ -142,6 +145,7 @@ def _start_asyncio_process(tracker: Tracker, init: Original, process: Any, /, *a
 
 
 def _create_task(previous: Original | None, loop: asyncio.AbstractEventLoop, coro: Any, **options: Any) -> Any:
+    """Create an asyncio task and register it with the current attempt, if there is one."""
     tracker = CURRENT_TRACKER.get()
     if tracker is None or not asyncio.iscoroutine(coro):
         return asyncio.Task(coro, loop=loop, **options) if previous is None else previous(loop, coro, **options)
@@ -154,6 +158,7 @@ def _create_task(previous: Original | None, loop: asyncio.AbstractEventLoop, cor
 
 
 async def _contain_exit(coro: Any) -> Any:
+    """Await a coroutine, converting SystemExit and KeyboardInterrupt to ChildTaskExit."""
     try:
         return await coro
     except (SystemExit, KeyboardInterrupt) as fault:
@@ -166,10 +171,8 @@ def _called_by_application(tracker: Tracker) -> bool:
     Libraries start threads, processes and asyncio tasks that never finish, such as the workers of a connection pool.
     """
     for module, file in _callers():
-        if module in {
-            "asyncio.events",
-            "asyncio.runners",
-        }:  # a callback of the loop; the frames above it only started the loop
+        # A callback of the loop; the frames above it only started the loop.
+        if module in {"asyncio.events", "asyncio.runners"}:
             break
         if not module.startswith(_FORWARDERS) and module != "subprocess":
             package = module.partition(".")[0]

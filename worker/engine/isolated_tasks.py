@@ -101,6 +101,7 @@ class IsolatedTaskEngine:
         return self._commands.prove(ref)
 
     def _write_request(self, target: TaskTarget, folder: Path) -> None:
+        """Validate the arguments and write the request file for the task's process. Raises Refused."""
         try:
             self._tasks[target.task].arguments(target.args)
             module, setups, hooks = _imports_of(target.task)
@@ -186,6 +187,7 @@ def _imports_of(task: str) -> tuple[str, list[str], list[str]]:
 
 
 def _reference(task: str, function: Function) -> str:
+    """Return the `module:name` by which a new process can import a hook. Raises Unfit if it cannot."""
     with suppress(AttributeError, ImportError):
         reference = f"{function.__module__}:{function.__qualname__}"
         if function.__module__ not in _SCRIPTS and resolve(reference) == function:

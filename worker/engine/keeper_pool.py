@@ -96,6 +96,7 @@ class OwnKeeper:
             self._socket.close()
 
     def _read(self) -> None:
+        """Queue the next record from the socket, or None if the keeper has exited."""
         try:
             raw = self._socket.recv(RECORD_BYTES)
         except BlockingIOError:

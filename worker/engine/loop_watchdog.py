@@ -32,6 +32,7 @@ class LoopWatchdog:
                 self._started = True
 
     def _watch(self) -> None:
+        """Ping the loop, and report a task that is running at two consecutive checks while a ping is unanswered."""
         answered = threading.Event()
         answered.set()
         suspect = reported = None

@@ -59,9 +59,8 @@ class HttpClient:
     async def _checked_urls(self, url: URL, limit_s: float | None) -> list[URL]:
         """Return the URL once for each address of its host, IPv4 first. Raises Forbidden or _LookupFailed."""
         host = url.raw_host or ""
-        if (
-            url.scheme == "http"
-        ):  # a proxy replaces Host with the URL's host (RFC 9112, 3.2.2), so a name cannot be pinned
+        # A proxy replaces Host with the URL's host (RFC 9112, 3.2.2), so a name cannot be pinned.
+        if url.scheme == "http":
             try:
                 ip_address(host)
             except ValueError:

@@ -211,6 +211,7 @@ class RemoteEngine:
     async def _request(
         self, method: Method, claim: Claim, status_path: str, *, token: int | None, within_s: float
     ) -> tuple[Answer, str | None]:
+        """Do the HTTP exchange for `_send`, classifying errors as refused, not sent or unanswered."""
         request = request_of(claim, self._secrets, now_ms=self.clock.wall_ms(), status_path=status_path)
         assert claim.endpoint is not None, "there is no request without one"
         limit_s = min(claim.endpoint.timeout_ms / 1000, within_s)
@@ -306,6 +307,7 @@ class RemoteJob:
             self._engine.watched -= 1
 
     async def _poll_until_done(self) -> Outcome | Receipt:
+        """Poll with backoff, sending stop requests when needed; return the outcome or a late receipt."""
         pace, failures = self._engine.pace, PollFailures(self._engine.pace, self._now_s())
         pause_s, next_s = self._pause_s, pace.first_s
         while True:

@@ -165,6 +165,7 @@ def _pydantic_type(kind: object) -> tuple[Converter, dict[str, Any]]:
 
 
 def _plain_type(kind: object) -> tuple[Converter, dict[str, Any]]:
+    """Return the msgspec converter and JSON schema for a type that does not use pydantic."""
     if get_origin(kind) in {Union, UnionType} and str in get_args(kind):  # msgspec rejects `str | Path`
         kind = Union[tuple(each for each in get_args(kind) if not _is_path(each))]  # noqa: UP007 - built at run time
     schema = msgspec.json.schema(kind, schema_hook=_path_schema)

@@ -71,6 +71,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
 
 
 def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool) -> tuple[Result, ExcInfo]:
+    """Return the result for an exception, and the exception info to pass to the hooks."""
     _exit_if_forked(pid, task_result.exit_status(fault))
     result = task_result.from_exception(fault, run, exit_succeeds=called)
     if not called:

@@ -95,6 +95,7 @@ def log_exception(event: str, fault: BaseException, run: Run) -> None:
 
 
 def _reject_unstarted(value: object) -> None:
+    """Raise TypeError if a task returned a coroutine or generator that has not run."""
     if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
         value.close()
         raise TypeError("the task returned a coroutine that was never awaited; await it in an `async def`")

@@ -205,6 +205,7 @@ class Call:
             _log.warning("task_blocks_event_loop", task=self._run.task, run_id=self._run.id, location=location, fix=fix)
 
     def _interrupt(self, cause: str) -> None:
+        """Ask the function to stop and start its grace period. Only the first cause counts."""
         if self._cause is None and not self._tracker.is_closed:
             self._cause = cause
             self._grace_until_s = self._clock.mono_s() + STOP_GRACE_S

@@ -282,6 +282,7 @@ def _guard(row: LedgerRow, command: Command) -> Reason | None:
 
 
 def _update_fields(row: LedgerRow, command: Command, now_ms: int) -> LedgerRow:  # noqa: C901, PLR0911 - one line per command
+    """Return the row with the data of an already validated command applied."""
     match command:
         case Reserve():
             raise AssertionError("a reservation only makes a row")

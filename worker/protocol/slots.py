@@ -108,6 +108,7 @@ class Occupancy:
             self._unreserved_by_kind[of_kind] += count
 
     def _free(self, group: Group) -> int:
+        """Return a group's free slots: the smaller of what its kind and its pool have left."""
         kind, pool = group
         limit = self.places.of_kind(kind)
         if pool is None:
