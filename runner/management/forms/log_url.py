@@ -8,7 +8,7 @@ from urllib.parse import quote
 from fencepost.models.runs import ShowForm
 
 PLACEHOLDERS: Final = ("namespace", "schedule", "run_id", "from_ms", "to_ms")
-_PLACEHOLDER: Final = re.compile(r"\{(\w*)\}")
+_PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")
 _MARGIN_MS: Final = 3_600_000  # for clock skew, and for lines that reach the log system late
 
 
