@@ -19,8 +19,8 @@ from fencepost.runner.checkpoint.states.attempt_numbers import next_number, numb
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import fencing_token
 from fencepost.runner.schedule_spec import kind_needed
-from fencepost.worker.frozen_target import target_digest
 from fencepost.worker.protocol import Binding
+from fencepost.worker.protocol.frozen_target import target_digest
 
 NO_SUCH_RUN = "no_such_run"
 

@@ -27,8 +27,8 @@ from fencepost.runner.checkpoint.tables import payloads, queries
 from fencepost.runner.checkpoint.tables.notifications import TEST_SUFFIX, Draft, batch_of, decode_news, draft_of
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
-from fencepost.worker.frozen_target import digest_of, target_bytes
 from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
+from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
 QUIET_MS: Final = 30_000
 """A rule tells at once what comes after a calm, then at most so often: what happens meanwhile is one notice."""

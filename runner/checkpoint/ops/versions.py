@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.schedule_ops import PinZone
-from fencepost.worker.targets import WebhookTarget
+from fencepost.worker.protocol.targets import WebhookTarget
 
 FIRST: Final = 1
 OCCURRENCE_RULES: Final = 2

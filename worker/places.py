@@ -1,3 +1,0 @@
-"""Moved to `worker.protocol.slots`."""
-
-from fencepost.worker.protocol.slots import *  # noqa: F403
