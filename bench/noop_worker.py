@@ -1,4 +1,4 @@
-"""`fencepost worker` with an engine that does nothing, at once: what a run costs when its work costs nothing.
+"""`fencepost worker` with a stub engine, to measure scheduling overhead alone.
 
 Usage: python -m bench.noop_worker WORKER.toml
 """
@@ -18,7 +18,7 @@ from fencepost.worker.protocol import Claim
 
 
 class Nothing:
-    """Work that has ended when it is looked at: implements `base.Work`."""
+    """A `base.Work` that succeeds immediately."""
 
     def __init__(self, run_id: str, clock: Clock) -> None:
         self.receipt = Receipt(f"nothing/{run_id}", clock.wall_ms())
@@ -28,7 +28,6 @@ class Nothing:
         """Do nothing: it has ended."""
 
     async def observe(self) -> Outcome:
-        """Return a success of now."""
         return Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=self._clock.wall_ms())
 
     def release(self) -> None:
@@ -39,7 +38,7 @@ class NoEngine(HostEngine):
     """Starts no process."""
 
     def __init__(self, *_: object, clock: Clock, **__: object) -> None:
-        """Take whatever a command engine is given, and use the clock alone."""
+        """Accept a command engine's arguments, and use only the clock."""
         self._clock = clock
 
     def __enter__(self) -> Self:
@@ -54,13 +53,11 @@ class NoEngine(HostEngine):
         return Nothing(claim.binding.run_id, self._clock)
 
     def has_disk_space(self) -> bool:
-        """Say yes."""
         return True
 
     def read_output(
         self, run_id: str, attempt: int, stream: str, offset: int, most: int, *, back: bool = False
     ) -> tuple[int, bytes]:
-        """Return nothing: nothing was written."""
         del run_id, attempt, stream, most
         return 0 if back else offset, b""
 
@@ -68,16 +65,16 @@ class NoEngine(HostEngine):
         """Do nothing: nothing was kept."""
 
     def reattach(self, trace: WorkRef) -> None:
-        """Take nothing up."""
+        """Do nothing: there is no process to reattach to."""
 
     def prove(self, trace: WorkRef) -> Proof:
-        """Say what is certain."""
+        """Report that the attempt is not running."""
         return Proof(f"{trace.run_id}.{trace.attempt} was nothing", alive=False)
 
 
 def main() -> int:
     """Work until asked to stop; returns the exit code."""
-    with patch.object(worker_process, "CommandEngine", NoEngine):  # fails where no such engine is wired
+    with patch.object(worker_process, "CommandEngine", NoEngine):  # raises if that name no longer exists
         return worker_process.run(files.load_worker(Path(sys.argv[1])))
 
 

@@ -1,4 +1,4 @@
-"""Puts refusals on the trail: a summary a minute at most, however many there are, from every voter through the owner."""
+"""Writes rejected requests to the audit log through the owner, as at most one summary per voter per minute."""
 
 import asyncio
 from collections.abc import Awaitable, Callable
@@ -16,17 +16,17 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 
 EVERY_S: Final = 60.0
 NOBODY: Final = "unknown"
-"""The actor of what somebody without a valid credential tried."""
+"""The audit log actor for unauthenticated requests."""
 
 _log = structlog.get_logger("runner.refusals")
 
 
 class Owner(Protocol):
-    """The loop of this voter; `fencepost.runner.runner.Runner` fits."""
+    """The part of `fencepost.runner.runner.Runner` that auditing needs."""
 
     @property
     def drives(self) -> bool:
-        """Whether this voter owns."""
+        """Whether this voter is the owner."""
         ...
 
     def owner(self) -> str | None:
@@ -39,27 +39,21 @@ class Owner(Protocol):
 
 
 class RefusalTrail:
-    """Gathers the refusals of one voter's listeners."""
+    """Collects and audits the requests that one voter's listeners reject."""
 
     def __init__(self, *, name: str, owner: Owner, tell: Callable[[str, bytes], Awaitable[bool]]) -> None:
-        """Wire it.
-
-        Args:
-            name: of this voter.
-            owner: its loop.
-            tell: hands bytes to another voter, whose `take` gets them; returns whether that worked.
-        """
+        """`tell` sends a summary to the named voter's `take` and returns whether that succeeded."""
         self._name, self._owner, self._tell = name, owner, tell
         self._refusals = Refusals()
         self._any = asyncio.Event()
 
     def note(self, refusal: Refusal) -> None:
-        """Take in one refusal."""
+        """Count a rejection for the next summary."""
         self._refusals.note(refusal)
         self._any.set()
 
     async def run(self) -> None:
-        """Write a summary a minute after a first refusal, until cancelled. What no owner takes goes into the next one."""
+        """Write a summary one minute after each first rejection, until cancelled. Unwritten counts carry over."""
         while True:
             await self._any.wait()
             await asyncio.sleep(EVERY_S)
@@ -71,17 +65,17 @@ class RefusalTrail:
                 self._any.set()
 
     async def take(self, raw: bytes) -> None:
-        """Write another voter's summary.
+        """Write another voter's summary to the audit log.
 
         Raises:
-            Problem: it is none.
-            NotApplied: this voter does not own, or it was not done.
-            OutcomeUnknown: it may be done.
+            Problem: the summary is invalid.
+            NotApplied: it was not written, for example because this voter is not the owner.
+            OutcomeUnknown: it may have been written.
         """
         try:
             note = msgspec.msgpack.decode(raw, type=Note)
         except msgspec.MsgspecError as fault:
-            raise Problem(400, "Bad Request", f"This is no summary of refusals: {fault}.", "not_done") from None
+            raise Problem(400, "Bad Request", f"Invalid summary of rejected requests: {fault}.", "not_done") from None
         await self._owner.submit(note)
 
     async def _written(self, note: Note) -> bool:
@@ -92,7 +86,7 @@ class RefusalTrail:
                 return True
             return owner is not None and await self._tell(owner, msgspec.msgpack.encode(note))
         except (NotApplied, OutcomeUnknown) as fault:
-            _log.info("refusals are not on the trail yet", why=str(fault))
+            _log.info("rejected requests not yet written to the audit log", why=str(fault))
             return False
 
     def _line(self, refusal: Refusal, count: int) -> Line:

@@ -1,6 +1,6 @@
-"""The failure detector: which open attempts the owner fences or declares lost. Pure (docs/design/failover.md, Deadlines).
+"""Decides which open attempts to fence or declare lost (see Deadlines in docs/design/failover.md).
 
-If so many workers fall silent at once that the owner is the likelier cause, leadership moves instead (`fell_together`).
+If so many workers go silent that the owner is the likelier cause, leadership moves instead (`fell_together`).
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -18,21 +18,21 @@ from fencepost.runner.workers.registry import Ask, AttemptKey, Contact, credenti
 ContactOf = Callable[[str], Contact | None]
 
 HANDED_OVER_MS: Final = 600_000
-"""For so long a worker that ended as planned may be away before what it left running is given up."""
+"""How long a gracefully stopped worker may be down before the attempts that it left running are lost."""
 AT_LEAST: Final = 2
-"""Workers that fall silent together; one alone is taken for its own fault."""
+"""Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
 
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """Since when, in served time, this owner has seen an attempt in its present state; from 0 at the takeover."""
+    """An attempt's state, and the served time at which this owner first saw it in that state."""
 
     state: AttemptState
     since_s: float
 
 
 def watch(before: Mapping[AttemptKey, Watch], attempts: Sequence[Attempt], served_s: float) -> dict[AttemptKey, Watch]:
-    """Return the watches of what is open now; a changed state is watched anew."""
+    """Return a timer for each open attempt, restarting it if the state has changed."""
     found: dict[AttemptKey, Watch] = {}
     for attempt in attempts:
         key = (attempt.run_id, attempt.n)
@@ -53,18 +53,15 @@ def overdue(
     timing: Timing,
     lose_silent: bool = True,
 ) -> list[FenceOp | LoseOp]:
-    """Return what the owner must propose about open attempts, one operation at most for each.
+    """Return at most one fence or lose operation for each attempt that is overdue or abandoned by its worker.
 
     Args:
-        watches: as `watch` returned them for these attempts.
-        asks: last permit request of each attempt, as far as this owner saw one.
-        contact_of: the newest poll of a worker, if it polled in this epoch.
-        epoch: the owner's epoch.
-        served_s: the owner's served time, seconds since the takeover.
-        now_ms: the checkpoint's now, milliseconds since the epoch, UTC.
-        timing: the owner's deadlines.
-        lose_silent: whether silence is held against a worker: not while words of workers wait unread, and not if
-            leadership is to move instead.
+        watches: the result of `watch` for these attempts.
+        asks: each attempt's last permit request to this owner.
+        contact_of: a worker's latest poll in this epoch.
+        now_ms: the checkpoint's time.
+        lose_silent: whether silence makes a worker lost. False while messages are queued or leadership is about to
+            move.
     """
     found: list[FenceOp | LoseOp] = [
         _lose(attempt, NO_ANSWER, contact)
@@ -78,7 +75,7 @@ def overdue(
         key = (attempt.run_id, attempt.n)
         contact = contact_of(attempt.worker)
         if contact is not None and served_s - contact.served_s < silence_s and _is_at_work(attempt, contact):
-            continue  # nearly all of them, and thousands perhaps
+            continue  # the common case, possibly thousands
         if _is_awaited(attempt, contact, now_ms):
             continue
         waited_s = served_s - watches[key].since_s
@@ -104,7 +101,7 @@ def overdue(
 
 
 def _is_at_work(attempt: Attempt, contact: Contact) -> bool:
-    """Return whether an attempt is where it should be: at the process that accepted it, as that says."""
+    """Whether the incarnation that accepted an attempt still lists it."""
     return (
         attempt.state is AttemptState.ACCEPTED
         and attempt.incarnation == contact.incarnation
@@ -113,13 +110,13 @@ def _is_at_work(attempt: Attempt, contact: Contact) -> bool:
 
 
 def _is_over(attempt: Attempt, now_ms: int) -> bool:
-    """Return whether the time of a delivery's try is over, so that nothing of it is left."""
+    """Whether a webhook attempt's response deadline has passed."""
     until_ms = may_be_answered_until_ms(attempt)
     return until_ms is not None and now_ms >= until_ms
 
 
 def _may_be_at_it(attempt: Attempt, contact: Contact | None, served_s: float, contact_s: float) -> bool:
-    """Return whether its worker says that it still sends, or may say so soon: the clocks may have been set forward."""
+    """Whether a worker reports, or may yet report, that it is still sending. This guards against clock steps."""
     if _silence(contact, served_s, contact_s) is not None:
         return False
     row = None if contact is None else contact.held.get((attempt.run_id, attempt.n))
@@ -127,9 +124,10 @@ def _may_be_at_it(attempt: Attempt, contact: Contact | None, served_s: float, co
 
 
 def _is_awaited(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:
-    """Return whether its worker ended as planned, has not come back, and may still do so in time.
+    """Whether an attempt is exempt from loss detection.
 
-    Or whether it is a delivery's try: that ends by itself, whatever its worker says or does not say.
+    That applies while a gracefully stopped worker may still return, and to webhook attempts, which have their own
+    timeout.
     """
     if may_be_answered_until_ms(attempt) is not None:
         return True
@@ -137,7 +135,7 @@ def _is_awaited(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:
 
 
 def has_left(attempt: Attempt, contact: Contact | None) -> bool:
-    """Return whether its worker ended as planned, handed it over, and has not come back."""
+    """Whether the attempt's worker stopped gracefully, handed it over and has not restarted."""
     return attempt.handed_by is not None and (contact is None or contact.incarnation == attempt.handed_by)
 
 
@@ -146,7 +144,7 @@ def _since_ask(ask: Ask | None, served_s: float) -> float:
 
 
 def _fence_why(attempt: Attempt, contact: Contact | None, *, waited_s: float, of: Timing) -> str | None:
-    """A claim may be fenced at any time: no permit exists, and then none ever will."""
+    """Return the reason to fence a claim, or None. Fencing is always safe: no permit exists, and none will."""
     if contact is not None and contact.incarnation != attempt.incarnation:
         return "incarnation_replaced"
     return "claim_deadline" if waited_s >= of.claim_s else None
@@ -158,7 +156,7 @@ def _silence(contact: Contact | None, served_s: float, longest_s: float) -> str 
 
 
 def _replaced(attempt: Attempt, contact: Contact | None) -> str | None:
-    """A newer incarnation polls and its ledger does not say that the work can still be observed."""
+    """Return a loss reason if a newer incarnation is polling and cannot observe the attempt."""
     if contact is None or contact.incarnation == attempt.incarnation:
         return None
     row = contact.held.get((attempt.run_id, attempt.n))
@@ -169,17 +167,17 @@ def _replaced(attempt: Attempt, contact: Contact | None) -> str | None:
 def _stop_overdue(
     attempt: Attempt, contact: Contact | None, waited_s: float, served_s: float, timing: Timing
 ) -> str | None:
-    """A stop has its time from when its worker could hear of it: one that was away counts from its return."""
+    """Return a loss reason if a stop is unconfirmed past its deadline. After a handover, count from the restart."""
     if attempt.handed_ms is not None and contact is not None:
         waited_s = min(waited_s, served_s - contact.since_s)
     return "stop_deadline" if waited_s >= timing.stop_grace_s + timing.stop_deadline_s else None
 
 
 def _disowned(attempt: Attempt, contact: Contact | None, ask: Ask | None, epoch: int) -> str | None:
-    """Its incarnation was replaced, or polls without listing it although it must know of its permit request.
+    """Return a loss reason if the attempt's incarnation was replaced or no longer lists it.
 
-    Absence counts only in a poll that was sent after this owner's first answer, hence after every request to an
-    earlier owner, and after the last request to this one.
+    Absence counts only in a poll sent after this owner's first response, and thus after all requests to earlier owners,
+    and after the attempt's last permit request to this one.
     """
     if contact is None or contact.incarnation != attempt.incarnation:
         return _replaced(attempt, contact)
@@ -207,18 +205,14 @@ def _evidence(attempt: Attempt, contact: Contact | None) -> str:
 
 
 def fell_together(contacts: Iterable[Contact], attempts: Sequence[Attempt], *, served_s: float, timing: Timing) -> bool:
-    """Return whether leadership should move rather than that work is lost for its workers' silence.
+    """Whether to transfer leadership instead of declaring silent workers lost.
 
-    True once a worker is to be lost, if with it more than half of all workers have fallen silent, two at least: each
-    polled this owner and has missed two polls since. The workers are those that polled lately or have work. They are of half
-    the credentials at least, since one worker can invent copies of itself and let them fall silent.
+    True when a worker is about to be lost and more than half of the active workers, at least two, have polled this
+    owner and then missed two polls. They must span half the credentials, since one worker could invent instances and
+    silence them. Active workers are those with recent polls or open attempts.
 
-    An owner that never heard them cannot find that they *fell* silent. So the next owner, whether it came by such a
-    move or by any other way, loses those that do not come back to it, and leadership does not go round in circles.
-
-    Args:
-        attempts: the open ones.
-        served_s: the owner's served time.
+    Only workers seen by this owner count as silent. Its successor therefore declares them lost if they never connect,
+    and leadership does not keep moving.
     """
     heard = {contact.worker: served_s - contact.served_s for contact in contacts}
     at_work = {attempt.worker for attempt in attempts if _can_be_lost(attempt)}
@@ -233,7 +227,7 @@ def fell_together(contacts: Iterable[Contact], attempts: Sequence[Attempt], *, s
 
 def _can_be_lost(attempt: Attempt) -> bool:
     if attempt.handed_by is not None or attempt.timeout_ms is not None:
-        return False  # its worker may be silent for a good reason, or nobody waits for its word
+        return False  # handed over, or a webhook with its own timeout
     match attempt.state:
         case AttemptState.ADMITTED | AttemptState.ACCEPTED:
             return True
