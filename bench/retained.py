@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.owner.turn import Wants, read
+from fencepost.runner.owner.turn import TurnQuery, read
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import MAX_POLL_S, CommandTarget, Finish
 
@@ -76,7 +76,7 @@ class Filled:
     def look(self) -> None:
         """Run one turn's reads, for a worker with a free slot."""
         nothing = frozenset[tuple[str, str]]()
-        wants = Wants(
+        wants = TurnQuery(
             self.now_ms,
             edited=nothing,
             enabled=False,

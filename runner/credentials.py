@@ -60,12 +60,12 @@ class SharedCredentials:
         self._changed.clear()
         rows, reached_ms = await self._node.read(lambda db: (credentials.listed(db), queries.head(db).now_ms))
         now_ms = max(self._clock.wall_ms(), reached_ms)  # a backward clock step must not revive an expired token
-        self._bearers.share(holders(rows, now_ms))
+        self._bearers.share(principals_by_digest(rows, now_ms))
         ends_ms = [row.older_until_ms for row in rows if row.older_until_ms is not None and now_ms < row.older_until_ms]
         return min((min(ends_ms) - now_ms) / 1000, LONGEST_S) if ends_ms else None
 
 
-def holders(rows: Iterable[Credential], now_ms: int) -> dict[bytes, Principal]:
+def principals_by_digest(rows: Iterable[Credential], now_ms: int) -> dict[bytes, Principal]:
     """Map the digests of valid tokens and of invitations to principals.
 
     Expired invitations are included, so that their rejection can give the reason.

@@ -38,7 +38,7 @@ class Owner(Protocol):
         ...
 
 
-class RefusalTrail:
+class RefusalAuditor:
     """Collects and audits the requests that one voter's listeners reject."""
 
     def __init__(self, *, name: str, owner: Owner, tell: Callable[[str, bytes], Awaitable[bool]]) -> None:
@@ -59,7 +59,7 @@ class RefusalTrail:
             await asyncio.sleep(EVERY_S)
             self._any.clear()
             counted = self._refusals.take()
-            if not await self._written(Note(tuple(self._line(*each) for each in counted))):
+            if not await self._try_write(Note(tuple(self._line(*each) for each in counted))):
                 for refusal, count in counted:
                     self._refusals.note(refusal, count)
                 self._any.set()
@@ -78,7 +78,7 @@ class RefusalTrail:
             raise Problem(400, "Bad Request", f"Invalid summary of rejected requests: {fault}.", "not_done") from None
         await self._owner.submit(note)
 
-    async def _written(self, note: Note) -> bool:
+    async def _try_write(self, note: Note) -> bool:
         owner = self._owner.owner()
         try:
             if self._owner.drives:

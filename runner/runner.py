@@ -17,7 +17,7 @@ from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.runner.workers.output_requests import NotRead
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.runner.workers.target_support import upgrade_needed
-from fencepost.runner.workers.task_fit import CallTrouble, trouble_of, unserved
+from fencepost.runner.workers.task_fit import CallTrouble, check_call, unserved
 from fencepost.worker.protocol import OutputPiece, StreamName, Target, TaskTarget
 from fencepost.worker.protocol.targets import extensions_of
 
@@ -149,7 +149,7 @@ class Runner:
             found = unserved(pool, namespace, [one.worker for one in heard], drained)
         else:
             able = [one for one in heard if not one.takes_nothing]  # not shutting down or out of disk space
-            found = trouble_of(target, able, drained) if isinstance(target, TaskTarget) else None
+            found = check_call(target, able, drained) if isinstance(target, TaskTarget) else None
             if found is None or not found.waits:
                 found = upgrade_needed(target, able, drained) or found
         is_early = served_s < FRESH_POLLS * self._timing.poll_s  # some may not have polled this owner yet

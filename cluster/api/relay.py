@@ -108,7 +108,7 @@ class RelayClient:
         kept = {name: response.headers[name] for name in _KEPT_HEADERS if name in response.headers}
         return Reply(response.status, body, response.content_type, kept)
 
-    async def tell_refusals(self, voter: str, summary: bytes) -> bool:
+    async def send_refusals(self, voter: str, summary: bytes) -> bool:
         """Send a summary of rejected requests to the owner; return whether it was accepted within `reply_s`."""
         headers = {"Authorization": f"Bearer {self.token.decode('ascii')}"}
         try:

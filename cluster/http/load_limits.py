@@ -64,7 +64,7 @@ class RequestLimiter:
                 del self._of[name]
 
 
-class Allowance:
+class RateLimiter:
     """A token bucket per credential."""
 
     def __init__(self, at_once: int) -> None:
@@ -83,7 +83,7 @@ class Allowance:
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=wait_s)
 
 
-class Turns:
+class LoopBudget:
     """Limits each credential's share of an event loop iteration, so that it cannot starve other work."""
 
     def __init__(self) -> None:

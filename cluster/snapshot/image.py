@@ -122,10 +122,10 @@ def _write(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) 
         origin = Origin(cluster_id, generation, version, index, term, voter, taken_ms)
         digest, counts = hashlib.sha256(), Counter[str]()
         for record in chain([origin], _records(db, counts)):
-            written = _sealed(record)
+            written = _encode_record(record)
             digest.update(written)
             image.write(written)
-        image.write(_sealed(End(dict(counts), digest.digest())))
+        image.write(_encode_record(End(dict(counts), digest.digest())))
     finally:
         if db.in_transaction:  # a disk error may have aborted it
             db.execute("ROLLBACK")
@@ -209,12 +209,12 @@ def _records(db: sqlite3.Connection, counts: Counter[str]) -> Iterator[Table | l
         keys = [f'"{column}"' for rank, column in sorted((pk, column) for column, pk in found if pk)]
         yield Table(name, tuple(column for column, _ in found), tuple(sql for (sql,) in db.execute(made, (name,))))
         counts[name] = 0
-        for rows in _some(db.execute(f'SELECT * FROM "{name}" ORDER BY {", ".join(keys)}')):
+        for rows in _batch_rows(db.execute(f'SELECT * FROM "{name}" ORDER BY {", ".join(keys)}')):
             counts[name] += len(rows)
             yield rows
 
 
-def _some(rows: Iterable[tuple[object, ...]]) -> Iterator[list[Raw]]:
+def _batch_rows(rows: Iterable[tuple[object, ...]]) -> Iterator[list[Raw]]:
     some: list[Raw] = []
     size = 0
     for row in rows:
@@ -228,7 +228,7 @@ def _some(rows: Iterable[tuple[object, ...]]) -> Iterator[list[Raw]]:
         yield some
 
 
-def _sealed(record: object) -> bytes:
+def _encode_record(record: object) -> bytes:
     content = _packed(record)
     return _HEAD.pack(_ARRAY_2, _UINT_32, zlib.crc32(content), _BIN_32, len(content)) + content
 

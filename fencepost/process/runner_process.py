@@ -43,7 +43,7 @@ from fencepost.runner.management.api.ports import Terms
 from fencepost.runner.management.api.routes import LocalEnd, join_route, management_routes, probe_routes, relay_handler
 from fencepost.runner.management.api.service import Management
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
-from fencepost.runner.refusals import RefusalTrail
+from fencepost.runner.refusals import RefusalAuditor
 from fencepost.runner.runner import Runner
 
 if TYPE_CHECKING:
@@ -129,7 +129,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends 
         admission = Admission(
             runner=runner, node=node, memory=machine, clock=clock, urls=config.admission_urls, timing=config.timing
         )
-        refusals = RefusalTrail(name=config.name, owner=runner, tell=relay.tell_refusals)
+        refusals = RefusalAuditor(name=config.name, owner=runner, tell=relay.send_refusals)
         listeners = _listeners(config, sockets, node, peers, management, admission, known, refusals, tls)
         voter = OwnVoter(config.name, LocalEnd(management, known.callers, refusals.note))
         stdin = None if ends is None else StandardInput(voter, clock.wall_ms, ends)
@@ -151,7 +151,7 @@ def _listeners(
     management: Management,
     admission: Admission,
     known: Known,
-    refusals: RefusalTrail,
+    refusals: RefusalAuditor,
     tls: "VoterTls | None",
 ) -> list[Listener]:
     relayed = relay_handler(management, known.callers, refusals.note)
@@ -214,7 +214,7 @@ async def _run(
     peers: PeerLinks,
     runner: Runner,
     shared: SharedCredentials,
-    refusals: RefusalTrail,
+    refusals: RefusalAuditor,
     listeners: Sequence[Listener],
     stdin: StandardInput | None,
     tls: "VoterTls | None",

@@ -20,7 +20,7 @@ from fencepost.runner.owner.quarantine import claim_after
 from fencepost.runner.ports import Memory, Node
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.registry import FEW_HELD, Ask, AttemptKey, Contact, HeldPoll, credential_of
+from fencepost.runner.workers.registry import FEW_HELD, AttemptKey, Contact, HeldPoll, PermitRequestSeen, credential_of
 from fencepost.worker.protocol import (
     MAX_ITEMS,
     Answer,
@@ -139,7 +139,7 @@ class Admission:
                 raise NotApplied(Why.QUEUE_FULL, "too many outstanding permit requests")
             for item in message.items:
                 key = (item.binding.run_id, item.binding.attempt)
-                ask = Ask(item.binding.incarnation, message.number, owned.served.served_s)
+                ask = PermitRequestSeen(item.binding.incarnation, message.number, owned.served.served_s)
                 if item.binding.worker == principal.name:
                     owned.workers.record_permit_request(key, ask)
             results = await self._runner.submit_all([permit_op(principal, item) for item in message.items])

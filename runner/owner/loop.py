@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.ops.results import News, OpResult
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, outcomes
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
 from fencepost.runner.owner.proposer import Proposer
-from fencepost.runner.owner.successor import can_transfer, has_room
+from fencepost.runner.owner.successor import can_transfer, has_disk_space
 from fencepost.runner.owner.trusted_time import TimeEstimate, estimate_time, fresh_clocks, state_of
 from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, build_query, plan_turn, read, update_epoch
 from fencepost.runner.ports import Memory, Node
@@ -119,7 +119,7 @@ class Loop:
                 or the command was rejected.
             OutcomeUnknown: at least one may or may not be applied; only the checkpoint will show.
         """
-        if any(map(_needs_disk_space, batch)) and not has_room(self._node.status()):
+        if any(map(_needs_disk_space, batch)) and not has_disk_space(self._node.status()):
             raise NotApplied(Why.STORE_LOW, "the disks of the voters are nearly full")
         entries = self._queue.put(batch)
         self._wake.set()
@@ -205,7 +205,7 @@ class Loop:
 
     def _has_room(self, status: Status) -> bool:
         """Return whether there is disk space for new work, and log when that changes."""
-        had, self._had_room = self._had_room, has_room(status)
+        had, self._had_room = self._had_room, has_disk_space(status)
         if self._had_room is not had:
             short = [each.name for each in status.voters if each.low]
             _log.warning(

@@ -3,7 +3,7 @@
 from fencepost.cluster.ports import Status
 
 
-def has_room(status: Status) -> bool:
+def has_disk_space(status: Status) -> bool:
     """Whether a majority of voters has disk space for new work. Otherwise the space is kept for cleanup."""
     return sum(not each.low for each in status.voters) > len(status.voters) // 2
 

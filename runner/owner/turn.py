@@ -54,7 +54,7 @@ from fencepost.runner.workers.assignment import (
     worker_capacities,
 )
 from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
-from fencepost.runner.workers.failure_detector import fell_together, has_left, overdue, watch
+from fencepost.runner.workers.failure_detector import has_left, is_mass_silence, overdue, watch
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
 from fencepost.runner.workers.target_support import TargetSupport
@@ -73,7 +73,7 @@ REPORT_RECHECK_S: Final = 0.1
 
 
 @dataclass(frozen=True, slots=True)
-class Wants:
+class TurnQuery:
     """Specifies the data that a turn reads.
 
     Attributes:
@@ -144,7 +144,7 @@ class View:
     drafts: Mapping[str, Draft] = field(default_factory=dict)
 
 
-def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
+def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
     """Read a turn's data from the checkpoint, all at one revision."""
     head = queries.head(db)
     by_worker = memory.open_attempts(db)
@@ -200,13 +200,13 @@ def read(db: sqlite3.Connection, wants: Wants, memory: Memory) -> View:
     )
 
 
-def _worker_capacity(db: sqlite3.Connection, wants: Wants, attempts: ByWorker) -> tuple[WorkerCapacity, ...]:
+def _worker_capacity(db: sqlite3.Connection, wants: TurnQuery, attempts: ByWorker) -> tuple[WorkerCapacity, ...]:
     lives = {(contact.worker, contact.incarnation) for contact in wants.roomy}
     barred = {life for life in lives if queries.takes_no_more(db, *life)}
     return tuple(worker_capacities(wants.roomy, attempts, barred, served_s=wants.served_s, poll_s=wants.poll_s))
 
 
-def _scan_retention(db: sqlite3.Connection, wants: Wants) -> ScanResult | None:
+def _scan_retention(db: sqlite3.Connection, wants: TurnQuery) -> ScanResult | None:
     after = wants.retention_after
     return None if after is None else scan_expired(db, after, wants.ended_ms, wants.now_ms)
 
@@ -216,11 +216,11 @@ def _load_schedules(db: sqlite3.Connection, schedule_ids: tuple[str, ...], memor
     return tuple(row for row in rows if row is not None)
 
 
-def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing) -> Wants:
+def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing) -> TurnQuery:
     """Build a turn's query: edited and due schedules, available workers, and any scans that are due."""
     served_s = owned.served.served_s
     asked = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
-    return Wants(
+    return TurnQuery(
         now_ms=now_ms,
         edited=frozenset().union(*map(edited_by, asked)),
         stated=frozenset().union(*map(_attested_runs, asked)),
@@ -373,7 +373,7 @@ def plan_turn(
     found.moves = (
         now.watching
         and now.could_move
-        and fell_together(owned.workers, view.attempts, served_s=owned.served.served_s, timing=timing)
+        and is_mass_silence(owned.workers, view.attempts, served_s=owned.served.served_s, timing=timing)
     )
     own = _owner_ops(found, view, owned, caught, now, timing, lose_silent=now.drained and not found.moves)
     bearable = (op for op in own if not owned.quarantine.holds(subject_of(op), owned.served.served_s))

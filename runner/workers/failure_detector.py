@@ -1,6 +1,6 @@
 """Decides which open attempts to fence or declare lost (see Deadlines in docs/design/failover.md).
 
-If so many workers go silent that the owner is the likelier cause, leadership moves instead (`fell_together`).
+If so many workers go silent that the owner is the likelier cause, leadership moves instead (`is_mass_silence`).
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -13,13 +13,13 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, may_be_answered_until_ms
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS
-from fencepost.runner.workers.registry import Ask, AttemptKey, Contact, credential_of
+from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequestSeen, credential_of
 
 ContactOf = Callable[[str], Contact | None]
 
 HANDED_OVER_MS: Final = 600_000
 """How long a gracefully stopped worker may be down before the attempts that it left running are lost."""
-AT_LEAST: Final = 2
+MIN_SILENT_WORKERS: Final = 2
 """Minimum silent workers for a leadership transfer. A single one is assumed to be at fault itself."""
 
 
@@ -44,7 +44,7 @@ def watch(before: Mapping[AttemptKey, Watch], attempts: Sequence[Attempt], serve
 def overdue(
     attempts: Sequence[Attempt],
     watches: Mapping[AttemptKey, Watch],
-    asks: Mapping[AttemptKey, Ask],
+    asks: Mapping[AttemptKey, PermitRequestSeen],
     contact_of: ContactOf,
     *,
     epoch: int,
@@ -67,31 +67,36 @@ def overdue(
         _lose(attempt, NO_ANSWER, contact)
         for attempt in attempts
         if attempt.timeout_ms is not None
-        and _is_over(attempt, now_ms)
-        and not _may_be_at_it(attempt, contact := contact_of(attempt.worker), served_s, timing.contact_s)
+        and _response_deadline_passed(attempt, now_ms)
+        and not _may_still_send(attempt, contact := contact_of(attempt.worker), served_s, timing.contact_s)
     ]
     silence_s = timing.contact_s if lose_silent else float("inf")
     for attempt in attempts:
         key = (attempt.run_id, attempt.n)
         contact = contact_of(attempt.worker)
-        if contact is not None and served_s - contact.served_s < silence_s and _is_at_work(attempt, contact):
+        if contact is not None and served_s - contact.served_s < silence_s and _is_running(attempt, contact):
             continue  # the common case, possibly thousands
         if _is_awaited(attempt, contact, now_ms):
             continue
         waited_s = served_s - watches[key].since_s
         match attempt.state:
             case AttemptState.CLAIMED:
-                why = _fence_why(
-                    attempt, contact, waited_s=min(waited_s, _since_ask(asks.get(key), served_s)), of=timing
+                why = _fence_reason(
+                    attempt,
+                    contact,
+                    waited_s=min(waited_s, _since_permit_request_s(asks.get(key), served_s)),
+                    of=timing,
                 )
                 if why is not None:
                     found.append(FenceOp(attempt.run_id, attempt.n, why))
             case AttemptState.ADMITTED | AttemptState.ACCEPTED:
-                why = _silence(contact, served_s, silence_s) or _disowned(attempt, contact, asks.get(key), epoch)
+                why = _out_of_contact_reason(contact, served_s, silence_s) or _abandoned_reason(
+                    attempt, contact, asks.get(key), epoch
+                )
                 if why is not None:
                     found.append(_lose(attempt, why, contact))
             case AttemptState.CANCELLING if not attempt.unresolved:
-                why = _silence(contact, served_s, silence_s) or _replaced(attempt, contact)
+                why = _out_of_contact_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
                 why = why or _stop_overdue(attempt, contact, waited_s, served_s, timing)
                 if why is not None:
                     found.append(_lose(attempt, why, contact))
@@ -100,7 +105,7 @@ def overdue(
     return found
 
 
-def _is_at_work(attempt: Attempt, contact: Contact) -> bool:
+def _is_running(attempt: Attempt, contact: Contact) -> bool:
     """Whether the incarnation that accepted an attempt still lists it."""
     return (
         attempt.state is AttemptState.ACCEPTED
@@ -109,15 +114,15 @@ def _is_at_work(attempt: Attempt, contact: Contact) -> bool:
     )
 
 
-def _is_over(attempt: Attempt, now_ms: int) -> bool:
+def _response_deadline_passed(attempt: Attempt, now_ms: int) -> bool:
     """Whether a webhook attempt's response deadline has passed."""
     until_ms = may_be_answered_until_ms(attempt)
     return until_ms is not None and now_ms >= until_ms
 
 
-def _may_be_at_it(attempt: Attempt, contact: Contact | None, served_s: float, contact_s: float) -> bool:
+def _may_still_send(attempt: Attempt, contact: Contact | None, served_s: float, contact_s: float) -> bool:
     """Whether a worker reports, or may yet report, that it is still sending. This guards against clock steps."""
-    if _silence(contact, served_s, contact_s) is not None:
+    if _out_of_contact_reason(contact, served_s, contact_s) is not None:
         return False
     row = None if contact is None else contact.held.get((attempt.run_id, attempt.n))
     return contact is None or (not contact.complete if row is None else row.phase != "ended")
@@ -139,23 +144,23 @@ def has_left(attempt: Attempt, contact: Contact | None) -> bool:
     return attempt.handed_by is not None and (contact is None or contact.incarnation == attempt.handed_by)
 
 
-def _since_ask(ask: Ask | None, served_s: float) -> float:
+def _since_permit_request_s(ask: PermitRequestSeen | None, served_s: float) -> float:
     return float("inf") if ask is None else served_s - ask.served_s
 
 
-def _fence_why(attempt: Attempt, contact: Contact | None, *, waited_s: float, of: Timing) -> str | None:
+def _fence_reason(attempt: Attempt, contact: Contact | None, *, waited_s: float, of: Timing) -> str | None:
     """Return the reason to fence a claim, or None. Fencing is always safe: no permit exists, and none will."""
     if contact is not None and contact.incarnation != attempt.incarnation:
         return "incarnation_replaced"
     return "claim_deadline" if waited_s >= of.claim_s else None
 
 
-def _silence(contact: Contact | None, served_s: float, longest_s: float) -> str | None:
+def _out_of_contact_reason(contact: Contact | None, served_s: float, longest_s: float) -> str | None:
     heard_s = 0.0 if contact is None else contact.served_s
     return "worker_out_of_contact" if served_s - heard_s >= longest_s else None
 
 
-def _replaced(attempt: Attempt, contact: Contact | None) -> str | None:
+def _replaced_reason(attempt: Attempt, contact: Contact | None) -> str | None:
     """Return a loss reason if a newer incarnation is polling and cannot observe the attempt."""
     if contact is None or contact.incarnation == attempt.incarnation:
         return None
@@ -173,14 +178,16 @@ def _stop_overdue(
     return "stop_deadline" if waited_s >= timing.stop_grace_s + timing.stop_deadline_s else None
 
 
-def _disowned(attempt: Attempt, contact: Contact | None, ask: Ask | None, epoch: int) -> str | None:
+def _abandoned_reason(
+    attempt: Attempt, contact: Contact | None, ask: PermitRequestSeen | None, epoch: int
+) -> str | None:
     """Return a loss reason if the attempt's incarnation was replaced or no longer lists it.
 
     Absence counts only in a poll sent after this owner's first response, and thus after all requests to earlier owners,
     and after the attempt's last permit request to this one.
     """
     if contact is None or contact.incarnation != attempt.incarnation:
-        return _replaced(attempt, contact)
+        return _replaced_reason(attempt, contact)
     if (attempt.run_id, attempt.n) in contact.held or not contact.complete or contact.epoch != epoch:
         return None
     asked_later = ask is not None and ask.incarnation == contact.incarnation and ask.number >= contact.number
@@ -204,7 +211,9 @@ def _evidence(attempt: Attempt, contact: Contact | None) -> str:
     return f"the last poll heard, number {contact.number} of incarnation {contact.incarnation}, {says}"
 
 
-def fell_together(contacts: Iterable[Contact], attempts: Sequence[Attempt], *, served_s: float, timing: Timing) -> bool:
+def is_mass_silence(
+    contacts: Iterable[Contact], attempts: Sequence[Attempt], *, served_s: float, timing: Timing
+) -> bool:
     """Whether to transfer leadership instead of declaring silent workers lost.
 
     True when a worker is about to be lost and more than half of the active workers, at least two, have polled this
@@ -222,7 +231,7 @@ def fell_together(contacts: Iterable[Contact], attempts: Sequence[Attempt], *, s
     is_due = any(heard[worker] >= timing.contact_s for worker in fallen & at_work)
     holders, all_holders = (set(map(credential_of, names)) for names in (fallen, at_work | lately))
     is_most = 2 * len(fallen) > len(at_work | lately) and 2 * len(holders) >= len(all_holders)
-    return is_due and len(fallen) >= AT_LEAST and is_most
+    return is_due and len(fallen) >= MIN_SILENT_WORKERS and is_most
 
 
 def _can_be_lost(attempt: Attempt) -> bool:

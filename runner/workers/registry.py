@@ -149,7 +149,7 @@ class Contact:
 
 
 @dataclass(frozen=True, slots=True)
-class Ask:
+class PermitRequestSeen:
     """The sender, message number and time of an attempt's last permit request."""
 
     incarnation: str
@@ -205,7 +205,7 @@ class WorkerRegistry:
         self._contacts: dict[str, Contact] = {}
         self._held_polls: dict[str, HeldPoll] = {}
         self._last_sent: dict[str, frozenset[PollItem]] = {}
-        self.asks: dict[AttemptKey, Ask] = {}
+        self.asks: dict[AttemptKey, PermitRequestSeen] = {}
 
     def __iter__(self) -> Iterator[Contact]:
         """Yield every contact, by worker name."""
@@ -396,7 +396,7 @@ class WorkerRegistry:
             return None
         return f"incarnation {incarnation} of worker {worker} polled {served_s - contact.served_s:.0f} s ago"
 
-    def record_permit_request(self, key: AttemptKey, ask: Ask) -> None:
+    def record_permit_request(self, key: AttemptKey, ask: PermitRequestSeen) -> None:
         """Record an attempt's latest permit request."""
         self.asks[key] = ask
 

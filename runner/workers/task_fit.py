@@ -40,7 +40,7 @@ class CallTrouble:
     waits: bool
 
 
-def trouble_of(call: TaskTarget, contacts: Collection[Contact], drained: Collection[str] = ()) -> CallTrouble | None:
+def check_call(call: TaskTarget, contacts: Collection[Contact], drained: Collection[str] = ()) -> CallTrouble | None:
     """Return why a task call cannot run everywhere; None if every worker that has the task accepts it.
 
     Args:

@@ -12,7 +12,7 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.credentials import holders
+from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Accept, AnyReport, Binding, CannotTell, ConfirmStopped, Finish, Forfeit
 from tests.rigs.checkpoint import SCHEDULE, Book, rendered_events, spec
@@ -194,7 +194,7 @@ class Telling:
         )
 
     def tell_let_in(self, _: Words) -> str:
-        known = holders(credentials.listed(self.book.db), self.book.now_ms)
+        known = principals_by_digest(credentials.listed(self.book.db), self.book.now_ms)
         values = {_digest(value): value for value in ("v1", "v2", "v3")}
         return " ".join(sorted(values[each.hex()] for each in known if each.hex() in values)) or "nobody"
 

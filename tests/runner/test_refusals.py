@@ -8,7 +8,7 @@ from fencepost.cluster.http.refusals import Refusal
 from fencepost.runner.checkpoint.ops import Line, Note, Op
 from fencepost.runner.checkpoint.ops.management_ops import LineFields
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.refusals import EVERY_S, RefusalTrail
+from fencepost.runner.refusals import EVERY_S, RefusalAuditor
 from tests.rigs.clock import simulate
 from tests.rigs.runner import elapsed_s
 
@@ -42,7 +42,7 @@ async def nobody(_: str, __: bytes) -> bool:
     return False
 
 
-async def running(trail: RefusalTrail, story: Callable[[], Awaitable[None]]) -> None:
+async def running(trail: RefusalAuditor, story: Callable[[], Awaitable[None]]) -> None:
     task = asyncio.create_task(trail.run())
     await story()
     task.cancel()
@@ -51,7 +51,7 @@ async def running(trail: RefusalTrail, story: Callable[[], Awaitable[None]]) -> 
 def test_a_flood_writes_a_line_a_minute() -> None:
     async def main() -> None:
         voter = Voter("node1", "node1")
-        trail = RefusalTrail(name="node1", owner=voter, tell=nobody)
+        trail = RefusalAuditor(name="node1", owner=voter, tell=nobody)
 
         async def flood() -> None:
             for _ in range(3_000):
@@ -71,14 +71,14 @@ def test_a_flood_writes_a_line_a_minute() -> None:
 def test_a_voter_that_does_not_own_tells_the_owner_and_counts_on_while_there_is_none() -> None:
     async def main() -> None:
         owner, follower = Voter("node1", "node1"), Voter("node2", None)
-        own = RefusalTrail(name="node1", owner=owner, tell=nobody)
+        own = RefusalAuditor(name="node1", owner=owner, tell=nobody)
 
         async def tell(name: str, summary: bytes) -> bool:
             assert name == "node1"
             await own.take(summary)
             return True
 
-        trail = RefusalTrail(name="node2", owner=follower, tell=tell)
+        trail = RefusalAuditor(name="node2", owner=follower, tell=tell)
 
         async def story() -> None:
             trail.note(STRANGER)
@@ -97,7 +97,7 @@ def test_a_voter_that_does_not_own_tells_the_owner_and_counts_on_while_there_is_
 def test_what_is_not_done_is_told_with_the_next_summary() -> None:
     async def main() -> None:
         voter = Voter("node1", "node1")
-        trail = RefusalTrail(name="node1", owner=voter, tell=nobody)
+        trail = RefusalAuditor(name="node1", owner=voter, tell=nobody)
 
         async def story() -> None:
             voter.fails = True

@@ -18,7 +18,7 @@ from fencepost.cluster.api.relay import RelayRequest, ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.cluster.http.load_limits import Allowance, Turns
+from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
 from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
@@ -78,7 +78,7 @@ from fencepost.runner.management.api.run_output import output
 from fencepost.runner.management.api.status import ahead_s, status_form, workers_form
 from fencepost.runner.management.forms.credentials import credential_forms
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
-from fencepost.runner.owner.successor import has_room
+from fencepost.runner.owner.successor import has_disk_space
 from fencepost.runner.owner.trusted_time import ClockState
 from fencepost.runner.ports import Memory
 
@@ -121,8 +121,8 @@ class Management:
     timing: Mapping[str, float]
     bearers: Bearers
     terms: Terms
-    changes: Allowance = field(default_factory=partial(Allowance, CHANGES_AT_ONCE))
-    turns: Turns = field(default_factory=Turns)
+    changes: RateLimiter = field(default_factory=partial(RateLimiter, CHANGES_AT_ONCE))
+    turns: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
@@ -205,7 +205,7 @@ class Management:
         why = status.trouble or (None if status.leader is not None else "this voter knows of no leader")
         if why is None and self.owner.drives and self.owner.clock_state() == ClockState.STEPPED.value:
             why = "clock_stepped: the clocks jumped, and nothing is planned; set them right, or if they are right run fencepost clock accept"
-        if why is None and not has_room(status):
+        if why is None and not has_disk_space(status):
             why = f"disks_low: {DISKS_LOW}"
         if why is None:
             assert status.leader is not None
@@ -366,7 +366,7 @@ class Management:
     def _demand_pace(self, principal: Principal) -> None:
         """Raise a Problem if a credential asks for changes faster than one may; this process's standard input may as it likes."""
         if principal is not LOCAL:
-            is_scarce = principal.namespaces is not None and not has_room(self.node.status())
+            is_scarce = principal.namespaces is not None and not has_disk_space(self.node.status())
             per_s = SCARCE_CHANGES_PER_S if is_scarce else CHANGES_PER_S
             self.changes.take(principal.account, per_s, self.clock.mono_s())
 
@@ -442,7 +442,7 @@ class _InTurn:
     """Reads, and works on what was read, for one credential, which takes turns with everything else."""
 
     node: Member
-    turns: Turns
+    turns: LoopBudget
     account: str
     mono_s: Callable[[], float]
 

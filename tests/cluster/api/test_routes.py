@@ -351,11 +351,11 @@ async def _fault_of(relaying: object) -> Exception:
 
 
 async def test_a_summary_of_refusals_is_taken_or_not(client: RelayClient, above: FakeAbove) -> None:
-    assert await client.tell_refusals("node1", b"summary")
+    assert await client.send_refusals("node1", b"summary")
     above.answer = NotApplied(Why.NOT_LEADER)
-    assert not await client.tell_refusals("node1", b"again")
+    assert not await client.send_refusals("node1", b"again")
     assert above.summaries == [b"summary"]
     await client.close()
     gone = RelayClient(urls={"node1": "http://127.0.0.1:1"}, token=TOKEN)
-    assert not await gone.tell_refusals("node1", b"nobody there")
+    assert not await gone.send_refusals("node1", b"nobody there")
     await gone.close()

@@ -14,7 +14,7 @@ from fencepost.cluster.http import aiohttp_server
 from fencepost.cluster.http.access import Access, Reach
 from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
-from fencepost.cluster.http.load_limits import Allowance, Limits, RequestLimiter
+from fencepost.cluster.http.load_limits import Limits, RateLimiter, RequestLimiter
 from fencepost.cluster.http.problem import Problem
 
 TOKENS = {"ann": b"tok-annannannannann", "bob": b"tok-bobbobbobbobbob", "cay": b"tok-caycaycaycaycay"}
@@ -246,7 +246,7 @@ def test_a_credential_that_ends_its_requests_is_forgotten() -> None:
 
 
 def test_a_credential_has_so_much_at_once_and_then_its_pace_and_others_theirs() -> None:
-    allowance = Allowance(at_once=3)
+    allowance = RateLimiter(at_once=3)
 
     def asks(name: str, mono_s: float, per_s: float = 2.0) -> int | None:
         """Return after how many seconds to come back; None if it may."""

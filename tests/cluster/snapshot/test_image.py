@@ -170,8 +170,8 @@ def test_a_strangers_image_cannot_have_a_statement_run_that_reaches_beyond_its_t
     beyond = tmp_path / "beyond"
     sql = ["CREATE TABLE a (x)", "COMMIT", f"ATTACH '{beyond}' AS b", "CREATE TABLE b.c AS SELECT 'evil'", "BEGIN"]
     records = [Origin("c", 1, 1, 1, 1, "node1", 1), Table("a", ("x",), tuple(sql[1:] if first else sql))]
-    content = b"".join(map(image._sealed, records))
-    content += image._sealed(End({"a": 0}, sha256(content).digest()))
+    content = b"".join(map(image._encode_record, records))
+    content += image._encode_record(End({"a": 0}, sha256(content).digest()))
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
         db.execute("BEGIN")
         with pytest.raises(Unsound, match="other than CREATE"):

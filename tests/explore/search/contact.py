@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import worker_capacities
 from fencepost.runner.workers.failure_detector import overdue, watch
-from fencepost.runner.workers.registry import Ask, AttemptKey, Contact, WorkerRegistry
+from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequestSeen, WorkerRegistry
 from fencepost.worker.protocol import VERSION, Held, Poll
 from tests.explore.search.state import Life, Listed, State
 from tests.explore.search.world import NOBODY, World, in_hand_of
@@ -20,7 +20,7 @@ POLL, LATER = 1, 2
 """Numbers of a worker's messages: of its poll, and of what it sent after that."""
 
 ContactOf = Callable[[str], Contact | None]
-NO_ASKS: Mapping[AttemptKey, Ask] = {}
+NO_ASKS: Mapping[AttemptKey, PermitRequestSeen] = {}
 
 
 def given_up(
@@ -29,7 +29,7 @@ def given_up(
     served_s: float,
     *,
     epoch: int = 1,
-    asks: Mapping[AttemptKey, Ask] = NO_ASKS,
+    asks: Mapping[AttemptKey, PermitRequestSeen] = NO_ASKS,
     now_ms: int = 0,
 ) -> list[ops.FenceOp | ops.LoseOp]:
     """Return what `failure_detector.overdue` proposes after so much served time."""

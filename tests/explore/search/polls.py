@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.workers.registry import Ask, IncarnationRefused, WorkerRegistry
+from fencepost.runner.workers.registry import IncarnationRefused, PermitRequestSeen, WorkerRegistry
 from fencepost.worker.ledger.row import Fence, RowState
 from tests.explore.search.contact import LATER, TIMING, ContactOf, contact, contacts, given_up, hear, listed
 from tests.explore.search.state import Flight, State
@@ -60,7 +60,7 @@ def _adopts(world: World, s: State, i: int, generation: int) -> State:
 def _given_up(world: World, s: State, flight: Flight, in_hand: tuple[int, ...]) -> list[tuple[tuple, int, str]]:
     """Return what the owner gives up once it has heard a poll."""
     look = world.look(s)
-    asks = {world.key(at): Ask(s.lives[flight.life].incarnation, LATER, 0.0) for at in flight.asked}
+    asks = {world.key(at): PermitRequestSeen(s.lives[flight.life].incarnation, LATER, 0.0) for at in flight.asked}
     found = []
     who, held = s.lives[flight.life], {world.key(at): each for at, each, _ in flight.listed}
     for run_id, n in world.book.resumed(s.book, who, held):

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.apply import credentials as rules
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential
 from fencepost.runner.checkpoint.tables import credentials
-from fencepost.runner.credentials import holders
+from fencepost.runner.credentials import principals_by_digest
 from tests.rigs.checkpoint import HOUR_MS, Book, owned_book
 
 OPERATORS = ("operator", "worker")
@@ -47,7 +47,7 @@ def row(book: Book, name: str = "web3") -> Credential:
 
 def accepted(book: Book) -> set[str]:
     """Return the digests whose holders a voter takes for a worker now."""
-    known = holders(credentials.listed(book.db), book.now_ms)
+    known = principals_by_digest(credentials.listed(book.db), book.now_ms)
     return {digest.hex() for digest, who in known.items() if who.role == "worker"}
 
 
@@ -106,7 +106,7 @@ def test_a_revoked_credential_is_gone_with_its_invitation(book: Book) -> None:
     join(book)
     rotate(book)
     assert revoke(book).detail["open_attempts"] == 0
-    assert holders(credentials.listed(book.db), book.now_ms) == {}
+    assert principals_by_digest(credentials.listed(book.db), book.now_ms) == {}
     assert join(book, SECOND, "2" * 64).reason == "no_such_invitation"
     assert revoke(book).reason == "no_such_credential"
     assert add(book).kind == "done", "the name is free again"

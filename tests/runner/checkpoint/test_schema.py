@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, 
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
-from fencepost.runner.owner.turn import Wants, read
+from fencepost.runner.owner.turn import TurnQuery, read
 from fencepost.worker.protocol import CommandTarget
 from tests.rigs import pairs
 from tests.rigs.checkpoint import OTHER_SCHEDULE, SCHEDULE, Book, owned_book, spec
@@ -83,7 +83,7 @@ def test_what_the_owner_asks_for_each_turn_is_found_by_index(namespaces: frozens
     book.claim(first)
     book.admit(first)
     roomy = (contact(namespaces=namespaces),)
-    wants = Wants(
+    wants = TurnQuery(
         now_ms=2_000,
         edited=frozenset({("demo", "tick")}),
         enabled=True,

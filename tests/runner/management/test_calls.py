@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops import Materialise, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.workers.registry import Contact
-from fencepost.runner.workers.task_fit import CallTrouble, trouble_of
+from fencepost.runner.workers.task_fit import CallTrouble, check_call
 from fencepost.worker.protocol import Accept, Target, TaskTarget
 from fencepost.worker.protocol.task_form import Parameter, TaskForm
 from tests.rigs.live_management import LiveOwner, change, live_cluster, permitted
@@ -27,7 +27,7 @@ def programs(live: LiveOwner, *contacts: Contact) -> None:
     """Let these workers be in contact."""
 
     def trouble(target: Target, *_: str, drained: Collection[str]) -> CallTrouble | None:
-        return trouble_of(target, contacts, drained) if isinstance(target, TaskTarget) else None
+        return check_call(target, contacts, drained) if isinstance(target, TaskTarget) else None
 
     live.call_trouble = trouble
 

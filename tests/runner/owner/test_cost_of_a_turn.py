@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.owner.turn import Wants, read
+from fencepost.runner.owner.turn import TurnQuery, read
 from tests.rigs.checkpoint import Book, spec
 
 A_CALL = 10  # steps of SQLite's machine
@@ -20,7 +20,7 @@ def steps_of_a_look(waiting: int, *, looks: bool) -> int:
         book.materialise(1_000, name=name)
     assert queries.counts(book.db)["Pending"] == waiting
     nothing = frozenset[tuple[str, str]]()
-    wants = Wants(
+    wants = TurnQuery(
         book.now_ms,
         edited=nothing,
         enabled=False,

@@ -7,7 +7,7 @@ import pytest
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.owner.successor import has_room
+from fencepost.runner.owner.successor import has_disk_space
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY
 from tests.rigs.runner import FakeWorker, cancel, operation, running, tick, triggered, voter
@@ -19,7 +19,7 @@ LOW = [PeerStatus(each.name, True, 1, each.disk_id, "voter", low=True) for each 
 def test_new_work_needs_room_on_a_majority_of_the_disks(others: list[PeerStatus], room: bool) -> None:
     one = voter()
     one.node.others = others
-    assert has_room(one.node.status()) is room
+    assert has_disk_space(one.node.status()) is room
 
 
 def test_nothing_new_begins_and_what_makes_room_goes_on_until_there_is_space() -> None:

@@ -8,7 +8,7 @@ from fencepost.cluster.ports import PeerStatus
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.owner.successor import can_transfer, has_successor
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.failure_detector import fell_together
+from fencepost.runner.workers.failure_detector import is_mass_silence
 from fencepost.runner.workers.registry import Contact
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY, FakeLog
@@ -25,7 +25,7 @@ def at_work(*workers: str, state: AttemptState = AttemptState.ACCEPTED) -> list[
 
 
 def together(contacts: list[Contact], attempts: list[Attempt]) -> bool:
-    return fell_together(contacts, attempts, served_s=100.0, timing=Timing())
+    return is_mass_silence(contacts, attempts, served_s=100.0, timing=Timing())
 
 
 def test_two_workers_and_more_than_half_fall_together() -> None:

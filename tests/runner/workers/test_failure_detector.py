@@ -4,7 +4,7 @@ from fencepost.runner.checkpoint.ops import FenceOp, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.failure_detector import overdue, watch
-from fencepost.runner.workers.registry import Ask, Contact
+from fencepost.runner.workers.registry import Contact, PermitRequestSeen
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import MAX_POLL_S
 from fencepost.worker.timing import Timing as WorkerTiming
@@ -21,7 +21,7 @@ def why(
     by: Contact | None = None,
     since_s: float = 100.0,
     served_s: float = 100.0,
-    ask: Ask | None = None,
+    ask: PermitRequestSeen | None = None,
     epoch: int = 3,
     now_ms: int = 0,
 ) -> tuple[type, str] | None:
@@ -62,7 +62,7 @@ def test_a_claim_is_fenced_15_s_after_the_claim_or_the_last_ask() -> None:
     by = contact(served_s=114.0)
     assert why(row, by=by, served_s=114.9) is None
     assert why(row, by=by, served_s=115.0) == (FenceOp, "claim_deadline")
-    asked = Ask("i1", 9, served_s=110.0)
+    asked = PermitRequestSeen("i1", 9, served_s=110.0)
     assert why(row, by=by, served_s=124.9, ask=asked) is None
     assert why(row, by=by, served_s=125.0, ask=asked) == (FenceOp, "claim_deadline")
 
@@ -102,9 +102,9 @@ def test_absence_from_a_poll_loses_only_if_the_poll_could_know(state: AttemptSta
     row = attempt(state=state)
     poll = contact(number=10, served_s=100.0)
     assert why(row, by=poll) == (LoseOp, "not_held")
-    assert why(row, by=poll, ask=Ask("i1", 9, 99.0)) == (LoseOp, "not_held")
-    assert why(row, by=poll, ask=Ask("i1", 10, 99.0)) is None
-    assert why(row, by=poll, ask=Ask("i1", 11, 99.0)) is None
+    assert why(row, by=poll, ask=PermitRequestSeen("i1", 9, 99.0)) == (LoseOp, "not_held")
+    assert why(row, by=poll, ask=PermitRequestSeen("i1", 10, 99.0)) is None
+    assert why(row, by=poll, ask=PermitRequestSeen("i1", 11, 99.0)) is None
     assert why(row, by=contact(epoch=0, served_s=100.0)) is None
     assert why(row, by=contact(epoch=2, served_s=100.0)) is None
     assert why(row, by=contact(complete=False, served_s=100.0)) is None

@@ -9,9 +9,9 @@ from fencepost.runner.settings import Timing
 from fencepost.runner.workers.registry import (
     MAX_HELD,
     MAX_INSTANCES,
-    Ask,
     Contact,
     IncarnationRefused,
+    PermitRequestSeen,
     ServedTime,
     WorkerRegistry,
 )
@@ -132,8 +132,8 @@ async def test_ringing_all_wakes_every_poll_without_ending_it() -> None:
 
 def test_asks_are_kept_for_open_attempts_only() -> None:
     contacts = WorkerRegistry()
-    contacts.record_permit_request(("r1", 1), Ask("i1", 1, 0.0))
-    contacts.record_permit_request(("r2", 1), Ask("i1", 2, 0.0))
+    contacts.record_permit_request(("r1", 1), PermitRequestSeen("i1", 1, 0.0))
+    contacts.record_permit_request(("r2", 1), PermitRequestSeen("i1", 2, 0.0))
     contacts.prune_permit_requests([("r2", 1)])
     assert list(contacts.asks) == [("r2", 1)]
 
