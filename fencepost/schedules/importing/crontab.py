@@ -31,7 +31,7 @@ _QUOTED: Final = re.compile(r"""^(["'])(.*)\1$""")
 _COMMAND: Final = re.compile(r"((?:[^%\\]|\\.?)*)(?:%(.*))?")
 _OPTIONS: Final = re.compile(r"(?:-[nqs]+[ \t]+)+")
 _RELATIVE_PATH: Final = re.compile(
-    r"""(?:^|[\s;&|(=])["']?(?:[.*]|\w[\w-]*+[/.*])|(?:[<>]|\b(?:cd|find|rm(?: -\w++)*+) ) *+["']?\w"""
+    r"""(?:^|[\s;&|(=])["']?(?:[.*]|\w[\w-]*+[/.*])|(?:[<>]|\b(?:cd|find|rm(?: -\w++){0,4}) ) *+["']?\w"""
 )
 """A false match is harmless: it only makes the job start where cron starts it."""
 _SHELL: Final = "/bin/sh"
@@ -73,6 +73,7 @@ class _Crontab:
         self._lines = [(number, line, cron_time.parse_entry(line)) for number, line in lines]
         entries = [entry for _, _, entry in self._lines if entry and not entry.anacron_id]
         self._dialect, self._defaults = dialect, defaults
+        self._has_cron_lines = bool(entries)
         self._variables: dict[str, str] = {}
         self._notes: list[str] = []
         self._supercronic = dialect == "supercronic"
@@ -86,8 +87,10 @@ class _Crontab:
 
     def jobs(self, path: str) -> Iterator[Job | Rejected]:
         lines = self._lines
-        if self._supercronic:  # its variables apply to the whole file
+        if self._supercronic:
             lines = sorted(lines, key=lambda each: _VARIABLE.fullmatch(each[1]) is None)
+            if lines != self._lines:
+                self._notes.append("variables apply to the whole file, as in supercronic")
         for number, line, entry in lines:
             origin = f"{path} line {number}: {line}"
             if variable := _VARIABLE.fullmatch(line):
@@ -114,7 +117,7 @@ class _Crontab:
         command = script = in_foreground(text, shell, review)
         if not home and not command.startswith(("cd /", "cd ~", "cd $")) and _RELATIVE_PATH.search(command):
             if is_cron:
-                script = f"cd || exit; {command}"
+                script = f"cd; {command}"
             else:
                 review.note("relative paths start at the worker's directory unless you set command.cwd")
         self._review_variables(review)
@@ -136,11 +139,13 @@ class _Crontab:
         start_hours = self._variables.get("START_HOURS_RANGE")
         if entry.anacron_id:
             timing = cron_time.anacron_timing(entry, start_hours, review)
+            if self._dialect != "anacrontab" and (self._has_cron_lines or re.match(r"[\d*]", entry.rest)):
+                review.block("read as an anacrontab line, but it may be a cron line with invalid time fields")
         elif is_cron:
             timing = cron_time.cron_timing(entry, review)
         else:
             if self._dialect != "supercronic":
-                review.note("read as supercronic syntax: [second] minute hour day month weekday [year]")
+                review.note("read as supercronic: [second] minute hour day month weekday [year], with % as plain text")
                 cron_time.review_dialect(entry.fields, review)
                 if self._defaults.system:
                     review.block("a system crontab has five time fields, but this line has more")

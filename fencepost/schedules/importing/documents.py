@@ -33,8 +33,8 @@ class _Extent:
 
 
 def is_json(text: str) -> bool:
-    """Return whether the text starts like a JSON object or array."""
-    return text.lstrip().startswith(("{", "["))
+    """Return whether the text starts like a JSON object or array, and not like a Helm template."""
+    return re.match(r"\s*+(\[|\{(?!\{))", text) is not None
 
 
 def parse_documents(text: str) -> list[Any]:
@@ -84,7 +84,7 @@ def _check_expansion(events: Iterable[yaml.Event]) -> None:
             check_limit(len(stack), MAX_DEPTH, "nesting levels")
             anchors.pop(event.anchor, None)
             stack.append((event.anchor, _Extent(values, chars)))
-            values += 1
+            values += 2  # parsing a collection costs two events
             continue
         elif isinstance(event, yaml.CollectionEndEvent):
             anchor, start = stack.pop()

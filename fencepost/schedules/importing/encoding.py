@@ -12,7 +12,8 @@ from fencepost.errors import Mistake
 
 _MARKED: Final = 0x10FE00
 _HIGH_BYTES: Final = range(0x80, 0x100)
-_MARK_SURROGATES: Final = {0xDC00 + byte: _MARKED + byte for byte in _HIGH_BYTES}
+_MAX_LEGACY_BYTES: Final = 100_000
+_SURROGATE: Final = re.compile("[\udc80-\udcff]")
 _WINDOWS_1252: Final = {_MARKED + byte: bytes([byte]).decode("cp1252", "replace") for byte in _HIGH_BYTES}
 
 
@@ -31,8 +32,12 @@ def decode(raw: bytes, encoding: str | None = None) -> str:
     except UnicodeError as error:
         if encoding:
             raise Mistake(f"invalid {encoding} text ({error}); specify the actual --encoding") from error
-        text = raw.decode("utf-8", "surrogateescape").translate(_MARK_SURROGATES)
-    return re.sub(r"\r\r?\n|\r\Z" if "\n" in text else "\r", "\n", text.removeprefix("\ufeff"))
+        escaped = raw.decode("utf-8", "surrogateescape")
+        text, count = _SURROGATE.subn(lambda byte: chr(_MARKED + (ord(byte[0]) & 0xFF)), escaped, _MAX_LEGACY_BYTES)
+        if count == _MAX_LEGACY_BYTES:
+            raise Mistake("not UTF-8 text; specify its --encoding") from error
+    text = text.removeprefix("\ufeff").replace("\r\r\n", "\n").replace("\r\n", "\n")
+    return text if "\n" in text else text.replace("\r", "\n")
 
 
 def guess_legacy_bytes(text: str) -> str:

@@ -84,16 +84,24 @@ class _Reader:
 def _timer_files(folder: Path) -> Iterator[Path]:
     """Yield the timers defined or enabled in a directory. Aliases are omitted, or their job would run twice."""
     for path in sorted([*folder.glob("*.timer"), *folder.glob("*.wants/*.timer")]):
-        target = path.readlink().name if path.is_symlink() else path.name
-        is_alias = target not in {path.name, unit_names.template_of(path.name)} and (folder / target).is_file()
-        if unit_names.is_valid(path.name) and not is_alias:
+        if unit_names.is_valid(path.name) and not _alias_target(path, folder):
             yield path
+
+
+def _alias_target(path: Path, folder: Path) -> str | None:
+    """Return the name of the unit for which `path` is an alias, or None."""
+    target = path.readlink().name if path.is_symlink() else path.name
+    if target in {path.name, unit_names.template_of(path.name)}:
+        return None
+    exists = any(Path(each, target).is_file() for each in unit_names.search_path(str(folder.absolute())))
+    return target if exists else None
 
 
 def _read_units(folder: Path, timers: list[str], reader: _Reader) -> Source:
     """Read all units and drop-ins that can affect the timers, in order of precedence."""
     files: dict[str, str] = {}
     enabled: list[str] = []
+    aliases: dict[str, list[str]] = {}
     for directory in map(Path, unit_names.search_path(str(folder))):
         for pattern in ("*.timer", "*.service", "*timer.d/[!.]*.conf", "*service.d/[!.]*.conf"):
             for path in sorted(directory.glob(pattern)):
@@ -101,9 +109,13 @@ def _read_units(folder: Path, timers: list[str], reader: _Reader) -> Source:
                     files[str(path)] = reader.read(path)
                 elif path.is_char_device():  # masked by a link to /dev/null
                     files[str(path)] = ""
+                if target := _alias_target(path, directory):
+                    aliases.setdefault(path.name, []).append(target)
+                    aliases.setdefault(target, []).append(path.name)
         for key in ("Wants", "Requires"):
             for link in sorted(directory.glob(f"*.service.{key.lower()}/*")):
                 files[f"{link.parent.with_suffix('.d')}/{link.name}.conf"] = f"[Unit]\n{key}={link.name}"
         enabled += [each.name for each in _timer_files(directory)]
     selected = set(timers)
-    return Source(files, tuple(sorted(selected.union(n for n in enabled if unit_names.template_of(n) in selected))))
+    selected |= {name for name in enabled if unit_names.template_of(name) in selected}
+    return Source(files, tuple(sorted(selected)), aliases)

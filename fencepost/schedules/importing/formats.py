@@ -12,6 +12,7 @@ from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing import crontab, dkron, kubernetes, systemd
 from fencepost.schedules.importing.documents import is_json, parse_documents
 from fencepost.schedules.importing.job import Defaults, Job, Rejected, Source
+from fencepost.schedules.importing.limits import MAX_LINES, check_limit
 from fencepost.schedules.importing.writing import Output, render
 
 Format = Literal["crontab", "supercronic", "anacrontab", "systemd", "kubernetes", "dkron"]
@@ -38,6 +39,7 @@ def schedule_files(source: Source, form: Format | None, defaults: Defaults, now_
         Mistake: the input is invalid, exceeds a limit or contains no jobs.
     """
     text = "\n".join(source.files.values())
+    check_limit(text.count("\n"), MAX_LINES, "lines")
     if "\0" in text:
         raise Mistake("not a text file: it contains NUL bytes; for UTF-16, pass --encoding utf-16-le")
     form = form or ("systemd" if source.timers else _detect_format(text))

@@ -6,6 +6,7 @@ from typing import Any, Final
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.expression import parse
 from fencepost.schedules.importing.job import PLACEHOLDER, Review, Untranslatable
+from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
 
 _ZONE: Final = re.compile(r"(?:CRON_)?TZ=(\S+)\s+(.*)", re.DOTALL)
 _DURATION: Final = re.compile(r"([0-9]{1,19}(?:\.[0-9]*)?|\.[0-9]+)(ns|us|µs|μs|ms|s|m|h)")
@@ -22,6 +23,7 @@ def timing(text: str, timezone: str, field_count: int, review: Review) -> dict[s
         timezone: applies if the text has no zone.
         field_count: how many fields the source scheduler requires.
     """
+    check_limit(len(text), MAX_LINE_CHARS, "characters per schedule expression")
     zoned = _ZONE.fullmatch(text.strip())
     timezone, text = (zoned[1], zoned[2]) if zoned else (timezone, text.strip())
     try:

@@ -9,7 +9,7 @@ from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Mistake
 from fencepost.models.requests import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar import BadExpression
-from fencepost.runner.calendar.zones import zone
+from fencepost.runner.calendar.zones import canonical_name, zone
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL
 from fencepost.runner.ids import NAME
 
@@ -30,10 +30,12 @@ class Source:
     Attributes:
         files: content by path. A single file or standard input has the path "".
         timers: the timers to import, if `files` are systemd units read from disk.
+        aliases: the other names that symbolic links give each unit.
     """
 
     files: dict[str, str]
     timers: tuple[str, ...] = ()
+    aliases: dict[str, list[str]] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,14 +71,14 @@ class Defaults:
             raise Mistake(f"--pool: invalid name {quoted(self.pool)}: {NAME_FORM}")
         try:
             if self.timezone is not None:
-                zone(self.timezone)
+                zone(canonical_name(self.timezone))
         except BadExpression as error:
             raise Mistake(f"--tz: {error}") from error
 
     @property
     def source_timezone(self) -> str:
         """The zone of times that do not specify one."""
-        return self.timezone or self.host_timezone or "UTC"
+        return canonical_name(self.timezone or self.host_timezone or "UTC")
 
 
 @dataclass(slots=True)

@@ -9,7 +9,7 @@ MAX_OUTPUT_BYTES: Final = 32 << 20
 """Variables and drop-ins are repeated in every job, so a small input can produce a large output."""
 MAX_JOBS: Final = 20_000
 MAX_TRIGGERS: Final = 200
-MAX_LINES: Final = 200_000
+MAX_LINES: Final = 500_000
 MAX_LINE_CHARS: Final = 64 << 10
 MAX_DEPTH: Final = 100
 MAX_VALUES: Final = 500_000
@@ -22,8 +22,7 @@ def check_limit(count: int, limit: int, what: str) -> None:
 
 
 def split_lines(text: str) -> list[str]:
-    """Split at line feeds only, as cron and systemd do. Raises `Mistake` beyond the line limits."""
-    check_limit(text.count("\n"), MAX_LINES, "lines")
+    """Split at line feeds only, as cron and systemd do. Raises `Mistake` if a line is too long."""
     lines = text.split("\n")
     check_limit(max(map(len, lines)), MAX_LINE_CHARS, "characters per line")
     return lines

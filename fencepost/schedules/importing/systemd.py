@@ -38,7 +38,8 @@ _INTERVALS: Final = ("OnUnitActiveSec", "OnUnitInactiveSec")
 
 def jobs(source: Source, defaults: Defaults) -> Iterator[Job | Rejected]:
     """Translate each timer in unit files or `systemctl cat` output."""
-    units = UnitFiles(source.files if source.timers else split_listing("\n".join(source.files.values())))
+    files = source.files if source.timers else split_listing("\n".join(source.files.values()))
+    units = UnitFiles(files, source.aliases)
     names = _instantiate([*source.timers] or units.timers(), units, defaults.instances)
     if not names:
         raise Mistake("no timer found; import the .timer file or the output of `systemctl cat NAME.timer NAME.service`")
@@ -75,13 +76,15 @@ def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
     specifiers = Specifiers(timer, review, system=True)
     service = _service_of(timer, units, specifiers)
     own_units = (timer.name, service.name)
+    for alias in (*units.unmerged_aliases(timer.name), *units.unmerged_aliases(service.name)):
+        review.block(f"the drop-ins of the alias {alias} are not applied; add their settings")
     if service is timer:
         review_directives(timer, ("Timer", "Service"), own_units, review)
     else:
         review_directives(timer, ("Timer",), own_units, review)
         review_directives(service, ("Service",), own_units, review)
     try:
-        timing = _timing(timer, specifiers, defaults.source_timezone, review) | _delays(timer, review)
+        timing = _timing(timer, specifiers, defaults.source_timezone, review)
     except (Untranslatable, BadExpression) as error:
         review.block(str(error))
         timing = {"cron": PLACEHOLDER, "timezone": defaults.source_timezone}
@@ -89,6 +92,7 @@ def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
         namespace=defaults.namespace or "systemd",
         name=name.removesuffix(".timer") or "job",
         **timing,
+        **_delays(timer, review),
         command=ServiceTranslator(service, review, system=_is_system(service, defaults)).command(),
     )
     return Job(name or "timer", schedule, review)
@@ -163,7 +167,11 @@ def _timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) 
 def _delays(timer: Unit, review: Review) -> dict[str, Any]:
     """Return the jitter and catch-up fields of a `ScheduleBody`."""
     delay = timer.value("Timer", "RandomizedDelaySec") or "0"
-    jitter_s = parse_duration_s(delay)
+    try:
+        jitter_s = parse_duration_s(delay)
+    except Untranslatable as error:
+        review.block(f"RandomizedDelaySec: {error}; set `jitter` if the job needs it")
+        jitter_s = 0
     if jitter_s > DAY_S:
         review.note(f"RandomizedDelaySec={delay} is reduced to the maximum jitter, 24h")
         jitter_s = DAY_S

@@ -42,6 +42,8 @@ _BOOT_TARGET: Final = re.compile(
 """Milestones of a running host, which start no work on a job's behalf."""
 _MAY_HOLD_SECRETS: Final = re.compile(r"(?i)SetCredential|StandardInput|Env")
 _ADVICE: Final = {
+    "SuccessExitStatus": "make the command exit with 0 for these statuses",
+    "RequiresMountsFor": "test for the mount in the command",
     "Restart": "set retry.attempts instead",
     "RemainAfterExit": "systemd does not start the service again while it remains active",
 }

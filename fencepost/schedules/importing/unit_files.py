@@ -61,10 +61,11 @@ class Unit:
 class UnitFiles:
     """An index of unit files and drop-ins. The first of several unit files with the same name wins."""
 
-    def __init__(self, files: Mapping[str, str]) -> None:
+    def __init__(self, files: Mapping[str, str], aliases: Mapping[str, list[str]]) -> None:
         """Parse the files, which are keyed by path."""
         self._units: dict[str, Unit] = {}
         self._drop_ins: dict[str, list[tuple[PurePosixPath, list[Setting]]]] = defaultdict(list)
+        self._aliases = aliases
         self._merged_settings = 0
         for name, text in files.items():
             path, settings = PurePosixPath(name), list(_parse(text))
@@ -80,6 +81,11 @@ class UnitFiles:
     def configured_instances(self) -> list[str]:
         """Return the timer instances that have their own drop-ins."""
         return [name for name in self._drop_ins if name.endswith(".timer") and unit_names.split(name)[1]]
+
+    def unmerged_aliases(self, name: str) -> list[str]:
+        """Return the unit's aliases that have drop-ins, which `load` does not apply."""
+        aliases = self._aliases.get(name) or self._aliases.get(unit_names.template_of(name), [])
+        return [alias for alias in aliases if alias in self._drop_ins]
 
     def load(self, name: str) -> Unit | None:
         """Return the merged unit, or None if it has no file. Raises `Untranslatable` if it is masked or misnamed."""

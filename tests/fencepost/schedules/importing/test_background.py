@@ -73,4 +73,4 @@ def test_foreground_commands_are_unchanged(tmp_path: Path, line: str) -> None:
 def test_bash_may_redirect_both_streams(tmp_path: Path) -> None:
     (schedule,) = imported(tmp_path, "SHELL=/bin/bash\n@daily a &> b &\n").schedules.values()
     assert schedule.command is not None
-    assert schedule.command.argv == ("/bin/bash", "-c", "cd || exit; a &> b")
+    assert schedule.command.argv == ("/bin/bash", "-c", "cd; a &> b")

@@ -141,6 +141,7 @@ def test_extra_columns_are_not_part_of_the_command(tmp_path, line, expected):
         ("0 3 * * * -x /bin/a", "unknown cron option -x"),
         ("0 3 * * * /bin/a \\", "continuation"),
         ("START_HOURS_RANGE=6-8\n3 0 a /bin/a", "ignoring START_HOURS_RANGE"),
+        ("30 3 mon * * /bin/a", "invalid time fields"),
         ("@reboot /bin/a", "@reboot has no equivalent"),
     ],
 )

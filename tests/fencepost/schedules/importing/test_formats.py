@@ -128,7 +128,7 @@ def test_default_time_zone(
 ) -> None:
     monkeypatch.setenv("TZ", "Asia/Tokyo")
     (tmp_path / "file").write_text(TEXTS[form])
-    for words, zone in (((), "UTC" if form == "kubernetes" else "Asia/Tokyo"), (("--tz", "Asia/Seoul"), "Asia/Seoul")):
+    for words, zone in (((), "UTC" if form == "kubernetes" else "Asia/Tokyo"), (("--tz", "asia/seoul"), "Asia/Seoul")):
         head = written(tmp_path, capsys, str(tmp_path / "file"), *words).partition("\n\n")[0]
         (schedule,) = load_schedules(tmp_path / "schedules.toml").schedules
         assert schedule.timezone == zone

@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from fencepost.errors import Mistake
 from fencepost.models.requests import CatchUpBody, RetryBody
 from fencepost.worker.protocol import SecretName
 from tests.rigs.imported import Imported, imported, runs
@@ -180,3 +181,8 @@ def test_pod_fields_are_translated_or_noted(tmp_path):
 def test_dates_times_and_aliases_in_yaml(tmp_path):
     text = LIST.replace("[date]", "[&a date, 2024-02-30, 12:30, =, *a]")
     assert imported(tmp_path, text).only().command.argv == ("date", "2024-02-30", "12:30", "=", "date")
+
+
+def test_unrendered_helm_template(tmp_path):
+    with pytest.raises(Mistake, match="helm template"):
+        imported(tmp_path, "{{- if .Values.enabled }}\nkind: CronJob\n{{- end }}\n")

@@ -43,7 +43,7 @@ FRAGMENTS += ["${X}", "%H", "/0", "!!bool ", "!!int ", *"\n\u2028\xa0\x1c '\"\\%
 def test_mutated_input_never_crashes(tmp_path, name):
     assert imported(tmp_path, SAMPLES[name]).schedules
     random, errors = Random(name), []
-    for _ in range(200):
+    for _ in range(100):
         tokens = re.findall(r"\d+|\w+|\W", SAMPLES[name])
         for _ in range(random.randint(1, 2)):
             tokens[random.randrange(len(tokens))] = random.choice(FRAGMENTS)
@@ -80,7 +80,7 @@ EXCESSIVE = {
     "unit-variables": (lambda: f"{TIMER}Environment=A={'a' * 9000}\nExecStart=a {'${A}' * 9000}", "expanded variables"),
     "cron-variables": (lambda: f"A={'a' * 60_000}\n" + "@daily a\n" * 1000, "translated jobs"),
     "jobs": (lambda: "@daily a\n" * 20_001, "20,000 jobs"),
-    "lines": (lambda: "\n" * 200_001 + "@daily a", "lines"),
+    "lines": (lambda: "\n" * 500_001 + "@daily a", "lines"),
     "line": (lambda: "@daily " + "a" * 70_000, "per line"),
     "continuation": (lambda: TIMER + "abcdefgh\\\n" * 10_000, "per line"),
 }

@@ -314,3 +314,6 @@ def test_directory_with_enabled_instances_aliases_and_masks(tmp_path):
     found = imported(tmp_path, read_source(tmp_path))
     assert list(found.schedules) == ["a-x", "b"]
     assert "c.service is masked" in found.comments()
+    (tmp_path / "alias.timer.d").mkdir()
+    (tmp_path / "alias.timer.d/more.conf").write_text("[Timer]\nOnCalendar=12:00\n")
+    assert "Needs review: the drop-ins of the alias alias.timer" in imported(tmp_path, read_source(tmp_path)).text
