@@ -71,7 +71,7 @@ def render(header: str, found: Iterable[Job | Rejected], now_ms: int, defaults: 
         if isinstance(job, Rejected):
             text = _comment(job.origin, f"Not imported: {job.reason}")
         else:
-            text = _render_job(job, names, now_ms, defaults)
+            text = _render_job(_review_encoding(job), names, now_ms, defaults)
             is_active = not job.review.blockers
             active, noted = active + is_active, noted + bool(is_active and job.review.notes)
         size = len(text.encode()) + 2
@@ -96,7 +96,7 @@ def _collect(found: Iterable[Job | Rejected]) -> list[Job | Rejected]:
         total += size
         check_limit(size, MAX_BYTES, "bytes per job")
         check_limit(total, MAX_OUTPUT_BYTES, "bytes of translated jobs")
-        jobs.append(_review_encoding(job) if isinstance(job, Job) else job)
+        jobs.append(job)
         check_limit(len(jobs), MAX_JOBS, "jobs")
     if not jobs:
         raise Mistake("no jobs found")
