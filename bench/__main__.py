@@ -8,13 +8,12 @@ from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, Namespace
 from pathlib import Path
 from types import FrameType
 
-from bench import (
+from bench.peers import etcd
+from bench.scenarios import (
     commands,
     consoles,
     each_second,
-    etcd,
     failover,
-    host,
     idle,
     next_run,
     path,
@@ -28,12 +27,13 @@ from bench import (
     waiting,
     webhooks,
 )
-from bench.jobs import Size
-from bench.processes import Failed
-from bench.table import say
+from bench.support import host
+from bench.support.jobs import Size
+from bench.support.processes import Failed
+from bench.support.table import print_line
 
-PARTS = ("throughput", "failover", "restart", "calendar")
-LONG_PARTS = (
+DEFAULT_SCENARIOS = ("throughput", "failover", "restart", "calendar")
+OPTIONAL_SCENARIOS = (
     "path",
     "tls",
     "consoles",
@@ -49,13 +49,13 @@ LONG_PARTS = (
 )
 
 
-def arguments() -> Namespace:
+def parse_arguments() -> Namespace:
     parser = ArgumentParser(prog="python -m bench", description=__doc__, formatter_class=ArgumentDefaultsHelpFormatter)
     parser.add_argument(
         "parts",
         nargs="*",
         metavar="PART",
-        help=f"any of {', '.join(PARTS)}, {', '.join(LONG_PARTS)}; by default, the first {len(PARTS)}",
+        help=f"any of {', '.join(DEFAULT_SCENARIOS)}, {', '.join(OPTIONAL_SCENARIOS)}; by default, the first {len(DEFAULT_SCENARIOS)}",
     )
     parser.add_argument("--repeats", type=int, default=5, help="throughput, retained: rounds")
     parser.add_argument("--seconds", type=float, default=2.0, help="throughput, restart: seconds per measurement")
@@ -84,30 +84,30 @@ def arguments() -> Namespace:
     parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
     parser.add_argument("--no-peers", action="store_true", help="path: skip Procrastinate and APScheduler")
     found = parser.parse_args()
-    if not set(found.parts) <= {*PARTS, *LONG_PARTS}:
-        parser.error(f"unknown scenario; choose from {', '.join((*PARTS, *LONG_PARTS))}")
+    if not set(found.parts) <= {*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS}:
+        parser.error(f"unknown scenario; choose from {', '.join((*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS))}")
     return found
 
 
 def measure(wanted: Namespace, folder: Path) -> None:
     """Run the requested scenarios."""
-    parts = wanted.parts or PARTS
+    parts = wanted.parts or DEFAULT_SCENARIOS
     with_etcd = not wanted.no_etcd and etcd.version() is not None
-    say("# Bench\n")
-    host.tell(folder, shlex.join(["python", "-m", "bench", *sys.argv[1:]]))
+    print_line("# Bench\n")
+    host.print_environment(folder, shlex.join(["python", "-m", "bench", *sys.argv[1:]]))
     if not with_etcd and {"throughput", "failover"} & set(parts):
-        say(f"\nSkipping etcd: {'--no-etcd' if wanted.no_etcd else etcd.MISSING}.")
+        print_line(f"\nSkipping etcd: {'--no-etcd' if wanted.no_etcd else etcd.MISSING}.")
     if "throughput" in parts:
-        say(f"\n## Throughput: median (min-max) of {wanted.repeats} rounds of {wanted.seconds:g} s, alternating")
+        print_line(f"\n## Throughput: median (min-max) of {wanted.repeats} rounds of {wanted.seconds:g} s, alternating")
         throughput.run(folder, wanted.repeats, wanted.warm, wanted.seconds, with_etcd=with_etcd)
     if "failover" in parts:
-        say(f"\n## Failover: median (min-max) of {wanted.faults}")
+        print_line(f"\n## Failover: median (min-max) of {wanted.faults}")
         failover.run(folder, wanted.faults, with_etcd=with_etcd)
     if "restart" in parts:
-        say("\n## Restart with a large state")
+        print_line("\n## Restart with a large state")
         restart.run(folder, wanted.rows, wanted.restarts, wanted.warm, wanted.seconds)
     if "calendar" in parts:
-        say("\n## Computing the next occurrence")
+        print_line("\n## Computing the next occurrence")
         next_run.run(wanted.questions)
     _measure_path(wanted, folder)
     _measure_long(wanted, folder)
@@ -117,15 +117,15 @@ def _measure_path(wanted: Namespace, folder: Path) -> None:
     """Run the requested end-to-end scenarios that use no-op jobs."""
     parts = wanted.parts
     if "path" in parts:
-        say("\n## End to end: median (min-max) of alternating rounds")
+        print_line("\n## End to end: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=wanted.many, late_s=wanted.late, slots=wanted.slots)
         path.run(folder, wanted.rounds, size, with_peers=not wanted.no_peers, with_tasks=wanted.tasks)
     if "tls" in parts:
-        say("\n## TLS overhead: median (min-max) of alternating rounds")
+        print_line("\n## TLS overhead: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots)
         tls.run(folder, wanted.rounds, size)
     if "consoles" in parts:
-        say("\n## Console overhead: median (min-max) of alternating rounds")
+        print_line("\n## Console overhead: median (min-max) of alternating rounds")
         consoles.run(folder, wanted.rounds, wanted.load)
 
 
@@ -133,44 +133,46 @@ def _measure_long(wanted: Namespace, folder: Path) -> None:
     """Run the other optional scenarios that were requested."""
     parts = wanted.parts
     if "commands" in parts:
-        say(f"\n## Commands: median (min-max) of {wanted.rounds} rounds, alternating\n")
+        print_line(f"\n## Commands: median (min-max) of {wanted.rounds} rounds, alternating\n")
         commands.run(folder, wanted.rounds, wanted.commands, wanted.slots)
     if "webhooks" in parts:
-        say(f"\n## Webhooks: median (min-max) of {wanted.rounds} rounds, alternating\n")
+        print_line(f"\n## Webhooks: median (min-max) of {wanted.rounds} rounds, alternating\n")
         webhooks.run(folder, wanted.rounds, wanted.deliveries, wanted.slots, wanted.late)
     if "idle" in parts:
-        say("\n## Idle cluster")
+        print_line("\n## Idle cluster")
         idle.run(folder, wanted.idle)
     if "each-second" in parts:
-        say(f"\n## {wanted.load:,} one-second schedules for {wanted.minutes:g} minutes\n")
+        print_line(f"\n## {wanted.load:,} one-second schedules for {wanted.minutes:g} minutes\n")
         each_second.run(folder, wanted.load, wanted.minutes)
     if "waiting" in parts:
-        say("\n## Waiting attempts")
+        print_line("\n## Waiting attempts")
         waiting.run(folder / "waiting", wanted.waiting, wanted.idle)
     if "task-starts" in parts:
-        say(f"\n## Starting a task: median of {wanted.rounds} rounds")
+        print_line(f"\n## Starting a task: median of {wanted.rounds} rounds")
         task_starts.run(folder / "task-starts", wanted.rounds)
     if "schedules" in parts:
-        say("\n## Many schedules: one pulse, and a takeover")
+        print_line("\n## Many schedules: one pulse, and a takeover")
         schedules.run(folder, wanted.pulses)
     if "retained" in parts:
-        say(f"\n## Retained runs: median (min-max) of {wanted.repeats} rounds of {wanted.admissions}, alternating")
+        print_line(
+            f"\n## Retained runs: median (min-max) of {wanted.repeats} rounds of {wanted.admissions}, alternating"
+        )
         retained.run(folder, wanted.retained, wanted.repeats, wanted.admissions)
     if "soak" in parts:
-        say("\n## Leadership under full load")
+        print_line("\n## Leadership under full load")
         soak.run(folder, wanted.minutes)
 
 
 def main() -> int:
     """Run the benchmarks, always clean up, and return the exit code."""
-    wanted = arguments()
+    wanted = parse_arguments()
     for signum in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.default_int_handler)
     signal.signal(signal.SIGALRM, _out_of_time)
     signal.alarm(wanted.budget)
     try:
         in_dir = host.disk_folder(wanted.folder)
-        with tempfile.TemporaryDirectory(prefix="fencepost-bench-", dir=in_dir) as folder, host.denied():
+        with tempfile.TemporaryDirectory(prefix="fencepost-bench-", dir=in_dir) as folder, host.reporting_steal():
             measure(wanted, Path(folder))
     except Failed as failed:
         print(f"bench: {failed}", file=sys.stderr)

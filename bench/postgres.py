@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
 
-from bench.processes import Failed, Processes
+from bench.support.processes import Failed, Processes
 
 MISSING: Final = "no PostgreSQL in /usr/lib/postgresql: apt-get install postgresql"
 SETTINGS: Final = {"listen_addresses": "", "shared_buffers": "1GB", "max_wal_size": "4GB"}

@@ -2,7 +2,7 @@ import sqlite3
 
 import pytest
 
-from bench.cells import ABSENT, Cells, CompareAndSet, encode
+from bench.support.cells import ABSENT, Cells, CompareAndSet, encode
 from tests.rigs.in_memory import InMemory
 
 

@@ -2,7 +2,7 @@ import time
 
 import pytest
 
-from bench.figures import Load, Shape, Window, at, ratio, spread
+from bench.support.figures import Load, Shape, Window, quantile, ratio, spread
 
 
 def test_a_window_counts_what_comes_back_while_it_is_open(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -35,5 +35,5 @@ def test_a_ratio_is_taken_within_each_round_before_the_median() -> None:
 
 def test_a_share_of_all_stays_below_a_percentile() -> None:
     hundred = [float(n) for n in reversed(range(1, 101))]
-    assert (at(hundred, 0.5), at(hundred, 0.99), at(hundred, 1)) == (51.0, 100.0, 100.0)
-    assert at([7.0], 0.99) == 7.0
+    assert (quantile(hundred, 0.5), quantile(hundred, 0.99), quantile(hundred, 1)) == (51.0, 100.0, 100.0)
+    assert quantile([7.0], 0.99) == 7.0

@@ -2,8 +2,8 @@ from pathlib import Path
 
 import pytest
 
-from bench import host
-from bench.processes import Failed
+from bench.support import host
+from bench.support.processes import Failed
 
 
 def test_the_deepest_and_latest_mount_tells_the_file_system() -> None:

@@ -3,7 +3,7 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from bench.jobs import Reading, Steady, turn
+from bench.support.jobs import Reading, Steady, measure_round
 
 
 @dataclass
@@ -47,7 +47,7 @@ def test_a_window_without_a_job_costs_without_end() -> None:
 
 def test_each_figure_comes_from_its_own_load_and_the_rising_one_comes_last() -> None:
     system = Scripted(most=170)
-    seen = turn(system, burst=1_000, late_s=3, many=4_000)
+    seen = measure_round(system, burst=1_000, late_s=3, many=4_000)
     assert (seen.burst_per_s, seen.many_s) == (200.0, 20.0)
     assert {at_once: len(late) for at_once, late in seen.late_ms.items()} == {1: 3, 10: 30}
     kinds = [kind for kind, _ in system.asked]
@@ -57,7 +57,7 @@ def test_each_figure_comes_from_its_own_load_and_the_rising_one_comes_last() -> 
 @pytest.mark.parametrize("most", [100, 170, 260])
 def test_a_steady_load_rises_until_it_is_not_kept_up_with_and_the_best_counts(most: int) -> None:
     system = Scripted(most)
-    seen = turn(system, burst=1_000, late_s=3)
+    seen = measure_round(system, burst=1_000, late_s=3)
     *kept_up_with, too_much = system.offered()
     assert all(each <= most for each in kept_up_with)
     assert too_much > most
@@ -66,5 +66,5 @@ def test_a_steady_load_rises_until_it_is_not_kept_up_with_and_the_best_counts(mo
 
 def test_a_load_does_not_rise_for_ever() -> None:
     system = Scripted(most=10**9)
-    turn(system, burst=1_000, late_s=3)
+    measure_round(system, burst=1_000, late_s=3)
     assert len(system.offered()) < 20

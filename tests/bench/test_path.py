@@ -2,7 +2,7 @@ import time
 
 import pytest
 
-from bench import path
+from bench.scenarios import path
 
 
 @pytest.mark.parametrize(("took_s", "left_s", "rounds"), [(100.0, 590.0, 5), (200.0, 590.0, 2), (600.0, 590.0, 1)])

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import noop_worker, product
+from bench.support import noop_worker, product
 from fencepost.admin import init
 from fencepost.config.files import WorkerConfig
 from fencepost.config.layout import Layout

@@ -3,7 +3,7 @@
 from contextlib import closing
 from pathlib import Path
 
-from bench.retained import STEPS, Filled, _fill, _round
+from bench.scenarios.retained import STEPS, Filled, _fill, _round
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.records import Run, RunState

@@ -1,0 +1,1 @@
+"""The systems that Fencepost is compared with: etcd, Procrastinate and APScheduler."""

@@ -1,0 +1,50 @@
+"""Installs the peers' pinned Python packages in a separate virtual environment."""
+
+import os
+import subprocess
+import sys
+from hashlib import sha256
+from pathlib import Path
+from typing import Final
+
+PINS: Final = Path(__file__).with_name("requirements.txt")
+INSTALL_S: Final = 300
+
+
+class Missing(Exception):
+    """A prerequisite of the peers is missing."""
+
+
+def python() -> str:
+    """Return the peers' interpreter, creating its environment in the user's cache on first use.
+
+    Raises:
+        Missing: installation failed or exceeded `INSTALL_S`.
+    """
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache")
+    key = sha256(PINS.read_bytes() + sys.version.encode()).hexdigest()[:12]
+    folder = cache / "fencepost-bench" / key
+    found, ready = folder / "bin" / "python", folder / ".ready"
+    if not (ready.exists() and found.exists()):  # its base interpreter may have been removed
+        _run_install_step([sys.executable, "-m", "venv", "--clear", str(folder)])
+        _run_install_step(
+            [str(found), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", str(PINS)]
+        )
+        ready.touch()
+    return str(found)
+
+
+def versions() -> dict[str, str]:
+    """Return the pinned version of each package."""
+    lines = PINS.read_text(encoding="ascii").splitlines()
+    return dict(line.split("==") for line in lines if "==" in line)
+
+
+def _run_install_step(argv: list[str]) -> None:
+    try:
+        done = subprocess.run(argv, capture_output=True, text=True, timeout=INSTALL_S, check=False)
+    except subprocess.TimeoutExpired:
+        raise Missing(f"an environment for {PINS.name} was not ready after {INSTALL_S} s") from None
+    if done.returncode != 0:
+        last = (done.stderr or done.stdout).strip().rpartition("\n")[2]
+        raise Missing(f"no environment for {PINS.name}: {last}")

@@ -1,0 +1,1 @@
+"""One module per benchmark scenario, each with a `run` function that prints its results."""

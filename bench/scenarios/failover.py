@@ -1,0 +1,106 @@
+"""Failover time: from losing the owner to the next change that a survivor accepts."""
+
+import asyncio
+import signal
+import time
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager
+from enum import Enum
+from itertools import cycle
+from pathlib import Path
+from typing import Final
+
+from bench.peers import etcd
+from bench.support import runners, wire
+from bench.support.figures import MS, spread
+from bench.support.member import Cluster, leader_of
+from bench.support.processes import Failed
+from bench.support.table import print_line, table
+
+POLL_S: Final = 0.01
+ATTEMPT_S: Final = 2.0
+TIMEOUT_S: Final = 30.0
+RETRYABLE: Final = frozenset({408, 429, 500, 502, 503, 504})
+"""Statuses expected while there is no leader. Any other error is a benchmark bug and aborts the run."""
+SETTLE_S: Final = 1.5
+"""Settling time between faults, so that each is independent of the last."""
+
+
+class Fault(Enum):
+    """How the owner fails."""
+
+    KILLED = "kill -9"
+    STOPPED = "SIGSTOP"
+
+
+def run(folder: Path, times: int, *, with_etcd: bool) -> None:
+    """Inject each fault `times` times per system, and print the table."""
+    systems: list[Callable[[Path], AbstractContextManager[Cluster]]] = [runners.running]
+    if with_etcd:
+        systems.append(etcd.running)
+    rows: list[list[str]] = []
+    for running in systems:
+        with running(folder / f"failover-{len(rows)}") as cluster:
+            for fault in Fault:
+                took_ms = [time_failover(cluster, fault) * MS for _ in range(times)]
+                rows.append([cluster.title, fault.value, spread(took_ms), str(len(took_ms))])
+    print_line(
+        f"\n### Time from owner failure to the next accepted change (survivors probed every {POLL_S * MS:.0f} ms)\n"
+    )
+    table(["system", "fault", "ms", "n"], rows)
+
+
+def time_failover(cluster: Cluster, fault: Fault) -> float:
+    """Fail the owner, return the seconds until the next accepted change, and restart it."""
+    owner = leader_of(cluster)
+    time.sleep(SETTLE_S)
+    owner = leader_of(cluster)  # it may have changed meanwhile
+    survivors = [port for name, port in cluster.ports.items() if name != owner]
+    began_s = time.perf_counter()
+    if fault is Fault.KILLED:
+        cluster.processes.kill(owner)
+    else:
+        cluster.processes.signal(owner, signal.SIGSTOP)
+    took_s = asyncio.run(first_accepted(cluster, survivors)) - began_s
+    if fault is Fault.STOPPED:
+        cluster.processes.kill(owner)  # as an operator would; the process tests cover a resumed owner
+    cluster.start(owner)
+    return took_s
+
+
+async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
+    """Send overlapping changes every `POLL_S`; return the `perf_counter` time of the first success.
+
+    Raises:
+        Failed: timeout, or a non-retryable error.
+    """
+    accepted: asyncio.Future[float] = asyncio.get_running_loop().create_future()
+
+    async def attempt(port: int) -> None:
+        try:
+            async with asyncio.timeout(ATTEMPT_S):
+                answer = await wire.ask(port, cluster.change())
+        except (OSError, wire.Truncated):  # TimeoutError is one
+            return
+        if accepted.done():
+            return
+        if cluster.accepted(answer):
+            accepted.set_result(time.perf_counter())
+        elif answer.status not in RETRYABLE:
+            accepted.set_exception(Failed(f"a change was refused: {answer.status} {answer.body[:300]!r}"))
+
+    async def attempts() -> None:
+        async with asyncio.TaskGroup() as group:
+            for port in cycle(ports):
+                group.create_task(attempt(port))
+                await asyncio.sleep(POLL_S)
+
+    polling = asyncio.ensure_future(attempts())
+    try:
+        async with asyncio.timeout(TIMEOUT_S):
+            return await accepted
+    except TimeoutError:
+        raise Failed(f"{cluster.title}: no change was accepted within {TIMEOUT_S:.0f} s of the loss") from None
+    finally:
+        polling.cancel()
+        await asyncio.gather(polling, return_exceptions=True)

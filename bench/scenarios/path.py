@@ -1,0 +1,136 @@
+"""End to end, from scheduled time to recorded result, against Procrastinate and APScheduler on PostgreSQL."""
+
+import math
+import signal
+import time
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from bench.peers.comparison import PeerResults, Peers
+from bench.peers.packages import Missing
+from bench.support import noop_tasks, product
+from bench.support.figures import quantile, ratio, spread
+from bench.support.jobs import AT_ONCE, RoundResult, Size, measure_round
+from bench.support.processes import Failed
+from bench.support.table import print_line, table
+
+LATENCY_TARGETS: Final = {1: "at most 20 / 35", 10: "at most 25 / 40"}
+
+
+class Round(msgspec.Struct, frozen=True):
+    """All systems' results in one round.
+
+    Attributes:
+        moved: Fencepost's leadership changed during the round.
+        beside: the peers' results, if they ran.
+    """
+
+    ours: RoundResult
+    moved: bool
+    beside: PeerResults | None
+
+
+def run(folder: Path, most: int, size: Size, *, with_peers: bool, with_tasks: bool = False) -> None:
+    """Run up to `most` rounds within the time budget, and print the tables.
+
+    Jobs use a stub engine or, `with_tasks`, no-op Python functions like the peers'.
+
+    Raises:
+        Failed: the first round did not finish.
+    """
+    peers = _peers() if with_peers else None
+    folder.chmod(0o711)  # the postgres user must reach its data directory
+    rounds: list[Round] = []
+    worker, target = (noop_tasks.WORKER, noop_tasks.TARGET) if with_tasks else (product.NOOP, product.COMMAND)
+
+    def once() -> None:
+        place = folder / f"path{len(rounds)}"
+        place.mkdir()
+        with product.running(place / "ours", size.slots, worker, target=target) as cluster:
+            ours = measure_round(cluster, size.burst, size.late_s, size.many)
+            moved = cluster.moved()
+        rounds.append(Round(ours, moved, peers.turn(place / "pg", size) if peers else None))
+
+    try:
+        repeat(once, most, left_s)
+    except Failed as failed:
+        if not rounds:
+            raise
+        print_line(f"\nThe last round was aborted: {failed}")
+    print_line(f"\nCompleted {len(rounds)} of {most} rounds within --budget.\n")
+    if peers:
+        peers.print_settings()
+        print_line("")
+    _print_tables([each.ours for each in rounds], [each.beside for each in rounds if each.beside], size)
+    if moved := sum(each.moved for each in rounds):
+        print_line(f"\nNote: leadership moved in {moved} rounds. The machine was overloaded; discard these results.")
+
+
+def repeat(once: Callable[[], None], most: int, left_s: Callable[[], float]) -> None:
+    """Call `once` up to `most` times, while the remaining time exceeds its longest duration."""
+    longest_s = 0.0
+    for _ in range(most):
+        if longest_s >= left_s():
+            return
+        began_s = time.monotonic()
+        once()
+        longest_s = max(longest_s, time.monotonic() - began_s)
+
+
+def left_s() -> float:
+    """Return the seconds left of --budget, or infinity."""
+    return signal.getitimer(signal.ITIMER_REAL)[0] or math.inf
+
+
+def _peers() -> Peers | None:
+    try:
+        return Peers()
+    except Missing as missing:
+        print_line(f"\nSkipping the peers: {missing}.")
+        return None
+
+
+def _print_tables(ours: Sequence[RoundResult], beside: Sequence[PeerResults], size: Size) -> None:
+    theirs = [each.procrastinate for each in beside]
+
+    def row(what: str, figure: Callable[[RoundResult], float], digits: int, wanted: str) -> list[str]:
+        a, b = [figure(seen) for seen in ours], [figure(seen) for seen in theirs]
+        return [what, spread(a, digits), spread(b, digits), ratio(a, b), wanted]
+
+    rows = [
+        row("steady: jobs/s", lambda seen: seen.steady.jobs_per_s, 0, "at least 2 x"),
+        row(f"{size.burst:,} due at once: jobs/s", lambda seen: seen.burst_per_s, 0, "at least 3 x"),
+        row("steady: CPU ms per job, all processes", lambda seen: seen.steady.whole_cpu_ms, 2, "at most 1.3 ms"),
+    ]
+    table(["metric", "fencepost", "procrastinate", "ratio", "target"], rows)
+    print_line("")
+    table(
+        ["jobs per second: start latency in ms, p50 / p99 / max", "fencepost", "procrastinate", "target"],
+        [[str(n), _late(ours, n), _late(theirs, n), LATENCY_TARGETS[n]] for n in AT_ONCE],
+    )
+    print_line("")
+    done_s, started_s = [seen.many_s for seen in ours if seen.many_s], [each.started_s for each in beside]
+    table(
+        ["due at once", "fencepost: s until all were done", "APScheduler: s until all had started", "ratio", "target"],
+        [[f"{size.many:,}", spread(done_s, 1), spread(started_s, 1), ratio(done_s, started_s), "below 1 x"]],
+    )
+    print_line("")
+    table(
+        ["steady: CPU ms per job", "median (min-max)"],
+        [
+            [f"{who}: {name}", spread([seen.steady.cpu_ms[name] for seen in turns], 2)]
+            for who, turns in (("fencepost", ours), ("procrastinate", theirs))
+            for name in (turns[0].steady.cpu_ms if turns else ())
+        ],
+    )
+
+
+def _late(turns: Sequence[RoundResult], at_once: int) -> str:
+    """Format the start latency percentiles over all rounds."""
+    late_ms = [late for seen in turns for late in seen.late_ms[at_once]]
+    if not late_ms:
+        return "none"
+    return f"{quantile(late_ms, 0.5):,.0f} / {quantile(late_ms, 0.99):,.0f} / {max(late_ms):,.0f}, of {len(late_ms)}"

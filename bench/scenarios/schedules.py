@@ -1,0 +1,123 @@
+"""Scaling with the number of schedules: a turn with ten due, and the initial scan at takeover.
+
+There is no cluster, because only the owner's reads and planning could grow. Compare the ratios to the smallest size.
+"""
+
+import time
+import tracemalloc
+from contextlib import closing
+from pathlib import Path
+from statistics import median
+from typing import Final
+
+from bench.scenarios.retained import Filled
+from bench.support.figures import MS
+from bench.support.table import print_line, table
+from fencepost.cluster.storage.sqlite import open_writer
+from fencepost.models.common import MAX_SCHEDULES
+from fencepost.runner import schedule_spec
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.planning.due_schedules import due
+from fencepost.runner.planning.next_fire_times import NextFireTimes
+from fencepost.worker.protocol import CommandTarget
+
+SIZES: Final = (1_000, 10_000, 100_000)
+DUE: Final = 10
+MINUTE_MS: Final = 60_000
+KIB: Final = 1024
+LIMIT: Final = 500
+
+
+def run(folder: Path, pulses: int) -> None:
+    """Print takeover time, turn time and memory use for each size."""
+    rows: list[tuple[str, ...]] = []
+    least = (0.0, 0.0)
+    for size in SIZES:
+        path = folder / f"schedules-{size}.db"
+        with closing(open_writer(path, "NORMAL", create=True)) as db:
+            filled = Filled(db)
+            filled.own()
+            _fill(filled, size)
+            takeover_s, kib, fire_times = _takeover(filled)
+            pulse_ms = median(_pulse_ms(filled, fire_times, n) for n in range(pulses))
+        least = least if rows else (takeover_s / size, pulse_ms)
+        grows = f"{takeover_s / size / least[0]:.2f}", f"{pulse_ms / least[1]:.2f}"
+        shown = f"{size:,}", f"{takeover_s:.2f}", grows[0], f"{pulse_ms:.2f}", grows[1], f"{kib:.2f}"
+        rows.append(shown)
+    table(
+        ("schedules", "takeover s", "per schedule, ratio", f"pulse with {DUE} due, ms", "ratio", "memory KiB each"),
+        rows,
+    )
+    print_line("\nTakeover time is summed over many turns; requests are served between them.")
+
+
+def _fill(filled: Filled, size: int) -> None:
+    """Apply schedules of which `DUE` fall due in each minute of the measurement, and the others much later."""
+    for first in range(0, size, MAX_SCHEDULES):
+        specs = tuple(_spec(n, size) for n in range(first, first + MAX_SCHEDULES))
+        filled.commit(ops.Apply(filled.operation(), (), specs))
+
+
+def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
+    often = n % (size // DUE) == 0
+    return schedule_spec.ScheduleSpec(
+        namespace="many",
+        name=f"s{n}",
+        schedule_id=f"01900000-0000-7000-8001-{n:012d}",
+        trigger=schedule_spec.Every(60)
+        if often
+        else schedule_spec.Cron(f"{n % 60} {n % 24} {1 + n % 28} {1 + n % 12} *"),
+        timezone="Europe/Berlin",
+        overlap="skip",
+        pool="default",
+        on_unknown="hold",
+        retry=schedule_spec.Retry(),
+        target=CommandTarget(argv=("true", str(n))),
+    )
+
+
+def _takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
+    """Compute all fire times; return the elapsed seconds, KiB per schedule and the index."""
+    tracemalloc.start()
+    before, _ = tracemalloc.get_traced_memory()
+    fire_times = _compute_fire_times(filled)
+    after, _ = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    began_s = time.perf_counter()
+    _compute_fire_times(filled)  # untraced
+    return time.perf_counter() - began_s, (after - before) / KIB / len(fire_times.known), fire_times
+
+
+def _compute_fire_times(filled: Filled) -> NextFireTimes:
+    fire_times = NextFireTimes()
+    fire_times.queue_all(queries.enabled_ids(filled.db))
+    while not fire_times.complete:
+        fire_times.take(_rows(filled, fire_times.wanted(filled.now_ms)))
+    return fire_times
+
+
+def _pulse_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
+    """Return the planning time of the turn in minute `n`, excluding its commit."""
+    now_ms = filled.now_ms + (n + 1) * MINUTE_MS
+    began_s = time.perf_counter()
+    rows = _rows(filled, fire_times.wanted(now_ms))
+    found = due(rows, fire_times.known, now_ms, LIMIT)
+    took_ms = (time.perf_counter() - began_s) * MS
+    assert len(found) == DUE, len(found)
+    for op, _ in found:
+        until = (op.until_ms, op.schedule_id)
+        filled.db.execute("UPDATE schedules SET watermark_ms = ? WHERE schedule_id = ?", until)
+    began_s = time.perf_counter()
+    for op, aim in found:
+        assert aim is not None, "no schedule has max_runs"
+        fire_times.reach(op.schedule_id, aim)
+    fire_times.take(_rows(filled, fire_times.wanted(now_ms)))
+    assert fire_times.complete
+    return took_ms + (time.perf_counter() - began_s) * MS
+
+
+def _rows(filled: Filled, schedule_ids: tuple[str, ...]) -> list[Schedule]:
+    found = (queries.schedule(filled.db, schedule_id) for schedule_id in schedule_ids)
+    return [row for row in found if row is not None]

@@ -1,0 +1,50 @@
+"""Checks that leadership is stable under sustained full load and CPU contention."""
+
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+from bench.support import voters
+from bench.support.figures import Load, Shape, spread
+from bench.support.member import leader_of
+from bench.support.processes import Processes
+from bench.support.table import print_line, table
+from bench.support.voters import Voters
+
+SLICE: Final = Load(Shape(64, 1), warm_s=0.0, counted_s=10.0)
+BURNERS: Final = 2
+BURNING: Final = "while True: pass"
+
+
+def run(folder: Path, minutes: float) -> None:
+    """Load the leader alongside CPU-bound processes, and print the number of elections."""
+    burners = Processes(folder)
+    with voters.running(folder / "soak") as cluster:
+        leader_of(cluster)
+        first = _term(cluster)
+        try:
+            for rank in range(BURNERS):
+                burners.start(f"burner{rank}", [sys.executable, "-c", BURNING])
+            slices, ends_s = [], time.perf_counter() + 60 * minutes
+            while time.perf_counter() < ends_s:
+                slices.append(cluster.load_inside(SLICE))
+        finally:
+            burners.stop()
+        leader_of(cluster)
+        last = _term(cluster)
+    print_line(f"\n### {SLICE.shape} inside the leader for {minutes:g} minutes, with {BURNERS} CPU-bound processes\n")
+    table(
+        ["metric", "value"],
+        [
+            ["elections", str(last - first)],
+            ["failed requests", str(sum(each.refused for each in slices))],
+            ["ops/s", spread([each.ops_per_s for each in slices])],
+            ["p50, ms", spread([each.p50_ms for each in slices], 2)],
+            ["p99, ms", spread([each.p99_ms for each in slices], 2)],
+        ],
+    )
+
+
+def _term(cluster: Voters) -> int:
+    return max(int(cluster.status(name)["term"]) for name in cluster.ports)

@@ -1,0 +1,165 @@
+"""Webhook throughput against plain aiohttp and end to end, and the effect of one dead endpoint."""
+
+import asyncio
+import json
+import sys
+import time
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from functools import partial
+from ipaddress import ip_network
+from pathlib import Path
+from statistics import fmean
+from typing import Final
+from urllib.request import urlopen
+
+import aiohttp
+
+from bench.support import product
+from bench.support.figures import quantile, ratio, spread
+from bench.support.processes import Processes, free_ports
+from bench.support.table import print_line, table
+from fencepost.process.system import SystemClock
+from fencepost.worker.capability import MINT, LaunchCapability
+from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.webhook import WebhookEngine
+from fencepost.worker.protocol import Binding, Claim, Endpoint, WebhookTarget
+
+AT_ONCE: Final = 20
+LOOPBACK: Final = ip_network("127.0.0.0/8")
+WORKER: Final = ("-m", "fencepost", "worker", "--config")
+MORE: Final = f'\nnetworks = ["{LOOPBACK}"]'
+TARGET: Final = 'webhook = { endpoint = "hook" }'
+ENDPOINTS: Final = 100
+PERIOD_S: Final = 2
+CALM_S: Final = 5.0
+
+
+def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> None:
+    """Print deliveries per second, and healthy endpoints' latency while another is dead."""
+    with _hook(folder) as url:
+        theirs, ours = asyncio.run(_compare_rates(url, rounds, deliveries))
+        with product.running(folder / "webhooks", slots, WORKER, MORE, TARGET) as system:
+            system.apply([endpoint("hook", url, slots)])
+            whole = [deliveries / system.burst_s(deliveries) for _ in range(rounds)]
+        well, beside = _late(folder / "late", url, slots, late_s)
+    table(
+        ["webhooks", "per second", "ratio to aiohttp"],
+        [
+            [f"aiohttp, {AT_ONCE} at once: reused connections, unsigned", spread(theirs), ""],
+            [f"the engine alone, {AT_ONCE} at once: a connection each", spread(ours), ratio(ours, theirs)],
+            [f"end to end, {deliveries:,} due at once, {slots} slots", spread(whole), ratio(whole, theirs)],
+        ],
+    )
+    print_line("")
+    table(
+        [
+            f"{ENDPOINTS} endpoints, each due every {PERIOD_S} s",
+            "latency in ms, p50",
+            "p99",
+            "mean",
+            "webhooks",
+            "target",
+        ],
+        [
+            [
+                name,
+                f"{quantile(late, 0.5):,.0f}",
+                f"{quantile(late, 0.99):,.0f}",
+                f"{fmean(late):,.0f}",
+                f"{len(late):,}",
+                wanted,
+            ]
+            for name, late, wanted in (
+                ("none dead", well, ""),
+                ("one dies, the others", beside, f"mean at most 1.1 x: {fmean(beside) / fmean(well):.2f} x"),
+            )
+        ],
+    )
+
+
+def endpoint(name: str, url: str, places: int) -> str:
+    """Return an endpoint as TOML."""
+    words = f'sign_with = []\ntimeout = "10s"\nplaces = {places}'
+    return f'[[endpoint]]\nnamespace = "bench"\nname = "{name}"\nurl = "{url}"\n{words}\n'
+
+
+def _late(folder: Path, url: str, slots: int, late_s: int) -> tuple[list[float], list[float]]:
+    """Return delivery latencies in ms before and after one endpoint dies."""
+    with product.running(folder, slots, WORKER, MORE) as system:
+        names = [f"e{n}" for n in range(ENDPOINTS)]
+        system.apply([endpoint(name, f"{url}/{name}", 10) for name in names])
+        when = f'every = "{PERIOD_S}s"'
+        system.apply([product.schedule(name, when, f'webhook = {{ endpoint = "{name}" }}') for name in names])
+        time.sleep(CALM_S)
+        _take_latencies(url)
+        time.sleep(late_s)
+        well = _take_latencies(url, "?dead=/e0")
+        time.sleep(late_s)
+        return well, _take_latencies(url)
+
+
+def _take_latencies(url: str, query: str = "") -> list[float]:
+    with urlopen(f"{url}/late{query}") as answer:  # noqa: S310 - our own process
+        found: list[float] = json.load(answer)
+    return found
+
+
+@contextmanager
+def _hook(folder: Path) -> Iterator[str]:
+    """Run an endpoint in a process of its own."""
+    place = folder / "hook"
+    place.mkdir()
+    processes, (port,) = Processes(place), free_ports(1)
+    processes.start("hook", [sys.executable, "-m", "bench.support.webhook_receiver", str(port)])
+    try:
+        processes.wait_for("the endpoint to listen", lambda: _listens(f"http://127.0.0.1:{port}"))
+        yield f"http://127.0.0.1:{port}"
+    finally:
+        processes.stop()
+
+
+def _listens(url: str) -> bool:
+    try:
+        _take_latencies(url)
+    except OSError:
+        return False
+    return True
+
+
+async def _compare_rates(url: str, rounds: int, deliveries: int) -> tuple[list[float], list[float]]:
+    """Alternate between aiohttp and the engine; return their rates per round, in that order."""
+    ours, theirs = [], []
+    async with (
+        aiohttp.ClientSession() as session,
+        WebhookEngine(SecretFiles(Path()), networks=[LOOPBACK], clock=SystemClock()) as engine,
+    ):
+        for turn in range(rounds):
+            theirs.append(await _deliveries_per_s(deliveries, lambda _: _send_with_aiohttp(session, url)))
+            ours.append(await _deliveries_per_s(deliveries, partial(_send_with_engine, engine, url, turn)))
+    return theirs, ours
+
+
+async def _deliveries_per_s(deliveries: int, one: Callable[[int], Awaitable[None]]) -> float:
+    room = asyncio.Semaphore(AT_ONCE)
+
+    async def in_turn(number: int) -> None:
+        async with room:
+            await one(number)
+
+    began_s = time.perf_counter()
+    await asyncio.gather(*(in_turn(number) for number in range(deliveries)))
+    return deliveries / (time.perf_counter() - began_s)
+
+
+async def _send_with_aiohttp(session: aiohttp.ClientSession, url: str) -> None:
+    async with session.post(url, data=b"{}") as answer:
+        await answer.read()
+
+
+async def _send_with_engine(engine: WebhookEngine, url: str, turn: int, number: int) -> None:
+    run_id = f"{turn}-{number}"
+    binding = Binding("c", 1, "bench", "s", "o", run_id, 1, "n", 1, "w", "i", "l", "d", "default")
+    claim = Claim(binding, "s", "2026-01-01T00:00:00Z", "k", WebhookTarget("hook"), 0, Endpoint(url, 10_000))
+    outcome = await (await engine.submit(LaunchCapability(run_id, 1, 1, mint=MINT), claim)).observe()
+    assert outcome.succeeded, outcome

@@ -1,0 +1,1 @@
+"""Clusters, load generators, stub workers and statistics shared by the scenarios."""

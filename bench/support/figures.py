@@ -1,0 +1,100 @@
+"""Measurement windows and summary statistics."""
+
+import time
+from collections.abc import Sequence
+from statistics import median
+from typing import Final
+
+import msgspec
+
+MS: Final = 1_000
+
+
+class Shape(msgspec.Struct, frozen=True):
+    """A load's concurrency: closed-loop clients, and operations per command."""
+
+    clients: int
+    ops: int
+
+    def __str__(self) -> str:
+        return f"{self.clients} x {self.ops}"
+
+
+class Load(msgspec.Struct, frozen=True):
+    """A load shape with its warm-up and measurement durations."""
+
+    shape: Shape
+    warm_s: float
+    counted_s: float
+
+
+class Measured(msgspec.Struct, frozen=True):
+    """The results of one measurement window.
+
+    Attributes:
+        refused: failed responses, including those outside the window; 0 in a valid run.
+        client_cpu: the client process's share of one core.
+    """
+
+    ops_per_s: float
+    p50_ms: float
+    p99_ms: float
+    refused: int
+    client_cpu: float
+
+
+class Window:
+    """Collects the latencies of responses that arrive within the measurement window."""
+
+    def __init__(self, load: Load) -> None:
+        """Start the warm-up."""
+        self._load = load
+        self._opens_s = time.perf_counter() + load.warm_s
+        self._closes_s = self._opens_s + load.counted_s
+        self._took_s: list[float] = []
+        self._refused = 0
+        self._cpu_s = time.process_time()
+
+    def answered(self, sent_s: float, *, accepted: bool) -> bool:
+        """Record a response to a request sent at `perf_counter` time `sent_s`; return whether to send another."""
+        now_s = time.perf_counter()
+        if not accepted:
+            self._refused += 1
+        elif self._opens_s <= now_s < self._closes_s:
+            self._took_s.append(now_s - sent_s)
+        return accepted and now_s < self._closes_s
+
+    def measured(self) -> Measured:
+        """Summarize the window after all clients have finished."""
+        took = sorted(self._took_s)
+        if not took:
+            return Measured(0.0, float("nan"), float("nan"), self._refused, self._cpu())
+        return Measured(
+            ops_per_s=len(took) * self._load.shape.ops / self._load.counted_s,
+            p50_ms=took[len(took) // 2] * MS,
+            p99_ms=took[len(took) * 99 // 100] * MS,
+            refused=self._refused,
+            client_cpu=self._cpu(),
+        )
+
+    def _cpu(self) -> float:
+        return (time.process_time() - self._cpu_s) / (self._load.warm_s + self._load.counted_s)
+
+
+def spread(values: Sequence[float], digits: int = 0) -> str:
+    """Format values as `median (min-max)`."""
+    if not values:
+        return "none"
+    return f"{median(values):,.{digits}f} ({min(values):,.{digits}f}-{max(values):,.{digits}f})"
+
+
+def ratio(ours: Sequence[float], theirs: Sequence[float]) -> str:
+    """Format the median per-round ratio; "none" if there are no peer results."""
+    if not theirs:
+        return "none"
+    return f"{median(a / b for a, b in zip(ours, theirs, strict=True)):.2f} x"
+
+
+def quantile(values: Sequence[float], share: float) -> float:
+    """Return the quantile `share` of the values; 1 gives the maximum."""
+    return sorted(values)[min(len(values) - 1, int(len(values) * share))]

@@ -1,0 +1,82 @@
+"""`fencepost worker` with a stub engine, to measure scheduling overhead alone.
+
+Usage: python -m bench.support.noop_worker WORKER.toml
+"""
+
+import sys
+from pathlib import Path
+from typing import Self
+from unittest.mock import patch
+
+from fencepost.config import files
+from fencepost.process import worker_process
+from fencepost.worker.capability import LaunchCapability
+from fencepost.worker.engine.base import HostEngine, Proof, WorkRef
+from fencepost.worker.outcome import Outcome, Receipt
+from fencepost.worker.ports import Clock
+from fencepost.worker.protocol import Claim
+
+
+class NoopWork:
+    """A `base.Work` that succeeds immediately."""
+
+    def __init__(self, run_id: str, clock: Clock) -> None:
+        self.receipt = Receipt(f"nothing/{run_id}", clock.wall_ms())
+        self._clock = clock
+
+    def stop(self) -> None:
+        """Do nothing: it has ended."""
+
+    async def observe(self) -> Outcome:
+        return Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=self._clock.wall_ms())
+
+    def release(self) -> None:
+        """Do nothing: nothing was kept."""
+
+
+class NoEngine(HostEngine):
+    """Starts no process."""
+
+    def __init__(self, *_: object, clock: Clock, **__: object) -> None:
+        """Accept a command engine's arguments, and use only the clock."""
+        self._clock = clock
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Leave nothing behind."""
+
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> NoopWork:
+        """Spend the capability as any engine does."""
+        capability.spend(claim.binding.run_id, claim.binding.attempt)
+        return NoopWork(claim.binding.run_id, self._clock)
+
+    def has_disk_space(self) -> bool:
+        return True
+
+    def read_output(
+        self, run_id: str, attempt: int, stream: str, offset: int, most: int, *, back: bool = False
+    ) -> tuple[int, bytes]:
+        del run_id, attempt, stream, most
+        return 0 if back else offset, b""
+
+    def forget(self, run_id: str, attempt: int) -> None:
+        """Do nothing: nothing was kept."""
+
+    def reattach(self, trace: WorkRef) -> None:
+        """Do nothing: there is no process to reattach to."""
+
+    def prove(self, trace: WorkRef) -> Proof:
+        """Report that the attempt is not running."""
+        return Proof(f"{trace.run_id}.{trace.attempt} was nothing", alive=False)
+
+
+def main() -> int:
+    """Work until asked to stop; returns the exit code."""
+    with patch.object(worker_process, "CommandEngine", NoEngine):  # raises if that name no longer exists
+        return worker_process.run(files.load_worker(Path(sys.argv[1])))
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,19 @@
+"""The compare-and-set workload for both systems: create a cell if it is absent.
+
+Keys are time-ordered like run IDs. Keys and values are the size of a permit's.
+"""
+
+import time
+from collections.abc import Iterator
+from itertools import count
+from typing import Final
+
+from bench.support.cells import ABSENT, CompareAndSet
+
+VALUE: Final = b"worker-1" + bytes(range(32)) + b"\x01"
+
+
+def fresh() -> Iterator[CompareAndSet]:
+    """Yield operations that create cells with unique keys."""
+    for n in count(time.time_ns()):
+        yield CompareAndSet(b"permit/" + n.to_bytes(8, "big") + b"/1", ABSENT, VALUE)

@@ -1,0 +1,134 @@
+"""Starts, measures and stops named child processes, each with its own session and log file."""
+
+import os
+import signal
+import socket
+import subprocess
+import time
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Final, TypeVar
+
+T = TypeVar("T")
+
+ROOT: Final = Path(__file__).parents[2]
+ENVIRON: Final = {**os.environ, "PYTHONPATH": str(ROOT)}
+GRACE_S: Final = 10.0
+POLL_S: Final = 0.02
+
+
+class Failed(Exception):
+    """A benchmark cannot continue."""
+
+
+class Processes:
+    """The processes of one cluster."""
+
+    def __init__(self, folder: Path) -> None:
+        """Keep logs in `folder`, and start everything there."""
+        self._folder = folder
+        self._running: dict[str, subprocess.Popen[bytes]] = {}
+
+    def start(self, name: str, argv: Sequence[str], user: str | None = None) -> None:
+        """Start a process under an unused name. Only root can set `user`."""
+        assert name not in self._running
+        with (self._folder / f"{name}.log").open("ab") as log:
+            self._running[name] = subprocess.Popen(
+                argv,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                cwd=self._folder,
+                env=ENVIRON,
+                start_new_session=True,
+                user=user,
+                group=user,
+                extra_groups=None if user is None else [],
+            )
+
+    def kill(self, *names: str) -> None:
+        """Kill processes with SIGKILL and reap them."""
+        for name in names:
+            self._running[name].kill()
+        for name in names:
+            self._running.pop(name).wait()
+
+    def signal(self, name: str, signum: signal.Signals) -> None:
+        self._running[name].send_signal(signum)
+
+    def stop(self) -> None:
+        """Stop all processes, including suspended ones, with SIGTERM and then SIGKILL. Idempotent."""
+        for process in self._running.values():
+            process.send_signal(signal.SIGCONT)
+            process.terminate()
+        deadline_s = time.monotonic() + GRACE_S
+        for process in self._running.values():
+            try:
+                process.wait(max(0.0, deadline_s - time.monotonic()))
+            except subprocess.TimeoutExpired:
+                process.kill()
+                process.wait()
+        self._running.clear()
+
+    def rss_mib(self, name: str) -> float:
+        status = Path(f"/proc/{self._running[name].pid}/status").read_text(encoding="ascii")
+        return int(status.partition("VmRSS:")[2].split()[0]) / 1024
+
+    def cpu_s(self, name: str) -> float:
+        """Return the cumulative CPU time of a process and its descendants."""
+        return _cpu_s(self._running[name].pid)
+
+    def wait_for(self, what: str, look: Callable[[], T | None], within_s: float = 60.0, every_s: float = POLL_S) -> T:
+        """Poll `look` and return its first truthy result. Raises `Failed` on timeout or if a process exits."""
+        deadline_s = time.monotonic() + within_s
+        while not (found := look()):
+            ended = [name for name, process in self._running.items() if process.poll() is not None]
+            if ended or time.monotonic() > deadline_s:
+                told = "".join(f"\n{name}: {self._log_tail(name)}" for name in ended or self._running)
+                raise Failed(f"gave up waiting for {what}{told}")
+            time.sleep(every_s)
+        return found
+
+    def _log_tail(self, name: str) -> str:
+        return (self._folder / f"{name}.log").read_text(errors="replace")[-800:]
+
+
+def _cpu_s(pid: int) -> float:
+    """Return the CPU time of a process and its live and reaped descendants."""
+    below = 0.0
+    for child in Path(f"/proc/{pid}/task/{pid}/children").read_text(encoding="ascii").split():
+        with suppress(OSError):  # it has exited, so its parent accounts for it
+            below += _cpu_s(int(child))
+    fields = Path(f"/proc/{pid}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()
+    return below + sum(map(int, fields[11:15])) / os.sysconf("SC_CLK_TCK")
+
+
+def free_ports(count: int) -> list[int]:
+    """Return ports of loopback that can be bound now."""
+    with ExitStack() as stack:
+        return [_bind_port(stack, 0) for _ in range(count)]
+
+
+def free_base_port(offsets: Sequence[int]) -> int:
+    """Return a port p such that p + each offset can be bound now.
+
+    Raises:
+        Failed: none was found.
+    """
+    for base in range(21_000, 60_000, 50):
+        try:
+            with ExitStack() as stack:
+                for offset in offsets:
+                    _bind_port(stack, base + offset)
+        except OSError:
+            continue
+        return base
+    raise Failed("no free ports on loopback")
+
+
+def _bind_port(stack: ExitStack, port: int) -> int:
+    probe = stack.enter_context(socket.socket())
+    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    probe.bind(("127.0.0.1", port))
+    return int(probe.getsockname()[1])

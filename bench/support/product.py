@@ -1,0 +1,192 @@
+"""Drives a complete Fencepost installation, three voters and a worker, through its CLI and API."""
+
+import math
+import re
+import sys
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from itertools import count
+from pathlib import Path
+from typing import Any, Final
+
+from msgspec.structs import replace
+
+from bench.support import runners
+from bench.support.figures import MS
+from bench.support.jobs import Reading, Steady
+from bench.support.member import leader_of
+from bench.support.processes import Failed
+
+TABLES_PER_APPLY: Final = 500  # half the limit, since a larger command could depose a busy owner
+POLL_S: Final = 0.25
+"""Progress polling interval. It equals the peers', because each query costs some work."""
+SETTLE_S: Final = 2.0
+CALM_S: Final = 5.0  # enough for startup and the first scan of all schedules
+HALF_AN_HOUR_S: Final = 1_800
+LONGEST_S: Final = 1_800.0
+CALLS: Final = 20
+NOOP: Final = ("-m", "bench.support.noop_worker")
+COMMAND: Final = 'command = { argv = ["true"] }'
+
+
+class Product:
+    """A cluster with one worker, as a `jobs.System`."""
+
+    def __init__(
+        self, voters: runners.Runners, slots: int, worker: Sequence[str], more: str = "", target: str = COMMAND
+    ) -> None:
+        """Start a worker for a running cluster.
+
+        Args:
+            worker: Python arguments, to which the configuration path is appended.
+            more: extra lines for worker.toml.
+            target: each schedule's target, as TOML.
+        """
+        self._voters = voters
+        self._target = target
+        self._names = (f"s{n}" for n in count())
+        self._apply_s = 0.002  # per schedule; an estimate until measured
+        self._offered = 0
+        config = voters.cluster / "worker.toml"
+        config.write_text(re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{more}", config.read_text(encoding="utf-8")))
+        voters.processes.start("worker", [sys.executable, *worker, str(config)])
+        self.apply([f'[[pool]]\nname = "default"\nlimit = {slots}\n'])
+        self._owner = leader_of(voters)
+        self._epoch = self._status()["epoch"]
+        voters.processes.wait_for("the worker to connect", lambda: self._status()["workers"])
+
+    def late_ms(self, at_once: int, seconds: int) -> list[float]:
+        """See `jobs.System`: each job is an occurrence of a schedule of one second."""
+        first_s = self._soon_s(at_once)
+        span = f'start = "{_timestamp(first_s)}"\nend = "{_timestamp(first_s + seconds - 1)}"'
+        names = self._schedules(at_once, f'every = "1s"\n{span}')
+        time.sleep(max(0.0, first_s + seconds - time.time()))
+        self._wait_until(lambda runs: not runs["Pending"] + runs["Active"])
+        found = [self._get_from_owner(f"/v1/runs?schedule=bench/{name}&limit=1000") for name in names]
+        return [late for runs in found for run in runs for late in late_ms(run)]
+
+    def burst_s(self, jobs: int) -> float:
+        """See `jobs.System`: each job is a one-off schedule."""
+        due_s, goal = self._soon_s(jobs), self._succeeded_count() + jobs
+        self._schedules(jobs, f'at = "{_timestamp(due_s)}"')
+        early_s = due_s - time.time()
+        time.sleep(max(0.0, early_s))
+        self._wait_until(lambda runs: runs["Succeeded"] >= goal)
+        last: str = self._get_from_owner("/v1/events?limit=1")[0]["at"]
+        took_s = datetime.fromisoformat(last).timestamp() - due_s
+        return took_s if early_s > 0 else self.burst_s(jobs)  # applied too late; retry with a better estimate
+
+    def burst(self, jobs: int) -> Steady:
+        """Return a burst's throughput and CPU cost, including the cost of applying its schedules."""
+        before = self._reading()
+        took_s = self.burst_s(jobs)
+        return replace(before.until(self._reading()), jobs_per_s=jobs / took_s)
+
+    def steady(self, each_second: int, counted_s: float) -> Steady:
+        """See `jobs.System`: schedules of one second, which are added to those of the last load."""
+        self._schedules(each_second - self._offered, 'every = "1s"')
+        self._offered = each_second
+        time.sleep(SETTLE_S)
+        before = self._reading()
+        time.sleep(counted_s)
+        return before.until(self._reading())
+
+    def idle_ms(self, schedules: int, seconds: float) -> dict[str, float]:
+        """Apply hourly schedules due in half an hour, then return each process's CPU ms per second."""
+        self._schedules(
+            schedules, f'cron = "{datetime.fromtimestamp(time.time() + HALF_AN_HOUR_S, UTC).minute} * * * *"'
+        )
+        time.sleep(CALM_S)
+        before = self._reading()
+        time.sleep(seconds)
+        after = self._reading()
+        length_s = after.at_s - before.at_s
+        return {name: MS * (used - before.cpu_s[name]) / length_s for name, used in after.cpu_s.items()}
+
+    def moved(self) -> bool:
+        """Return whether ownership has changed since it began."""
+        return bool(self._status()["epoch"] != self._epoch)
+
+    def _reading(self) -> Reading:
+        processes = self._voters.processes
+        followers = [name for name in self._voters.ports if name != self._owner]
+        roles = {"owner": self._owner, "follower 1": followers[0], "follower 2": followers[1], "worker": "worker"}
+        return Reading(
+            time.time(), self._succeeded_count(), {role: processes.cpu_s(name) for role, name in roles.items()}
+        )
+
+    def _succeeded_count(self) -> int:
+        return int(self._status()["runs"]["Succeeded"])
+
+    def _status(self) -> Any:  # noqa: ANN401 - JSON
+        return self._get_from_owner("/v1/status")
+
+    def _get_from_owner(self, path: str) -> Any:  # noqa: ANN401 - JSON
+        return self._voters.processes.wait_for(f"{path} of the owner", lambda: self._voters.get_json(self._owner, path))
+
+    def _wait_until(self, wanted: Callable[[Mapping[str, int]], bool]) -> None:
+        """Wait until the run counts by state satisfy `wanted`."""
+        self._voters.processes.wait_for("the runs to end", lambda: wanted(self._status()["runs"]), LONGEST_S, POLL_S)
+
+    def _soon_s(self, schedules: int) -> int:
+        """Estimate the Unix second by which this many schedules can be applied."""
+        return math.ceil(time.time() + 2 + 1.5 * self._apply_s * schedules)
+
+    def _schedules(self, number: int, when: str) -> list[str]:
+        """Apply `number` identical schedules and return their names."""
+        names = [next(self._names) for _ in range(number)]
+        began_s = time.time()
+        self.apply([schedule(name, when, self._target) for name in names])
+        if number >= TABLES_PER_APPLY:  # otherwise CLI startup dominates
+            self._apply_s = (time.time() - began_s) / number
+        return names
+
+    def apply(self, tables: Sequence[str]) -> None:
+        """Apply TOML tables in batches of `TABLES_PER_APPLY`."""
+        file, operator = self._voters.cluster / "bench.toml", str(self._voters.cluster / "operator.toml")
+        for first in range(0, len(tables), TABLES_PER_APPLY):
+            file.write_text("\n".join(tables[first : first + TABLES_PER_APPLY]), encoding="utf-8")
+            self._call("apply", "-f", str(file), "--config", operator, "--key", runners.operation_key(time.time_ns()))
+
+    @staticmethod
+    def _call(*words: str) -> None:
+        """Run a command that has an idempotency key, retrying in case load causes a failover."""
+        for _ in range(CALLS - 1):
+            with suppress(Failed):
+                return runners.call(*words)
+        return runners.call(*words)
+
+
+def schedule(name: str, when: str, target: str = COMMAND) -> str:
+    """Return a schedule as TOML."""
+    return f'[[schedule]]\nnamespace = "bench"\nname = "{name}"\n{when}\n{target}\n'
+
+
+def late_ms(run: Any) -> list[float]:  # noqa: ANN401 - JSON
+    """Return how late a row of `fencepost runs --json` started; inf for each occurrence that never did."""
+    started = run["attempts"][0]["started_at"] if run["attempts"] else None
+    if started is None:
+        return [math.inf] * run.get("count", 1)
+    late = datetime.fromisoformat(started) - datetime.fromisoformat(run["scheduled_for"])
+    return [late.total_seconds() * MS]
+
+
+@contextmanager
+def running(
+    folder: Path,
+    slots: int,
+    worker: Sequence[str] = NOOP,
+    more: str = "",
+    target: str = COMMAND,
+    *,
+    tls: bool = False,
+) -> Iterator[Product]:
+    """Start three voters and a worker, and always stop them on exit."""
+    with runners.running(folder, tls=tls) as voters:
+        yield Product(voters, slots, worker, more, target)
+
+
+def _timestamp(second: int) -> str:
+    return datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

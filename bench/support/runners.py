@@ -1,0 +1,100 @@
+"""Starts three real `fencepost runner` processes configured by `fencepost init`."""
+
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from itertools import count, cycle
+from pathlib import Path
+from typing import Any, Final
+from uuid import UUID
+
+from bench.support import wire
+from bench.support.member import leader_of, request_json
+from bench.support.processes import ENVIRON, Failed, Processes, free_base_port
+from fencepost.config.layout import ADMISSION_OFFSET, CONSOLE_OFFSET, MANAGEMENT_OFFSET
+
+VOTERS: Final = 3
+PORTS: Final = (0, ADMISSION_OFFSET, MANAGEMENT_OFFSET, CONSOLE_OFFSET)
+OFFSETS: Final = [offset + i for offset in PORTS for i in range(1, VOTERS + 1)]
+
+
+class Runners:
+    """A real cluster. Its test write changes a pool's limit.
+
+    Attributes:
+        cluster: the directory that `fencepost init` created.
+    """
+
+    title = "fencepost"
+
+    def __init__(self, folder: Path, *, tls: bool = False) -> None:
+        """Run `fencepost init` in an empty directory, optionally with TLS."""
+        base = free_base_port(OFFSETS)
+        self.cluster = folder / "cluster"
+        hosts = [f"--host=node{i}=127.0.0.1" for i in range(1, VOTERS + 1)] if tls else []
+        call("init", str(self.cluster), "--voters", str(VOTERS), "--base-port", str(base), *hosts)
+        token = (self.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
+        self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+        self._limits = cycle(range(10, 1000))
+        self._stamps = count(time.time_ns())
+        self.ports = {f"node{i}": base + MANAGEMENT_OFFSET + i for i in range(1, VOTERS + 1)}
+        self.processes = Processes(folder)
+
+    def start(self, name: str) -> None:
+        config = str(self.cluster / f"{name}.toml")
+        self.processes.start(name, [sys.executable, "-m", "fencepost", "runner", "--config", config])
+
+    def settled(self) -> str | None:
+        """Return the owner if all voters are up, fully connected and agree on it; otherwise None."""
+        views: list[Any] = [self.get_json(name, "/v1/status") for name in self.ports]
+        if not all(views) or not all(peer["connected"] for view in views for peer in view["voters"]):
+            return None
+        owners: set[str | None] = {view["owner"] for view in views}
+        return owners.pop() if len(owners) == 1 else None
+
+    def get_json(self, name: str, path: str) -> Any:  # noqa: ANN401 - JSON
+        """GET JSON from a voter; None on any failure."""
+        return request_json(self.ports[name], wire.request(path, b"", self._headers, method="GET"))
+
+    def change(self) -> bytes:
+        """Return a request for a new write, with a unique idempotency key."""
+        body = {"pools": [{"name": "default", "limit": next(self._limits)}]}
+        key = operation_key(next(self._stamps))
+        return wire.request("/v1/apply", json.dumps(body).encode(), {**self._headers, "Idempotency-Key": key})
+
+    def accepted(self, answer: wire.Answer) -> bool:
+        return answer.status == 200  # noqa: PLR2004 - OK
+
+
+def call(*words: str) -> None:
+    """Run one `fencepost` command of this checkout.
+
+    Raises:
+        Failed: it did not succeed.
+    """
+    argv = [sys.executable, "-m", "fencepost", *words]
+    done = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, timeout=120, check=False)
+    if done.returncode != 0:
+        raise Failed(f"fencepost {words[0]}: {done.stderr}")
+
+
+def operation_key(stamp_ns: int) -> str:
+    """Derive a UUIDv7 from a unique nanosecond timestamp."""
+    return str(UUID(int=((stamp_ns // 1_000_000) << 80) | (7 << 76) | (0b10 << 62) | stamp_ns & (1 << 62) - 1))
+
+
+@contextmanager
+def running(folder: Path, *, tls: bool = False) -> Iterator[Runners]:
+    """Start three voters, and always stop them on exit."""
+    folder.mkdir()
+    runners = Runners(folder, tls=tls)
+    try:
+        for name in runners.ports:
+            runners.start(name)
+        leader_of(runners)
+        yield runners
+    finally:
+        runners.processes.stop()

@@ -1,0 +1,156 @@
+"""A worker with many attempts that never finish, assigned by an in-process stub owner.
+
+`python -m bench.support.waiting_worker task|remote COUNT URL` keeps its ledger in the current directory. Once all attempts are
+accepted, it writes its baseline CPU time and memory use to the file `accepted`.
+
+`python -m bench.support.waiting_worker engine PORT` runs the remote engine.
+"""
+
+import asyncio
+import logging
+import os
+import sys
+from collections.abc import Sequence
+from ipaddress import ip_network
+from pathlib import Path
+from secrets import SystemRandom
+from time import process_time
+from typing import Final
+
+import structlog
+from aiohttp import web
+
+from fencepost.process.host_limits import make_room
+from fencepost.process.system import SystemClock, collect_rarely
+from fencepost.worker.engine.engines import Engines
+from fencepost.worker.engine.remote import RemoteEngine
+from fencepost.worker.engine.secret_files import SecretFiles
+from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.tasks import TaskEngine
+from fencepost.worker.ledger.ledger import Ledger
+from fencepost.worker.protocol import (
+    Accept,
+    Answer,
+    Binding,
+    Claim,
+    Endpoint,
+    Fences,
+    Outputs,
+    Permits,
+    Poll,
+    PollReply,
+    RemoteTarget,
+    Reports,
+    TaskTarget,
+)
+from fencepost.worker.protocol.slots import KINDS, Places
+from fencepost.worker.task import Run, registered, task
+from fencepost.worker.timing import Timing
+from fencepost.worker.worker import Worker
+
+CLAIMS_PER_REPLY: Final = 500  # the real owner's limit per turn
+
+
+@task("wait")
+async def wait(_: Run) -> None:
+    """Wait for ever."""
+    await asyncio.Event().wait()
+
+
+class Owner:
+    """A stub `client.Admission` that issues `count` claims and accepts every request."""
+
+    def __init__(self, count: int, engine: str | None) -> None:
+        self._left, self._engine = count, engine
+        self._open = count
+        self.all_accepted = asyncio.Event()
+
+    async def poll(self, message: Poll) -> PollReply:
+        """Return remaining claims immediately, or hold the poll if there are none."""
+        many = min(CLAIMS_PER_REPLY, message.slots, self._left)
+        claims = [self._claim(message, self._left - n) for n in range(many)]
+        self._left -= many
+        if not claims:
+            await asyncio.sleep(message.wait_s)
+        return PollReply(1, "node1", 1, "c", 1, claims, [])
+
+    def _claim(self, of: Poll, n: int) -> Claim:
+        run_id = f"01900000-0000-8000-8000-{n:012}"
+        at = "2026-01-01T00:00:00Z"
+        binding = Binding(
+            "c", 1, "demo", "s", at, run_id, 1, "node1", 1, "w1", of.incarnation, of.ledger, "d", "default"
+        )
+        if self._engine is None:
+            return Claim(binding, "waits", at, "k" * 64, TaskTarget("wait"), 0)
+        return Claim(binding, "waits", at, "k" * 64, RemoteTarget("e"), 0, Endpoint(self._engine, 30_000))
+
+    async def permits(self, message: Permits) -> Sequence[Answer]:
+        return [Answer("granted", token=n) for n, _ in enumerate(message.items, 1)]
+
+    async def fences(self, message: Fences) -> Sequence[Answer]:
+        return [Answer("fenced") for _ in message.items]
+
+    async def reports(self, message: Reports) -> Sequence[Answer]:
+        """Count accepted attempts."""
+        self._open -= sum(isinstance(each, Accept) for each in message.items)
+        if self._open == 0:
+            self.all_accepted.set()
+        return [Answer("recorded") for _ in message.items]
+
+    async def outputs(self, message: Outputs) -> Sequence[Answer]:
+        return [Answer("recorded") for _ in message.items]
+
+
+async def _accepts(_: web.Request) -> web.Response:
+    return web.Response(status=202)
+
+
+async def _report_running(_: web.Request) -> web.Response:
+    return web.json_response({"state": "running"})
+
+
+def _used() -> str:
+    """Return this process's seconds of CPU and MiB of memory."""
+    pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1])
+    return f"{process_time()} {pages * os.sysconf('SC_PAGE_SIZE') / 2**20}"
+
+
+async def _work(kind: str, count: int, url: str) -> None:
+    clock, folder = SystemClock(), Path()
+    owner = Owner(count, url if kind == "remote" else None)
+    ledger = Ledger.open(folder / "ledger", worker="w1", clock=clock, randomness=SystemRandom())
+    calls = TaskEngine(signatures(registered()), clock, folder)
+    async with RemoteEngine(SecretFiles(folder), networks=[ip_network("127.0.0.0/8")], clock=clock) as remote:
+        worker = Worker(
+            places=Places(count),
+            ledger=ledger,
+            engine=Engines(calls, {"task": calls, "remote": remote}),
+            admission=owner,
+            clock=clock,
+            randomness=SystemRandom(),
+            timing=Timing(),
+        )
+        before = _used()
+        async with asyncio.TaskGroup() as group:
+            group.create_task(worker.run())
+            await owner.all_accepted.wait()
+            (folder / "accepted.new").write_text(before, encoding="ascii")
+            (folder / "accepted.new").rename(folder / "accepted")
+
+
+def main() -> None:
+    """Run the worker or the remote engine until terminated."""
+    kind, *rest = sys.argv[1:]
+    if kind == "engine":
+        app = web.Application()
+        app.add_routes([web.post("/jobs", _accepts), web.get("/jobs", _report_running)])
+        web.run_app(app, host="127.0.0.1", port=int(rest[0]), print=None, access_log=None, backlog=4_096)
+        return
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
+    collect_rarely()
+    make_room(Places(int(rest[0])), KINDS[1:])
+    asyncio.run(_work(kind, int(rest[0]), rest[1]))
+
+
+if __name__ == "__main__":
+    main()
