@@ -6,7 +6,7 @@ from datetime import datetime
 from functools import partial
 from typing import Final
 
-from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client import CollectorRegistry, Gauge, generate_latest
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
@@ -59,6 +59,16 @@ def exposition(form: StatusForm, drained: Collection[str], employed: Collection[
     """
     registry = CollectorRegistry(auto_describe=False)
     registry.register(_Told(form, drained, employed, wall_ms / 1000))
+    return generate_latest(registry)
+
+
+def certificate_series(expiry_ms: Mapping[str, int]) -> bytes:
+    """Return the expiry time of each certificate, by holder."""
+    registry = CollectorRegistry()
+    name = "fencepost_certificate_expiry_timestamp_seconds"
+    gauge = Gauge(name, "When the certificate expires.", ["holder"], registry=registry)
+    for holder, at_ms in expiry_ms.items():
+        gauge.labels(holder).set(at_ms / 1000)
     return generate_latest(registry)
 
 

@@ -45,6 +45,7 @@ from fencepost.runner.management.api.metrics import (
     CONTENT_TYPE,
     MOST_SCHEDULES,
     SCHEDULES,
+    certificate_series,
     exposition,
     schedule_series,
 )
@@ -173,7 +174,7 @@ class Management:
         tables = self._for(request.principal)
         form, drained = await tables.read(lambda db: (status(db), queries.drained(db)))
         wall_ms, employed = self.clock.wall_ms(), self.bearers.names("worker")
-        told = exposition(form, drained, employed, wall_ms)
+        told = exposition(form, drained, employed, wall_ms) + certificate_series(self.certificates())
         told += await schedule_series(tables, self.memory.run_counts(), request.principal, most, wall_ms)
         return Reply(body=told, content_type=CONTENT_TYPE)
 

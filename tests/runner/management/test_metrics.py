@@ -221,4 +221,5 @@ async def test_how_long_certificates_last_is_counted_in_days() -> None:
     object.__setattr__(voter.management, "certificates", lambda: ends)
     metrics = await told(voter)
     assert metrics["fencepost_certificate_days{authority}"] == 70
+    assert metrics["fencepost_certificate_expiry_timestamp_seconds{node1}"] == ends["node1"] / 1000
     assert metrics["fencepost_certificate_days{node1}"] == -1
