@@ -3536,14 +3536,6 @@ components:
       type: object
       required:
       - argv
-      - env
-      - cwd
-      - timeout_ms
-      - user
-      - umask
-      - nofile
-      - memory_mib
-      - cpu_s
       additionalProperties: false
       properties:
         kind:
@@ -3562,11 +3554,13 @@ components:
             anyOf:
             - type: string
             - $ref: '#/components/schemas/SecretName'
+          default: {}
         cwd:
           description: working directory, or null for the worker's own.
           type:
           - string
           - 'null'
+          default: null
         timeout_ms:
           description: how long it may run, milliseconds, or null for no limit.
           type:
@@ -3574,6 +3568,7 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
+          default: null
         user:
           description: user to run as, which the worker's configuration must allow; null for the worker's user.
           type:
@@ -3581,12 +3576,14 @@ components:
           - 'null'
           maxLength: 64
           minLength: 1
+          default: null
         umask:
           description: octal umask; null for the worker's.
           type:
           - string
           - 'null'
           pattern: ^[0-7]{3}$
+          default: null
         nofile:
           description: open file limit per process; null to inherit the worker's original limit.
           type:
@@ -3594,6 +3591,7 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
+          default: null
         memory_mib:
           description: address space limit per process; null for no limit.
           type:
@@ -3601,6 +3599,7 @@ components:
           - 'null'
           minimum: 1
           maximum: 1073741824
+          default: null
         cpu_s:
           description: CPU time limit per process, in seconds; null for no limit.
           type:
@@ -3608,6 +3607,7 @@ components:
           - 'null'
           minimum: 1
           maximum: 1073741824
+          default: null
     CountForm:
       description: Numbers of all, disabled and unhealthy schedules.
       type: object
@@ -5015,8 +5015,6 @@ components:
       type: object
       required:
       - endpoint
-      - body
-      - timeout_ms
       additionalProperties: false
       properties:
         kind:
@@ -5030,6 +5028,7 @@ components:
         body:
           description: request body, sent verbatim as UTF-8.
           type: string
+          default: '{}'
         timeout_ms:
           description: run time after which the job is asked to stop; null for no limit.
           type:
@@ -5037,6 +5036,7 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
+          default: null
     ReplaceBody:
       description: Body of POST /v1/voters/replace.
       type: object
@@ -6107,8 +6107,6 @@ components:
       type: object
       required:
       - task
-      - args
-      - timeout_ms
       additionalProperties: false
       properties:
         kind:
@@ -6122,6 +6120,7 @@ components:
         args:
           description: its arguments by name, as JSON.
           type: object
+          default: {}
         timeout_ms:
           description: how long it may run, milliseconds, or null for no limit.
           type:
@@ -6129,6 +6128,7 @@ components:
           - 'null'
           minimum: 1
           maximum: 9007199254740991
+          default: null
     TriggerBody:
       description: A trigger; set exactly one field.
       type: object
@@ -6440,7 +6440,6 @@ components:
       type: object
       required:
       - endpoint
-      - body
       additionalProperties: false
       properties:
         kind:
@@ -6454,6 +6453,7 @@ components:
         body:
           description: sent byte for byte as UTF-8, the same on every try.
           type: string
+          default: '{}'
         method:
           description: the HTTP method; POST if omitted. A GET is sent without a body.
           enum:

@@ -11,7 +11,7 @@ from fencepost.cluster.http.access import Reach
 from fencepost.models import changes, cluster, deliveries, requests, runs, schedules
 from fencepost.models.requests import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
-from fencepost.worker import targets
+from fencepost.worker.protocol import targets
 from tests.contracts.management_operations import OPERATIONS, Operation
 from tests.contracts.management_parameters import parameters
 from tests.contracts.openapi_parts import (
