@@ -14,7 +14,7 @@ import math
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 
-from tests.explore.simulate.operations.timetable import TRIGGER_KEYS, Timetable, seconds, timestamp
+from tests.explore.simulate.operations.timetable import SHIFT_S, TRIGGER_KEYS, Timetable, seconds, timestamp
 
 RETENTION_S = 30 * 86_400
 HANDOFF_S = 2  # from the end of one run to the launch of the next
@@ -26,6 +26,7 @@ SHORT_JOB_S = 100
 class Launch:
     name: str
     occurrence: int
+    scheduled_s: int
     run_id: str
     argv: tuple[str, ...]
     started_s: float
@@ -115,7 +116,7 @@ class Oracle:
 
     def _has_runs_left(self, name, occurrence):
         limit = self.intents[name].definition.get("max_runs")
-        return limit is None or sum(each <= occurrence for each in self.histories[name].allowed) <= limit
+        return limit is None or sum(each - SHIFT_S <= occurrence for each in self.histories[name].allowed) <= limit
 
     def _forgive_expired(self, history):
         """Ordinary runs expire if they cannot start within their window. Backfilled runs do not."""
@@ -234,12 +235,15 @@ class Oracle:
     def launched(self, name, scheduled_for, key, run_id, argv):
         self.advance()
         intent, history = self.intents[name], self.histories[name]
-        occurrence = self._identify(name, seconds(scheduled_for))
+        at_s = seconds(scheduled_for)
+        occurrence = self._identify(name, at_s)
         earlier, overrides = history.launches_of(occurrence), history.overrides[occurrence]
-        launch = Launch(name, occurrence, run_id, tuple(argv), self._now(), occurrence in history.backfilled)
+        launch = Launch(name, occurrence, at_s, run_id, tuple(argv), self._now(), occurrence in history.backfilled)
         history.launches.append(launch)
         history.owed.pop(occurrence, None)
-        counted = {e.occurrence for e in history.launches if not e.backfilled and e.occurrence > intent.counted_since_s}
+        counted = {
+            e.occurrence for e in history.launches if not e.backfilled and e.scheduled_s > intent.counted_since_s
+        }
         broken = {
             "rule 2: launched again without an override": len(earlier) > overrides,
             "rule 1: launched although skipped on purpose": occurrence in history.shadowed and not overrides,
