@@ -59,6 +59,8 @@ def describe_error(text: str, error: ValueError) -> tuple[int | None, str]:
 
 
 def _hint(line: str, column: int) -> str:
+    if line.startswith("```"):
+        return "; remove the Markdown code fence"
     character = line[column : column + 1]
     if not character:  # a string that was closed with a typographic quote runs to the end of the line
         character = next((each for each in line if unicodedata.category(each) in {"Pi", "Pf"}), "")

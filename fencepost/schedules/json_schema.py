@@ -25,7 +25,7 @@ _SECTIONS: Final = {
     "pool": requests.PoolBody,
     "calendar": CalendarForm,
 }
-_EXACTLY_ONE: Final = {
+_EXACTLY_ONE: Final[dict[str, list[tuple[str, ...]]]] = {
     "ScheduleBody": [TRIGGER_KEYS, ("command", "webhook", "call", "remote")],
     "TriggerBody": [("cron", "every", "at")],
     "NotifyBody": [("endpoint", "command")],

@@ -26,5 +26,5 @@ def is_second_pass(at_ms: int, tz: tzinfo) -> bool:
 
 def format_wall_time(wall_s: int) -> str:
     """Format a wall time as `2026-03-29 02:30`."""
-    wall_s = _EPOCH + timedelta(seconds=wall_s)
-    return wall_s.strftime("%Y-%m-%d %H:%M:%S" if wall_s.second else "%Y-%m-%d %H:%M")
+    local = _EPOCH + timedelta(seconds=wall_s)
+    return local.strftime("%Y-%m-%d %H:%M:%S" if local.second else "%Y-%m-%d %H:%M")

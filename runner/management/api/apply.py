@@ -28,7 +28,7 @@ from fencepost.runner.management.api.request_kinds import Calls, Change, DrawId,
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.notify import rule_of
 from fencepost.runner.management.definitions.policies import MOST, BadPolicy
-from fencepost.runner.management.definitions.schedule import spec_of
+from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import uncalled
 from fencepost.runner.management.forms.refusal_text import explain_refusal
@@ -227,7 +227,7 @@ def _warnings(what: Wanted, rows: Sequence[Schedule | None], calls: Calls) -> li
     return [
         f"{spec.namespace}/{spec.name}: {uncalled(trouble) if trouble.waits else trouble.words}"
         for spec, _, trouble in found
-    ]
+    ] + [*filter(None, map(command_warning, what.schedules))]
 
 
 def _previewed(

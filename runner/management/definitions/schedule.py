@@ -1,4 +1,4 @@
-"""One schedule, from a body to its definition in the op; the same checks wherever it was written."""
+"""Validates a schedule and converts it to its stored form. Voters and the file loader share these checks."""
 
 import math
 from typing import Final
@@ -33,14 +33,14 @@ _NOT_OF_A_WEBHOOK: Final = ("overlap", "max_concurrent", "queue_limit", "catch_u
 
 
 def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> ScheduleSpec:
-    """Return a schedule's definition.
+    """Return a schedule's stored definition.
 
     Args:
-        calendars: those of the same apply; what the schedule names of them is counted there.
-        schedule_id: used only if the name was never seen.
+        calendars: those of the same request.
+        schedule_id: used only if the name is new.
 
     Raises:
-        BadPolicy: a part of it is not valid, or two parts do not go together.
+        BadPolicy: a setting is invalid or conflicts with another.
     """
     body = msgspec.structs.replace(body, timezone=canonical_name(body.timezone))
     trigger = trigger_of(body)
@@ -79,11 +79,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
 
 
 def _target_of(body: ScheduleBody) -> Target:
-    """Return what a schedule runs; everything that is written has to go with it.
-
-    Raises:
-        BadPolicy: it is not one target, or something goes with another kind only.
-    """
+    """Return the schedule's single target; raises BadPolicy if a setting does not apply to its kind."""
     written = [each for each in (body.command, body.webhook, body.call, body.remote) if each is not None]
     if len(written) != 1:
         raise BadPolicy((), "write exactly one of command, webhook, call and remote")
@@ -124,11 +120,7 @@ def _check_limit(kind: str, timeout_ms: int | None) -> None:
 
 
 def _check_call(call: TaskTarget) -> None:
-    """Return if a task can be called as it is written; whether there is one that takes this, workers know.
-
-    Raises:
-        BadPolicy: a part of it cannot.
-    """
+    """Validate a task call. Only workers know whether the task exists and accepts the arguments."""
     _check_limit("call", call.timeout_ms)
     _check_argument(call.args, MAX_ARGUMENT_DEPTH)
     if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
@@ -164,11 +156,7 @@ def _has_nul(*parts: Value) -> bool:
 
 
 def check_command(command: CommandTarget) -> None:
-    """Return if a command can be launched as it is written.
-
-    Raises:
-        BadPolicy: a part of it cannot.
-    """
+    """Raise BadPolicy if a command could not be launched as written."""
     for i, argument in enumerate(command.argv):
         if "\0" in argument or not command.argv[0]:
             raise BadPolicy(("command", "argv", i), "an argument holds a NUL byte, or the program has no name")

@@ -1,4 +1,4 @@
-"""When a schedule is due, from a body to the op: its trigger, the span in which it plans, and what it excludes."""
+"""Validates a schedule's trigger, bounds and exclusions, and converts them to their stored form."""
 
 from collections.abc import Callable, Iterable
 from difflib import get_close_matches
@@ -14,7 +14,7 @@ from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, NamedDates, TriggerSpec
 
 MAX_CARRIED: Final = 50_000
-"""Dates that the schedules of one apply may carry, since each keeps those of the calendars that it names."""
+"""Maximum number of calendar dates copied into the schedules of one request."""
 SHOWN_CHARS: Final = 60
 
 _OF_A_CALENDAR: Final = ("timezone", "start", "end", "exclude", "dst_gap", "dst_fold", "jitter_ms")
@@ -25,17 +25,16 @@ Simple = Cron | Every | At
 
 
 class BadCalendar(ValueError):
-    """A named calendar is not valid: its place in the list, the path in it, and the fault."""
+    """An invalid named calendar, with its index in the request and the path of the error within it."""
 
     def __init__(self, index: int, keys: Keys, words: str) -> None:
-        """Keep all three."""
         super().__init__(words)
         self.index = index
         self.keys = keys
 
 
 class Calendars:
-    """The named calendars of one apply, and how much of them its schedules have taken so far."""
+    """The named calendars of one apply request. Counts the dates that are copied into its schedules."""
 
     def __init__(self) -> None:
         self._named: dict[str, NamedDates] = {}
@@ -44,18 +43,14 @@ class Calendars:
 
     @classmethod
     def of(cls, bodies: Iterable[CalendarBody]) -> Self:
-        """Return all of them, checked; raises as `add`."""
+        """Validate and collect calendars; raises BadCalendar."""
         found = cls()
         for i, body in enumerate(bodies):
             found.add(i, body)
         return found
 
     def add(self, index: int, body: CalendarBody) -> None:
-        """Take one more, which stands at `index` of its list.
-
-        Raises:
-            BadCalendar: its name stands twice, something in it is no date or range of dates, or there is too much.
-        """
+        """Add the calendar at `index`; raises BadCalendar for a duplicate name, an invalid date or too many dates."""
         if body.name in self._named:
             raise BadCalendar(index, ("name",), "it stands twice; remove or rename one")
         if len(body.dates) > MAX_DATES:
@@ -65,15 +60,11 @@ class Calendars:
         self._named[body.name] = NamedDates(body.name, body.dates)
 
     def dates(self, names: Iterable[str]) -> dict[str, tuple[Dates, ...]]:
-        """Return what some of them hold."""
+        """Return the parsed dates of the named calendars."""
         return {name: self._dates[name] for name in names}
 
     def take(self, name: str, keys: Keys) -> NamedDates:
-        """Return a calendar that a schedule is to carry.
-
-        Raises:
-            BadPolicy: there is none of this name, or the schedules carry too much with it.
-        """
+        """Return a calendar to copy into a schedule; raises BadPolicy if it is undefined or exceeds `MAX_CARRIED`."""
         found = self._named.get(name)
         if found is None:
             near = get_close_matches(name[:SHOWN_CHARS], sorted(self._named), n=1)
@@ -120,11 +111,7 @@ def _after(body: ScheduleBody, after: str) -> After:
 
 
 def span_of(body: ScheduleBody) -> tuple[int | None, int | None]:
-    """Return the first and the last instant at which anything is planned, milliseconds since the epoch; None for no bound.
-
-    Raises:
-        BadPolicy: one is no instant, or they are the wrong way round.
-    """
+    """Return `start` and `end` in Unix milliseconds; raises BadPolicy if they are invalid or reversed."""
     start_ms = None if body.start is None else _instant(body.start, body.timezone, ("start",), "start")
     end_ms = None if body.end is None else _instant(body.end, body.timezone, ("end",), "end")
     if start_ms is not None and end_ms is not None and end_ms < start_ms:
@@ -133,11 +120,7 @@ def span_of(body: ScheduleBody) -> tuple[int | None, int | None]:
 
 
 def excluded_of(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, ...]:
-    """Return the calendars that a schedule's exclusions name, each once, all of it checked.
-
-    Raises:
-        BadPolicy: an entry is none, names a calendar that is not there, or there is too much of them.
-    """
+    """Validate the exclusions and return the distinct calendars that they refer to; raises BadPolicy."""
     if len(body.exclude) > MAX_ENTRIES:
         words = f"{len(body.exclude)} entries are too many; at most {MAX_ENTRIES} is right: put dates into a calendar"
         raise BadPolicy(("exclude",), words)
@@ -170,7 +153,7 @@ def _checked(trigger: Simple, timezone: str, keys: Keys) -> Simple:
 
 
 def _instants(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, ...]:
-    """Return named instants in order, each once."""
+    """Parse and sort timestamps, rejecting duplicates."""
     if not 1 <= len(texts) <= MAX_INSTANTS:
         raise BadPolicy(keys, f"{len(texts)} instants are out of range; 1 to {MAX_INSTANTS} is right")
     found: dict[int, str] = {}
@@ -198,7 +181,7 @@ def _date(index: int, place: int, text: str) -> Dates:
 
 
 def _meant(keys: Keys, check: Callable[[], T]) -> T:
-    """Return what a check of the calendar returns; what it refuses stands at a path of the body."""
+    """Call a calendar function, converting its error to a BadPolicy at `keys`."""
     try:
         return check()
     except BadExpression as fault:

@@ -80,6 +80,7 @@ def test_user_keys_are_not_normalized():
         ('command = { shell = "a", env.PORT = [1] }', "command.env.PORT: expected a string"),
         ('command.argv = ["sleep", 5]', "put it in quotes"),
         ('timeout = "5m"', 'did you mean "command.timeout"'),
+        ("```", "Markdown code fence"),
         ("enabled = false", "fencepost disable"),
         ("jitter = 5m", "put strings and durations in quotes"),
         ("pool = \u201ca\u201d", 'LEFT DOUBLE QUOTATION MARK; use a plain "'),
