@@ -83,7 +83,7 @@ class Procrastinate:
         return seen
 
     def late_ms(self, at_once: int, seconds: int) -> list[float]:
-        """See `jobs.System`: each job is inserted at its instant, and starts when a worker's transaction takes it.
+        """See `jobs.System`: each job is inserted when due, and starts when a worker's transaction takes it.
 
         Its own periodic tasks are inserted half a second late, by design.
         """
@@ -143,6 +143,7 @@ class Procrastinate:
         self._present = crew
 
     def _reading(self) -> Reading:
+        """Sample the finished job count and CPU times."""
         at, done = self._database.ask(DONE).split("|")
         workers = sum(self._processes.cpu_s(f"worker{n}") for n in range(self.crew.workers))
         return Reading(

@@ -86,6 +86,7 @@ def left_s() -> float:
 
 
 def _peers() -> Peers | None:
+    """Set up the peers, or print why they are skipped and return None."""
     try:
         return Peers()
     except Missing as missing:

@@ -61,6 +61,7 @@ def _fill(filled: Filled, size: int) -> None:
 
 
 def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
+    """Return schedule `n` of `size`: `DUE` of them fire every minute, the rest yearly."""
     often = n % (size // DUE) == 0
     return schedule_spec.ScheduleSpec(
         namespace="many",

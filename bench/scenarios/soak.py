@@ -47,4 +47,5 @@ def run(folder: Path, minutes: float) -> None:
 
 
 def _term(cluster: Voters) -> int:
+    """Return the highest Raft term among the voters."""
     return max(int(cluster.status(name)["term"]) for name in cluster.ports)

@@ -18,6 +18,7 @@ def run(folder: Path, count: int, seconds: float) -> None:
 
 
 def _cost(folder: Path, kind: str, count: int, seconds: float) -> tuple[str, str, str]:
+    """Return a worker's startup CPU seconds, idle CPU percentage and added MiB, formatted."""
     folder.mkdir(parents=True)
     (port,) = free_ports(1)
     processes = Processes(folder)

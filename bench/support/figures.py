@@ -78,6 +78,7 @@ class Window:
         )
 
     def _cpu(self) -> float:
+        """Return this process's share of one core since the warm-up began."""
         return (time.process_time() - self._cpu_s) / (self._load.warm_s + self._load.counted_s)
 
 

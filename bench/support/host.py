@@ -101,6 +101,7 @@ def _steal_share(before: list[int], now: list[int]) -> float:
 
 
 def _fsync_ms(folder: Path) -> tuple[float, float]:
+    """Measure the p50 and p99 of a small append with fdatasync."""
     took = []
     with (folder / "probe").open("wb", buffering=0) as file:
         for _ in range(PROBES):

@@ -110,6 +110,7 @@ class Product:
         return bool(self._status()["epoch"] != self._epoch)
 
     def _reading(self) -> Reading:
+        """Sample the finished job count and CPU times."""
         processes = self._voters.processes
         followers = [name for name in self._voters.ports if name != self._owner]
         roles = {"owner": self._owner, "follower 1": followers[0], "follower 2": followers[1], "worker": "worker"}

@@ -116,6 +116,7 @@ def _used() -> str:
 
 
 async def _work(kind: str, count: int, url: str) -> None:
+    """Run a worker against the stub owner, and write `accepted` once all attempts are."""
     clock, folder = SystemClock(), Path()
     owner = Owner(count, url if kind == "remote" else None)
     ledger = Ledger.open(folder / "ledger", worker="w1", clock=clock, randomness=SystemRandom())

@@ -56,6 +56,7 @@ async def ask(port: int, raw: bytes) -> Answer:
 
 
 def _chunked(status: int, rest: bytes) -> Answer | None:
+    """Parse a chunked body; None if it is incomplete."""
     body = b""
     while True:
         size_line, end, rest = rest.partition(b"\r\n")

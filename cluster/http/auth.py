@@ -180,6 +180,7 @@ def _token_of(authorization: Sequence[bytes]) -> bytes:
 
 
 def _check_token(token: bytes, what: str) -> None:
+    """Raise `Unfit`, naming the source `what`, if a token has an invalid length or characters."""
     if not token:
         raise Unfit(f"{what} is empty; write a random token of at least {MIN_TOKEN_BYTES} characters into it")
     if not _PRINTABLE.issuperset(token):

@@ -246,7 +246,7 @@ class Listener:
         raise self._stop
 
     async def close(self) -> None:
-        """Stop accepting connections, and close the open ones; requests under way get a short grace. Idempotent.
+        """Stop accepting connections, and close the open ones; active requests get a grace period. Idempotent.
 
         Blocks for at most about twice `CLOSE_GRACE_S`, and then cancels the handlers that are still at work.
         """
@@ -259,6 +259,7 @@ class Listener:
         await http.shutdown(CLOSE_GRACE_S)
 
     def _fail_stop(self, stop: FailStop) -> None:
+        """Pass the first fatal error to `watch`."""
         self._stop = self._stop or stop
         self._stopped.set()
 
@@ -280,6 +281,7 @@ class Listener:
         return _problem_response(answer)
 
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
+        """Authenticate and dispatch a request, and report any 401 or 403 for auditing."""
         is_open = self._open.get((_routed_method(request), request.rel_url.raw_path))
         if is_open is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
             return _response(await is_open.handler(_request(request, {}, ANYONE, b"")))

@@ -50,6 +50,7 @@ class RouteTable(Generic[T]):
         return target, params
 
     def _match(self, segments: tuple[str, ...]) -> tuple[dict[str, T], dict[str, str]]:
+        """Return a path's targets by method and its parameters, preferring literal routes; or raise 404."""
         fixed = self._fixed.get(segments)
         if fixed is not None:
             return fixed, {}
@@ -69,6 +70,7 @@ def _is_parameter(part: str) -> bool:
 
 
 def _parameters(pattern: tuple[str, ...], segments: tuple[str, ...]) -> dict[str, str] | None:
+    """Return the path parameters if the segments match the pattern; otherwise None."""
     if len(pattern) != len(segments):
         return None
     params: dict[str, str] = {}

@@ -157,5 +157,6 @@ class IntegrityMonitor:
             self._slice = self._executor.submit(reading.read_on)
 
     def _compare_contents(self, voter: str, contents: Iterable[IndexedDigest]) -> None:
+        """Record a voter's table digests, and mark our tables as corrupt if a majority differs."""
         if not self.in_doubt and (why := self._contents.compare(voter, contents)) is not None:
             self.mark_corrupt(why)

@@ -277,6 +277,7 @@ class Voter(RaftCore):
         return VoterView(self.role, self.term, *end, self._now_s(), deadline_s, answered_s, entitled)
 
     def _campaign(self, *, may_stand: bool, rest_s: float) -> None:
+        """Update the election deadline and broadcast a pre-vote if one is due."""
         step = self._elections.tick(self._view, may_stand=may_stand, rest_s=rest_s)
         self.election_deadline_s, self._transport.by_leader_transfer = step.deadline_s, step.by_leader_transfer
         if step.pre_vote is not None:
@@ -316,6 +317,7 @@ class Voter(RaftCore):
 
     @property
     def _follows(self) -> bool:
+        """Whether this voter is a follower with a known leader."""
         return self.role == "follower" and self.leader_node is not None
 
     def installed(self) -> None:

@@ -183,6 +183,7 @@ class CheckpointStore:
         )
 
     def _load(self, void_at: tuple[int, int] | None) -> None:
+        """Create or validate the tables, upgrade their schema and read the applied state."""
         try:
             if not checkpoint_db_schema.tables_exist(self._db):
                 if self._log_start > INITIAL_INDEX and not is_quarantined(self.path):

@@ -65,6 +65,7 @@ class ContentsScan:
         self._close()
 
     def _close(self) -> None:
+        """Close the connection, unless a slice is running and will close it afterwards."""
         if self._busy.acquire(blocking=False):
             self._db.close()
             self._busy.release()

@@ -52,6 +52,7 @@ async def refused(url: str, within_s: float) -> bool:
 
 
 async def _refuses(family: int, address: tuple[object, ...]) -> bool:
+    """Whether a new TCP connection to the address is refused."""
     with socket.socket(family, socket.SOCK_STREAM) as fresh:
         fresh.settimeout(0)
         try:

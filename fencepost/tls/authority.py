@@ -179,6 +179,7 @@ def _summarize(certificate: x509.Certificate) -> Certificate:
 
 
 def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
+    """Return a signing request's public key after checking its type and signature."""
     try:
         loaded = x509.load_pem_x509_csr(request)
         key, is_signed = loaded.public_key(), loaded.is_signature_valid

@@ -57,6 +57,8 @@ def admission_routes(admission: Admission) -> list[Route]:
 
 
 def _route(path: str, kind: type[Message], handler: Handler[Message]) -> Route:
+    """Wrap a handler in a POST route that decodes `kind` and denies undecodable items individually."""
+
     async def answer(request: Request) -> Reply:
         message, unreadable = _decode(request, kind)
         try:

@@ -214,6 +214,7 @@ class Loop:
         return self._had_room
 
     def _update_time(self, owned: OwnedEpoch) -> TimeEstimate:
+        """Refresh the epoch's time estimate, and log any change in clock state."""
         before = owned.reckoning
         owned.reckoning = found = self._estimate_time(before, owned.now_ms)
         state = state_of(found, self._timing)

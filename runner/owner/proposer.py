@@ -87,6 +87,7 @@ class Proposer:
         return done
 
     async def _commit(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
+        """Propose one compare-and-set and deliver its results; raise `Overtaken` if it is stale."""
         self._before_each()
         version = self._node.cluster_version
         command = ops.Command(
