@@ -5,6 +5,7 @@ import re
 import shutil
 import subprocess
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -19,12 +20,18 @@ pytestmark = [
 
 
 @pytest.fixture(scope="module")
-def old_sqlite(tmp_path_factory):
-    """Return environment variables that replace the system's library."""
+def old_library(tmp_path_factory):
     prefix = tmp_path_factory.mktemp("sqlite") / "env"
     install = ["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "--no-deps", "sqlite=3.34.0"]
     subprocess.run(install, check=True)
-    env = {"LD_LIBRARY_PATH": str(prefix / "lib")}
+    return prefix / "lib" / "libsqlite3.so.0"
+
+
+@pytest.fixture(scope="module")
+def old_sqlite(old_library):
+    """Return an environment in which this Python uses 3.34. Its own library supplies the symbols that 3.34 lacks."""
+    own = {word for word in Path("/proc/self/maps").read_text().split() if "libsqlite3" in word}
+    env = {"LD_PRELOAD": " ".join([str(old_library), *own])}
     probe = [sys.executable, "-c", "import sqlite3; print(sqlite3.sqlite_version)"]
     if subprocess.run(probe, env=env, capture_output=True, check=False).stdout != b"3.34.0\n":
         pytest.skip("this Python cannot load another SQLite")
@@ -44,10 +51,10 @@ def test_commands_name_the_cause_and_create_nothing(old_sqlite, tmp_path, comman
 
 
 @pytest.mark.processes
-def test_the_recipe_runs_a_job(old_sqlite, tmp_path):
+def test_the_recipe_runs_a_job(old_library, tmp_path):
     (recipe,) = re.findall(r"```sh\n(.*?)```", (ROOT / "docs/reference/system-requirements.md").read_text(), re.DOTALL)
     recipe = recipe.replace("/opt/fencepost", f"{tmp_path}/opt").replace("/usr/bin", str(tmp_path))
-    env = {**os.environ, **old_sqlite, "PYTHONPATH": ""}
+    env = {**os.environ, "LD_LIBRARY_PATH": str(old_library.parent), "PYTHONPATH": ""}
     ignore = shutil.ignore_patterns(".*", "build", "dist", "tests", "__pycache__")
     checkout = shutil.copytree(ROOT, tmp_path / "checkout", symlinks=True, ignore=ignore)
     subprocess.run(["sh", "-euc", recipe], cwd=checkout, env=env, check=True)
