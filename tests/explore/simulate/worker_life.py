@@ -85,7 +85,7 @@ class SimulatedHttp(HttpAdmission):
         elif reply.status == 421 or b'"unknown"' not in reply.body:
             for pending in sent:
                 pending.nothing()
-        return self._understand(url, reply.status, reply.headers, reply.body, form)
+        return self._decode_response(url, reply.status, reply.headers, reply.body, form)
 
 
 HANDS_OVER = 0.5  # of the lives that are told to end
