@@ -14,9 +14,12 @@ HAZARDS = range(1, 25)  # as the audit numbers them
 
 
 @pytest.mark.parametrize("fault", [*FAULTS, *PRODUCT], ids=lambda fault: fault.name)
-def test_a_fault_takes_away_something_that_is_there(fault: Fault) -> None:
+def test_a_mutant_matches_the_source_and_names_an_existing_check(fault: Fault) -> None:
     assert misfits(fault) == []
-    assert fault.test is None or (ROOT / "tests" / fault.test.partition("::")[0]).is_file()
+    assert fault.test or fault.walk, "CI needs a repeatable check: simulator seeds change with the code"
+    if fault.test:
+        file, _, function = fault.test.partition("[")[0].partition("::")
+        assert (f"def {function}(" if function else "def test_") in (ROOT / "tests" / file).read_text()
     texts = {edit.file: (ROOT / edit.file).read_text() for edit in fault.edits}
     for edit in fault.edits:
         assert edit.find != edit.put

@@ -593,3 +593,29 @@ def test_a_closed_voter_answers_everybody_and_refuses_the_rest(bench: Bench) -> 
         bench.replica.read(appended)
     with pytest.raises(FailStop):
         bench.replica.tick()
+
+
+@pytest.mark.parametrize("corruption", [None, "checksum mismatch"])
+def test_only_a_voter_with_an_intact_checkpoint_starts_an_election(bench: Bench, corruption: str | None) -> None:
+    gather(bench)
+    follow(bench)
+    bench.log.set_doubt(corruption)
+    bench.wait(3.0)
+    assert bool(bench.links["node3"].sent(PreVote)) is (corruption is None)
+
+
+def test_the_raft_core_tracks_the_applied_index_of_the_checkpoint(bench: Bench) -> None:
+    term = lead(bench)
+    for index in range(3, 60):
+        bench.replica.propose(b"work", lambda _: None)
+        bench.replica.tick()
+        settle(bench, term)
+        assert bench.replica._voter.applied_index == bench.checkpoint.applied_index == index
+
+
+def test_a_new_leader_syncs_its_first_entry_before_sending_it(bench: Bench) -> None:
+    term = stand(bench)
+    link, synced_at_send = bench.links["node2"], []
+    link.send = lambda _: synced_at_send.append(bench.log.synced_index)
+    bench.hear("node2", term, Vote())
+    assert set(synced_at_send) == {2}

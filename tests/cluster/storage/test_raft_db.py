@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.cluster.entry import NO_OP, Entry
+from fencepost.cluster.entry import CONFIGURE, NO_OP, Change, Entry, encode_change
 from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.storage import fsync, raft_db, raft_db_schema
 from fencepost.cluster.storage.high_water_mark import SLOT_BYTES
@@ -239,4 +239,23 @@ def test_a_wal_that_a_killed_process_left_is_synced_before_the_log_is_read(
     monkeypatch.setattr(fsync, "sync_file", broken)
     with pytest.raises(Unfit, match="Input/output error"):
         LogStore(path)
+    log.close()
+
+
+def test_a_detected_checkpoint_corruption_survives_a_restart(path: Path) -> None:
+    log = LogStore(path)
+    log.set_doubt("checksum mismatch")
+    log.sync()
+    log = reopened(log, path)
+    assert log.doubt == "checksum mismatch"
+    log.close()
+
+
+def test_an_unapplied_configuration_entry_is_found_after_a_restart(path: Path) -> None:
+    log = filled(path, 1)
+    command = CONFIGURE + encode_change(Change("node2", "f" * 32, dict(identity().members)))
+    log.append(command, 3, 1)
+    log.sync()
+    log = reopened(log, path)
+    assert log.configuring == [Entry(command, 3, 1)]
     log.close()

@@ -26,7 +26,7 @@ class Fault:
     """A mutant: the removal of one guard.
 
     Attributes:
-        story: the audited Raft hazard that the guard closes. Its scripted tests must fail, unless `test` is set.
+        story: the audited Raft hazard that the guard closes.
         edits: usually one; several where redundant guards must all be removed.
         walk: the walk of the exhaustive search that must find a violation.
         seed: a simulator seed to try first.

@@ -16,7 +16,7 @@ from tests.explore.mutants.faults import Fault, copy_checkout, misfits, mutated,
 
 MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 PYTEST = ("pytest", "-qx", "-m", "", "-p", "no:cacheprovider", "--tb=line", "--timeout-method=signal")
-FAILED_TEST = r"^(?:FAILED|ERROR) (\S+::\w+(?:\[\w+\])?)"
+FAILED_TEST = r"^(?:FAILED|ERROR) (\S+::\w+(?:\[[\w.-]+\])?)"
 SEEDS = 2_000
 SIMULATOR_CPU_S = os.environ.get("LONGEST_S", "300")
 
@@ -40,8 +40,6 @@ def checks(package: str, fault: Fault) -> Iterator[Check]:
     """Yield the checks designated for a mutant, cheapest first."""
     if fault.test is not None:
         yield Check("test", (*PYTEST, f"tests/{fault.test}"), FAILED_TEST)
-    elif fault.story is not None:
-        yield Check("test", (*PYTEST, "tests/explore/raft_faults/hazards", f"-khazard_{fault.story:02}"), FAILED_TEST)
     if fault.walk is not None:
         yield Check("search", ("tests.explore.search", fault.walk, "--first", "--jobs=1"), r"^  (\S.*)")
     if package == "product" and fault.left is None:
