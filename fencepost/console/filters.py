@@ -6,7 +6,7 @@ from datetime import datetime, timedelta
 from typing import Final
 
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.runner.calendar import BadExpression, moment_ms
+from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.ids import instant_text
 
 CANCELLABLE: Final = ("Pending", "Active")
@@ -51,5 +51,5 @@ async def resolve_schedule(asked: PageContext) -> tuple[Mapping[str, str], Seque
 def to_utc(text: str, zone: str | None) -> str:
     """Return an instant that somebody typed in a zone as the voters read it; as it is, if they have to say what is wrong."""
     with suppress(BadExpression):
-        return instant_text(moment_ms(text, zone or "UTC"))
+        return instant_text(parse_timestamp_ms(text, zone or "UTC"))
     return text

@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from markupsafe import Markup
 
-from fencepost.runner.calendar import BadExpression, moment_ms
+from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.zones import zone
 
 Age = Literal["for", "ago", "in", "old"]
@@ -70,7 +70,7 @@ class Times:
     def typed(self, text: str | None, zone_name: str | None) -> str:
         """Return an instant that somebody typed in a zone as it is typed in this page's; nothing for none."""
         try:
-            at_ms = moment_ms(text or "", zone_name or "UTC")
+            at_ms = parse_timestamp_ms(text or "", zone_name or "UTC")
         except BadExpression:
             return ""
         at = datetime.fromtimestamp(at_ms / 1_000, UTC).astimezone(zone(self.zone_name))

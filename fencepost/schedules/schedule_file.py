@@ -25,7 +25,6 @@ from fencepost.runner.management.definitions.spelling import FILE_KEYS, Normaliz
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.calendar_files import load_calendars
 
-IN_A_FILE: Final = FILE_KEYS
 MAX_ERRORS: Final = 20
 MAX_ENTRIES: Final = {"pool": MAX_POOLS, "schedule": MAX_SCHEDULES, "endpoint": MAX_ENDPOINTS, "notify": MAX_RULES}
 TRIGGER_KEYS: Final = ("cron", "every", "at", "trigger", "after")

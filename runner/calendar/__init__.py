@@ -4,15 +4,15 @@ Times named `_ms` or `_s` are Unix time, unless they are described as wall times
 """
 
 from fencepost.runner.calendar.definition import starts_ms, timing_of
-from fencepost.runner.calendar.faults import BadExpression
-from fencepost.runner.calendar.moment import moment_ms
-from fencepost.runner.calendar.planning import Plan, Unrun, plan, plan_all, shadowed, skip
+from fencepost.runner.calendar.errors import BadExpression
+from fencepost.runner.calendar.moment import parse_timestamp_ms
+from fencepost.runner.calendar.planning import ForcedSkip, Plan, plan, plan_all, shadowed, skip
 from fencepost.runner.calendar.tally import Tally, tallies
 from fencepost.runner.calendar.timing import (
     Occurrence,
     Timing,
-    because,
     check_timing,
+    describe_rule,
     next_occurrence,
     next_run,
     occurrences,
@@ -21,18 +21,18 @@ from fencepost.runner.calendar.trigger import check_trigger
 
 __all__ = [
     "BadExpression",
+    "ForcedSkip",
     "Occurrence",
     "Plan",
     "Tally",
     "Timing",
-    "Unrun",
-    "because",
     "check_timing",
     "check_trigger",
-    "moment_ms",
+    "describe_rule",
     "next_occurrence",
     "next_run",
     "occurrences",
+    "parse_timestamp_ms",
     "plan",
     "plan_all",
     "shadowed",

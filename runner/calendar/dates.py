@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import Final
 
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.fields import DAY, WEEKDAY, expand_item, items, parse_value
 
 SHORTEST: Final = 28

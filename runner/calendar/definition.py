@@ -3,8 +3,8 @@
 from functools import lru_cache
 
 from fencepost.runner.calendar.dst import DstPolicy
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.exclusions import NONE, Dates, Exclusions, entry, exclusions_of
-from fencepost.runner.calendar.faults import BadExpression
 from fencepost.runner.calendar.jitter import start_ms
 from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.timing import Timing, next_occurrence

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from typing import Final
 
 from fencepost.runner.calendar.duration import MS_PER, BadDuration, format_duration, parse_duration_ms
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.fields import (
     DAY,
     FIELDS,

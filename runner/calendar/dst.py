@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from typing import Final, get_args
 
 from fencepost.models.common import Fold, Gap
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.errors import BadExpression
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from difflib import get_close_matches
 from functools import lru_cache
 from typing import Final
 
-from fencepost.runner.calendar.faults import BadExpression, abbreviate
+from fencepost.runner.calendar.errors import BadExpression, abbreviate
 from fencepost.runner.calendar.fields import WEEKDAY, values
 from fencepost.runner.calendar.wall import DAY_S, EPOCH_ORDINAL, EPOCH_WEEKDAY
 

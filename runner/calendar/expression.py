@@ -13,7 +13,7 @@ from typing import Final
 
 from fencepost.runner.calendar.dates import days_of_month, days_of_week, kind_index, lengths, matching_days
 from fencepost.runner.calendar.dialects import Translation, translate
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.fields import FIELDS, HOUR, MINUTE, MONTH, SECOND, values
 
 MAX_CHARS: Final = 1_000

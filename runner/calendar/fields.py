@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from difflib import get_close_matches
 from typing import Final
 
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.errors import BadExpression
 
 
 @dataclass(frozen=True, slots=True)

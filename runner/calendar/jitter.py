@@ -7,7 +7,7 @@ the scheduled time that identifies the occurrence.
 import hashlib
 from typing import Final
 
-from fencepost.runner.calendar.faults import BadExpression
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.ids import instant_text
 
 LONGEST_MS: Final = 86_400_000

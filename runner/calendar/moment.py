@@ -7,7 +7,7 @@ from typing import Final
 from zoneinfo import ZoneInfo
 
 from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
-from fencepost.runner.calendar.faults import BadExpression, Key, abbreviate
+from fencepost.runner.calendar.errors import BadExpression, Key, abbreviate
 from fencepost.runner.calendar.instants import LAST_S
 from fencepost.runner.calendar.zones import zone
 
@@ -27,7 +27,7 @@ _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _DAY_OFFSETS: Final = {"yesterday": -1, "today": 0, "tomorrow": 1}
 
 
-def moment_ms(text: str, timezone: str, key: Key = "at") -> int:
+def parse_timestamp_ms(text: str, timezone: str, key: Key = "at") -> int:
     """Parse a timestamp into Unix milliseconds, truncating finer digits.
 
     Args:
@@ -53,7 +53,7 @@ def parse_utc_ms(text: str) -> int | None:
     with suppress(ValueError):
         text = datetime.fromisoformat(text).isoformat()
     with suppress(BadExpression):
-        return moment_ms(text, "UTC", "start")
+        return parse_timestamp_ms(text, "UTC", "start")
     return None
 
 

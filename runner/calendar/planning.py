@@ -19,7 +19,7 @@ MAX_RANGES: Final = 500
 MAX_ALL: Final = 200
 MAX_SPAN_MS: Final = 100 * 86_400_000
 
-Unrun = Literal["restored", "frozen"]
+ForcedSkip = Literal["restored", "frozen"]
 """Reasons to skip occurrences regardless of the catch-up policy."""
 
 
@@ -101,7 +101,7 @@ def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, cou
     return Plan(until_ms, _skip_records((*expired, *skips), due), due, next_ms=next_ms)
 
 
-def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: Unrun) -> Plan:
+def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: ForcedSkip) -> Plan:
     """Skip every occurrence in `(watermark_ms, until_ms]`."""
     if until_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)

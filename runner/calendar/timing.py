@@ -11,9 +11,9 @@ from typing import Final, Literal
 from msgspec import Struct
 
 from fencepost.runner.calendar.dst import DEFAULT, DstPolicy
+from fencepost.runner.calendar.errors import BadExpression, Key
 from fencepost.runner.calendar.exclusions import NONE, Exclusions
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.faults import BadExpression, Key
 from fencepost.runner.calendar.instants import LAST_S, REACH_S, instants, offset_periods, offset_s
 from fencepost.runner.calendar.local_clock import format_wall_time, is_in_fold, is_second_pass, local_text
 from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
@@ -158,7 +158,7 @@ def _check_bounds(timing: Timing) -> None:
         raise BadExpression("end", f"end {end} is before start {start}; swap them, or leave one out")
 
 
-def because(timing: Timing, occurrence: Occurrence) -> str | None:
+def describe_rule(timing: Timing, occurrence: Occurrence) -> str | None:
     """Describe the DST or exclusion rule that applied to an occurrence, if any."""
     tz, at_ms = timing.zone, occurrence.at_ms
     match occurrence.rule:

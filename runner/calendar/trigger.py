@@ -3,8 +3,8 @@
 from itertools import pairwise
 from typing import Final, assert_never
 
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.faults import BadExpression
 from fencepost.runner.calendar.instants import LAST_S
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, TriggerSpec

@@ -11,7 +11,7 @@ from importlib.resources import files
 from typing import Final
 from zoneinfo import ZoneInfo
 
-from fencepost.runner.calendar.faults import SHOWN_CHARS, BadExpression, abbreviate
+from fencepost.runner.calendar.errors import SHOWN_CHARS, BadExpression, abbreviate
 
 REJECTED_ZONES: Final = frozenset({"Factory"})  # the zone of an unconfigured host; it would silently act as UTC
 

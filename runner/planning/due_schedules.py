@@ -8,9 +8,9 @@ from msgspec import Struct
 
 from fencepost.runner.calendar import (
     BadExpression,
+    ForcedSkip,
     Plan,
     Timing,
-    Unrun,
     next_occurrence,
     plan,
     plan_all,
@@ -60,7 +60,7 @@ class Cutoff:
     """Occurrences up to `until_ms` are recorded as skipped for `reason`, regardless of the catch-up policy."""
 
     until_ms: int
-    reason: Unrun
+    reason: ForcedSkip
 
 
 def cutoffs(head: Head) -> tuple[Cutoff, ...]:

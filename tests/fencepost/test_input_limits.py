@@ -21,7 +21,7 @@ from fencepost.cluster.snapshot.copy import Unsound
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Mistake
 from fencepost.models.requests import ScheduleBody
-from fencepost.runner.calendar import BadExpression, moment_ms
+from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.duration import BadDuration, format_duration, parse_duration_ms
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.ids import instant_text
@@ -122,10 +122,10 @@ def test_any_duration_is_rejected_or_round_trips(text):
 @given(st.datetimes(), st.sampled_from(["", "Z", " UTC", "+23:59", "-0130", "+99"]))
 def test_any_timestamp_is_rejected_or_round_trips(local, offset):
     try:
-        parsed = moment_ms(f"{local}{offset}", "Pacific/Apia")
+        parsed = parse_timestamp_ms(f"{local}{offset}", "Pacific/Apia")
     except BadExpression:
         return
-    assert moment_ms(instant_text(parsed), "UTC") == parsed
+    assert parse_timestamp_ms(instant_text(parsed), "UTC") == parsed
 
 
 @given(st.lists(joined("*|?|0|1|7|6-2|/2|,|L|W|#1|H|H(1-3)|~|mon|2027", 2), min_size=5, max_size=7))

@@ -61,11 +61,17 @@ def configuration():
     if hasattr(timing, "deprecated"):
         yield from (f"config voter.timing.{key}" for key in timing.deprecated.TIMING_KEYS)
     schedules = load("schedules.schedule_file", "fencepost.file_forms")
-    yield from keys(schedules.FileForm if IS_052DD86 else schedules._FileForm, "config schedules")
-    if not IS_052DD86:
-        yield from keys(load("config.console_file")._ConsoleForm, "config console")
-        for name, form in schedules._FORMS.items():
-            yield from keys(form, f"config schedules.{name}", schedules.IN_A_FILE)
+    if IS_052DD86:
+        yield from keys(schedules.FileForm, "config schedules")
+        return
+    yield from keys(load("config.console_file")._ConsoleForm, "config console")
+    if hasattr(schedules, "_Sections"):
+        top, forms, renamed = schedules._Sections, load("schedules.json_schema")._SECTIONS, schedules.FILE_KEYS
+    else:
+        top, forms, renamed = schedules._FileForm, schedules._FORMS, schedules.IN_A_FILE
+    yield from keys(top, "config schedules")
+    for name, form in forms.items():
+        yield from keys(form, f"config schedules.{name}", renamed)
 
 
 def routes():

@@ -17,12 +17,12 @@ from fencepost.models.requests import ScheduleBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of
+from fencepost.runner.management.definitions.spelling import FILE_KEYS
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing.encoding import guess_legacy_bytes
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected
 from fencepost.schedules.importing.limits import MAX_JOBS, MAX_OUTPUT_BYTES, check_limit
-from fencepost.schedules.schedule_file import IN_A_FILE
 
 MAX_NAME_CHARS: Final = 60
 """Leaves space for a numeric suffix."""
@@ -160,7 +160,7 @@ def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
     except (msgspec.ValidationError, BadExpression) as error:
         return str(error)
     except BadPolicy as error:
-        key = ".".join(IN_A_FILE.get(str(each), str(each)) for each in error.keys if isinstance(each, str))
+        key = ".".join(FILE_KEYS.get(str(each), str(each)) for each in error.keys if isinstance(each, str))
         return str(error) if str(error).startswith(key) else f"{key}: {error}"
     return None if next_run(when, now_ms) else "the schedule has no future occurrence"
 

@@ -16,7 +16,7 @@ from msgspec import Struct, inspect
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.models.requests import ApplyBody
 from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
-from fencepost.runner.calendar.faults import abbreviate
+from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.definitions.policies import BadPolicy

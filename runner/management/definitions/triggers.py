@@ -6,9 +6,9 @@ from functools import partial
 from typing import Final, Self, TypeVar
 
 from fencepost.models.requests import CalendarBody, ScheduleBody, TriggerBody
-from fencepost.runner.calendar import BadExpression, check_trigger, moment_ms
+from fencepost.runner.calendar import BadExpression, check_trigger, parse_timestamp_ms
+from fencepost.runner.calendar.errors import Key
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES, Dates, Named, entry, exclusions
-from fencepost.runner.calendar.faults import Key
 from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, NamedDates, TriggerSpec
@@ -166,7 +166,7 @@ def _instants(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, .
 
 
 def _instant(text: str, timezone: str, keys: Keys, key: Key) -> int:
-    return _meant(keys, partial(moment_ms, text, timezone, key))
+    return _meant(keys, partial(parse_timestamp_ms, text, timezone, key))
 
 
 def _date(index: int, place: int, text: str) -> Dates:

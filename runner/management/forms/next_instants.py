@@ -9,7 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm
-from fencepost.runner.calendar import Occurrence, Timing, because, next_run, occurrences, starts_ms, timing_of
+from fencepost.runner.calendar import Occurrence, Timing, describe_rule, next_run, occurrences, starts_ms, timing_of
 from fencepost.runner.calendar.local_clock import local_text
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
@@ -147,7 +147,7 @@ def _explained(when: Timing, found: Occurrence, start_ms: StartMs | None) -> Exp
         local=_local(when, found),
         rule=_rule(found, start_ms),
         skipped=found.skipped,
-        because=_why(because(when, found), found.at_ms, starts),
+        because=_why(describe_rule(when, found), found.at_ms, starts),
         starts=UNSET if starts is None else instant_text(starts),
     )
 

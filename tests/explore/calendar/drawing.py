@@ -6,8 +6,8 @@ from itertools import takewhile
 from zoneinfo import ZoneInfo
 
 from fencepost.runner.calendar.dst import DstPolicy
+from fencepost.runner.calendar.errors import BadExpression
 from fencepost.runner.calendar.expression import parse
-from fencepost.runner.calendar.faults import BadExpression
 from fencepost.runner.calendar.instants import Instant, instants
 from tests.explore.calendar.oracle import Seen, Text, planned
 

@@ -28,9 +28,10 @@ from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.policies import DEFAULT_CONCURRENT, DEFAULT_QUEUED
 from fencepost.runner.management.definitions.schedule import spec_of
+from fencepost.runner.management.definitions.spelling import FILE_KEYS
 from fencepost.runner.management.definitions.triggers import MAX_CARRIED, Calendars
 from fencepost.schedules.calendar_files import CalendarForm
-from fencepost.schedules.schedule_file import IN_A_FILE, load_schedules
+from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
 
@@ -88,7 +89,7 @@ def test_every_key_has_its_row_and_no_other(heading: str) -> None:
     fields = msgspec.structs.fields(FORMS[heading])
     alternatives = {"argv", "shell"} if FORMS[heading] is CommandTarget else set()
     assert (
-        rows(heading).keys() == {IN_A_FILE.get(field.encode_name, field.encode_name) for field in fields} | alternatives
+        rows(heading).keys() == {FILE_KEYS.get(field.encode_name, field.encode_name) for field in fields} | alternatives
     )
     required = {field.encode_name for field in fields if field.required} - alternatives
     assert {key for key, (default, _) in rows(heading).items() if default == "required"} == required

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.runner.calendar import BadExpression, Timing, moment_ms, occurrences
+from fencepost.runner.calendar import BadExpression, Timing, occurrences, parse_timestamp_ms
 from fencepost.runner.calendar.expression import parse
 from fencepost.runner.calendar.fields import HOUR, MONTH, WEEKDAY, values
 from fencepost.runner.schedule_spec import Cron
@@ -34,7 +34,7 @@ def advice(expression, dialect):
 
 
 def fire_times(settings, count):
-    bounds = {f"{key}_ms": moment_ms(settings[key], "UTC") for key in ("start", "end") if key in settings}
+    bounds = {f"{key}_ms": parse_timestamp_ms(settings[key], "UTC") for key in ("start", "end") if key in settings}
     return [each.at_ms for each in islice(occurrences(Timing(Cron(settings["cron"]), "UTC", **bounds), NOW_MS), count)]
 
 

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from fencepost.runner.calendar import (
     BadExpression,
     Timing,
-    because,
     check_timing,
+    describe_rule,
     next_occurrence,
     next_run,
     occurrences,
@@ -146,7 +146,7 @@ def test_what_is_excluded_is_told_and_not_lost() -> None:
     when = timing("0 12 * * *", "2026-12-24..2026-12-26")
     found = list(islice(occurrences(when, NOON), 4))
     assert [(each.rule, each.skipped) for each in found] == [("excluded", "excluded")] * 3 + [(None, None)]
-    assert because(when, found[0]) == "excluded from 2026-12-24 00:00 until 2026-12-27 00:00"
+    assert describe_rule(when, found[0]) == "excluded from 2026-12-24 00:00 until 2026-12-27 00:00"
     first, run = next_occurrence(when, NOON), next_run(when, NOON)
     assert first == found[0]
     assert run == found[3]

@@ -2,7 +2,7 @@ from datetime import datetime
 
 import pytest
 
-from fencepost.runner.calendar import BadExpression, moment_ms
+from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 
 
 def ms(text: str) -> int:
@@ -24,7 +24,7 @@ def ms(text: str) -> int:
     ],
 )
 def test_an_instant_with_an_offset_or_read_in_the_timezone(text: str, timezone: str, instant: str) -> None:
-    assert moment_ms(text, timezone) == ms(instant)
+    assert parse_timestamp_ms(text, timezone) == ms(instant)
 
 
 @pytest.mark.parametrize(
@@ -67,6 +67,6 @@ def test_an_instant_with_an_offset_or_read_in_the_timezone(text: str, timezone: 
 )
 def test_what_names_no_one_instant_is_refused_in_words(text: str, timezone: str, words: str) -> None:
     with pytest.raises(BadExpression) as caught:
-        moment_ms(text, timezone)
+        parse_timestamp_ms(text, timezone)
     assert words in str(caught.value)
     assert str(caught.value).isprintable()

@@ -6,14 +6,14 @@ from fencepost.runner.calendar import Plan, Timing
 from fencepost.runner.calendar import plan as plan_of
 from fencepost.runner.calendar import skip as skip_of
 from fencepost.runner.calendar.exclusions import exclusions_of
-from fencepost.runner.calendar.planning import MAX_COUNTED, MAX_RANGES, MAX_SPAN_MS, Unrun
+from fencepost.runner.calendar.planning import MAX_COUNTED, MAX_RANGES, MAX_SPAN_MS, ForcedSkip
 from fencepost.runner.schedule_spec import AnyOf, CatchUp, Cron, Every, Missed, TriggerSpec
 from tests.rigs.calendar import plan
 
 MINUTE_MS, HOUR_MS = 60_000, 3_600_000
 
 
-def skip(trigger: TriggerSpec, zone: str, anchor_ms: int, watermark_ms: int, until_ms: int, reason: Unrun) -> Plan:
+def skip(trigger: TriggerSpec, zone: str, anchor_ms: int, watermark_ms: int, until_ms: int, reason: ForcedSkip) -> Plan:
     return skip_of(Timing(trigger, zone, anchor_ms), watermark_ms, until_ms, reason)
 
 
