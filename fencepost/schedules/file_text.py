@@ -1,6 +1,7 @@
 """Formats an apply request as a schedule file that `schedule_file` can load."""
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache
 from typing import Any, Final
 
 import msgspec
@@ -10,6 +11,8 @@ from fencepost.runner.calendar.duration import MS_PER, format_duration
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS
 
 LINE_CHARS: Final = 100
+_fields_of: Final[Callable[[type], tuple[msgspec.structs.FieldInfo, ...]]] = cache(msgspec.structs.fields)
+"""Cached because it evaluates type annotations on every call."""
 
 
 def file_text(answer: object) -> str:
@@ -36,7 +39,7 @@ def entry_text(kind: str, entry: msgspec.Struct) -> str:
 def _without_defaults(struct: msgspec.Struct) -> msgspec.Struct:
     """Return a copy in which fields at their default are None, recursively."""
     changed: dict[str, msgspec.Struct | None] = {}
-    for field in msgspec.structs.fields(struct):
+    for field in _fields_of(type(struct)):
         value = getattr(struct, field.name)
         if value == (field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()):
             changed[field.name] = None
