@@ -1,1 +1,1 @@
-"""The commands of a person, their answers and their exit codes."""
+"""The command-line parser, the commands that call the management API, and their output."""

@@ -1,4 +1,4 @@
-"""`fencepost apply`: schedule files as one set, and with `--prune` the end of what their namespaces have beside it."""
+"""`fencepost apply`, with its dry run and pruning."""
 
 from argparse import Namespace
 from collections.abc import Sequence
@@ -6,11 +6,12 @@ from pathlib import Path
 
 import msgspec
 
-from fencepost.cli import schedule_text
+from fencepost.cli import change_text
 from fencepost.cli.differences import differences
-from fencepost.cli.output import Bad, Part
+from fencepost.cli.output import Bad
 from fencepost.cli.parser import Commands
-from fencepost.cli.shell import Shell, add_change, schedule_name, told
+from fencepost.cli.shell import Shell, add_change, schedule_name
+from fencepost.client import api
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unfitting
 from fencepost.models.requests import ApplyBody
 from fencepost.schedules.importing.files import STDIN
@@ -25,98 +26,97 @@ def add_apply(commands: Commands) -> None:
     apply.add_argument(
         "--dry-run", action="store_true", help="show the changes without applying them; exit with 10 if there are any"
     )
-    what = "delete schedules and notification rules missing from the files; affects only namespaces used in the files"
-    apply.add_argument("--prune", action="store_true", help=what)
+    description = (
+        "delete schedules and notification rules missing from the files; affects only namespaces used in the files"
+    )
+    apply.add_argument("--prune", action="store_true", help=description)
     apply.add_argument("--yes", action="store_true", help="prune without asking for confirmation")
-    what = "run a past `at` even if another schedule already ran the same target at that time"
-    apply.add_argument("--force", action="store_true", help=what)
+    description = "run a past `at` even if another schedule already ran the same target at that time"
+    apply.add_argument("--force", action="store_true", help=description)
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:
     if STDIN in arguments.file and shell.body is None and shell.sleep is None:
-        raise Mistake("-f - is for a shell: commands come from this standard input")
-    body = msgspec.json.encode(load_set(arguments.file)) if shell.body is None else shell.body
-    left_out = _left_out(body, shell) if arguments.prune else []
+        raise Mistake("-f - is available only in a shell: this standard input carries commands")
+    body = msgspec.Raw(msgspec.json.encode(load_set(arguments.file)) if shell.body is None else shell.body)
+    to_prune = _find_prunable(body, shell) if arguments.prune else []
     try:
         if arguments.dry_run:
-            return _rehearsed(arguments, shell, body, left_out)
-        if left_out and not arguments.yes:
-            _confirm(left_out, shell)
+            return _dry_run(arguments, shell, body, to_prune)
+        if to_prune and not arguments.yes:
+            _confirm_prune(to_prune, shell)
         key = shell.key(arguments)
-        done = shell.change(Namespace(key=key, because=arguments.because), _path(arguments), body)
-    except Unfitting as fault:
-        raise Unfitting(f"{', '.join(map(str, arguments.file))}: {fault}") from fault
-    return _ended(left_out, key, shell) if left_out else done
+        code = shell.change(Namespace(key=key, because=arguments.because), api.apply(body, force=arguments.force))
+    except Unfitting as error:
+        raise Unfitting(f"{', '.join(map(str, arguments.file))}: {error}") from error
+    return _prune(to_prune, key, shell) if to_prune else code
 
 
-def _path(arguments: Namespace) -> str:
-    return "/v1/apply?force=true" if arguments.force else "/v1/apply"
+def _dry_run(arguments: Namespace, shell: Shell, body: msgspec.Raw, to_prune: Sequence[str]) -> Exit:
+    result = shell.client.read(api.preview_apply(body, force=arguments.force), shell.key(arguments))
+    shell.warn_if_stale(result)
+    preview = result.value
+    page = [
+        *change_text.apply_preview(preview),
+        *(Bad(f"would delete {name}") for name in to_prune),
+        *differences(preview, _decode(body), shell.client),
+    ]
+    shell.write(shell.render(page, False), result.json)  # noqa: FBT003 -- signature of `Render`
+    changes = (preview.creates, preview.changes, preview.revives, preview.pools, preview.endpoints, to_prune)
+    return Exit.CHANGES if any(changes) else Exit.DONE
 
 
-def _rehearsed(arguments: Namespace, shell: Shell, body: bytes, left_out: Sequence[str]) -> Exit:
-    answer = shell.client.rehearse(_path(arguments), body, shell.key(arguments))
-    shell.warn_if_stale(answer)
-    preview = answer.content
-    ends: list[Part] = [Bad(f"would end {name}") for name in left_out]
-    page = [*told(preview, schedule_text.preview), *ends, *differences(preview, body, shell.client)]
-    shell.write(shell.render(page, False), preview)  # noqa: FBT003 -- as `Draw` says
-    changes = any(preview.get(key) for key in ("creates", "changes", "revives", "pools", "endpoints"))
-    return Exit.CHANGES if changes or left_out else Exit.DONE
+def _decode(body: msgspec.Raw) -> ApplyBody:
+    try:
+        return msgspec.json.decode(body, type=ApplyBody)
+    except msgspec.ValidationError as error:
+        raise Mistake(f"invalid definitions: {error}") from error
 
 
-def _left_out(body: bytes, shell: Shell) -> list[str]:
-    """Return the schedules and rules that a set does not name, in the namespaces that are written there.
+def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
+    """Return the stored schedules and rules that `body` omits, within the namespaces that it uses.
 
-    A rule without a namespace has that of its endpoint, which is another's perhaps: it prunes nothing there.
+    A rule without a namespace is stored in its endpoint's, which may belong to another team, so it prunes nothing there.
     """
-    wanted = msgspec.json.decode(body, type=ApplyBody)
-    named = {(each.namespace, each.name) for each in wanted.schedules} | {
-        (each.home, each.name) for each in wanted.notify
-    }
-    namespaces = {each.namespace for each in wanted.schedules} | {each.namespace for each in wanted.notify}
-    rows = [row for path in ("/v1/schedules", "/v1/notify") for row in shell.client.read_all(path).content]
-    there = {(str(row["namespace"]), str(row["name"])) for row in rows}
-    return ["/".join(each) for each in sorted(there - named) if each[0] in namespaces]
+    wanted = _decode(body)
+    kept = {(each.namespace, each.name) for each in wanted.schedules}
+    kept |= {(rule.home, rule.name) for rule in wanted.notify}
+    namespaces = {each.namespace for each in wanted.schedules} | {rule.namespace for rule in wanted.notify}
+    stored = {(each.namespace, each.name) for each in shell.client.read_all(api.schedules()).value}
+    stored |= {(rule.namespace, rule.name) for rule in shell.client.read_all(api.notification_rules()).value}
+    return [f"{namespace}/{name}" for namespace, name in sorted(stored - kept) if namespace in namespaces]
 
 
-def _confirm(left_out: Sequence[str], shell: Shell) -> None:
-    """Let a person say that what the set leaves out is to end.
-
-    Raises:
-        Mistake: nobody can be asked.
-        Failure: the answer is no.
-    """
+def _confirm_prune(names: Sequence[str], shell: Shell) -> None:
+    """Raise Failure if the user declines, or Mistake without a terminal."""
     if shell.confirm is None:
-        raise Mistake(f"this would end {', '.join(left_out)}; add --yes if that is meant")
-    lines = [f"would end {name}" for name in left_out]
-    question = "Their open runs go on, and an apply that names them brings them back. End them? [y/N]"
-    if not shell.confirm("\n".join([*lines, question])):
+        raise Mistake(f"this would delete {', '.join(names)}; add --yes to confirm")
+    question = "Unfinished runs continue, and applying the same names restores them. Delete them? [y/N]"
+    if not shell.confirm("\n".join([*(f"would delete {name}" for name in names), question])):
         raise Failure("nothing was changed")
 
 
-def _ended(left_out: Sequence[str], key: str, shell: Shell) -> Exit:
-    """End schedules and rules, one by one; one that another one needs comes after it.
+def _prune(names: Sequence[str], key: str, shell: Shell) -> Exit:
+    """Delete schedules and rules in rounds, because a schedule can be deleted only after its dependents.
 
     Raises:
-        Uncertain: of one of them; the same command with the key of the apply goes on where this one stopped.
+        Uncertain: with the `key` of the apply, so that repeating the command resumes the pruning.
     """
-    left, refused = list(left_out), dict[str, str]()
-    while left:
+    remaining, refused = list(names), dict[str, str]()
+    while remaining:
         refused.clear()
-        for name in left:
+        for name in remaining:
             try:
-                shell.client.change(
-                    "/v1/delete", msgspec.json.encode(schedule_name(name)), shell.key(Namespace(key=None))
-                )
-            except Failure as fault:
-                refused[name] = str(fault)
-            except Uncertain as fault:
-                raise Uncertain(key, f"applied, but whether {name} has ended is not known: {fault}") from fault
+                shell.client.change(api.delete(schedule_name(name)), shell.new_key())
+            except Failure as error:
+                refused[name] = str(error)
+            except Uncertain as error:
+                raise Uncertain(key, f"applied, but the deletion of {name} is unconfirmed: {error}") from error
             else:
-                shell.write(f"ended: {name}", None)
-        if len(refused) == len(left):
+                shell.write(f"deleted: {name}", None)
+        if len(refused) == len(remaining):
             break
-        left = list(refused)
-    for name, why in refused.items():
-        shell.warn(f"applied, but {name} has not ended: {why}")
+        remaining = list(refused)
+    for name, reason in refused.items():
+        shell.warn(f"applied, but {name} was not deleted: {reason}")
     return Exit.REFUSED if refused else Exit.DONE

@@ -1,31 +1,32 @@
-"""`fencepost attest`: it sends exactly the rows that were read, so that a repeat is the same."""
+"""`fencepost attest`. An attestation is bound to the row revisions that the attester saw."""
 
 import argparse
 from argparse import Namespace
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeVar
-
-import msgspec
+from typing import Final
 
 from fencepost import deprecated
-from fencepost.cli import output, run_text
+from fencepost.cli import output
 from fencepost.cli.parser import Commands, Parser, between, text_argument
-from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change, run_path
-from fencepost.cli.shell import OTHER_FORM, Shell, add_change
-from fencepost.client.failover import Result
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
+from fencepost.cli.shell import Shell, add_change
+from fencepost.client import api
+from fencepost.client.calls import Change
+from fencepost.client.records import is_attestable
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Mistake, Uncertain
+from fencepost.models.changes import Decided
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.requests import MAX_ATTEMPT, AttestBody, AttestedBody, AttestIncarnationBody
+from fencepost.models.runs import AttemptInFull, UnknownForm
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MAX_STATEMENT_CHARS: Final = 1_024
-MAX_REVISION: Final = 2**53  # what every JSON reader keeps exactly
+MAX_REVISION: Final = 2**53  # the largest integer that every JSON parser preserves
 
-F = TypeVar("F")
 
-_USAGE: Final = "give RUN N, or --worker W --incarnation I (`fencepost attest --help` shows what is right)"
+_USAGE: Final = "specify RUN N, or --worker W --incarnation I (see `fencepost attest --help`)"
 
 
 def add_attest(commands: Commands) -> None:
@@ -59,7 +60,7 @@ def add_attest(commands: Commands) -> None:
         "--row",
         dest="rows",
         action="append",
-        type=_row,
+        type=_parse_row,
         metavar="RUN:N:R",
         help="an attempt of that incarnation and the revision that you checked; repeatable (default: confirm at the terminal)",
     )
@@ -73,7 +74,7 @@ def add_attest(commands: Commands) -> None:
 
 
 def add_statement(command: Parser) -> None:
-    """Add what a named human states, and on what evidence."""
+    """Add `--attester`, `--statement` and `--evidence`."""
     for name, metavar, description in (
         ("--attester", "NAME", "name of the person who made the check"),
         ("--statement", "TEXT", "what that person confirms has stopped"),
@@ -83,18 +84,18 @@ def add_statement(command: Parser) -> None:
 
 
 def _statement(text: str) -> str:
-    """Return words that go on record."""
+    """Validate text for the audit log."""
     if not is_one_plain_line(text_argument(text)):
-        raise argparse.ArgumentTypeError("one line of plain text is right, without line ends and control characters")
+        raise argparse.ArgumentTypeError("expected one line of plain text, without control characters")
     if not text.strip() or len(text) > MAX_STATEMENT_CHARS:
-        raise argparse.ArgumentTypeError(f"not blank, and at most {MAX_STATEMENT_CHARS} characters, is right")
+        raise argparse.ArgumentTypeError(f"expected non-blank text of at most {MAX_STATEMENT_CHARS} characters")
     return text
 
 
-def _row(text: str) -> tuple[str, int, int]:
+def _parse_row(text: str) -> tuple[str, int, int]:
     run_id, *numbers = text_argument(text).split(":")
     if not run_id or len(numbers) != len(_ROW_NUMBERS):
-        raise argparse.ArgumentTypeError("a run, an attempt and a row revision is right, such as RUN:1:42")
+        raise argparse.ArgumentTypeError("expected a run, an attempt and a row revision, such as RUN:1:42")
     n, revision = (between(*bounds)(number) for bounds, number in zip(_ROW_NUMBERS, numbers, strict=True))
     return run_id, n, revision
 
@@ -103,12 +104,11 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
-    """Attest exactly what was read: the voter refuses other rows, and other revisions of them."""
     attested = _prepare(arguments, shell)
-    if attested.attests:
-        shell.write("\n".join(f"attesting {output.cell(line)}" for line in attested.attests), None)
+    if attested.summary:
+        shell.write("\n".join(f"attesting {output.cell(line)}" for line in attested.summary), None)
     try:
-        return shell.change(arguments, attested.path, attested.body)
+        return shell.change(arguments, attested.call)
     except Uncertain as lost:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.
         raise Uncertain(lost.key, str(lost), also=attested.repeat_with) from lost
@@ -116,52 +116,24 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
 
 @dataclass(frozen=True, slots=True)
 class Attestation:
-    """A statement that is ready to be sent.
+    """A prepared attestation.
 
     Attributes:
-        attests: what it is about, for the person, one line each.
-        repeat_with: values of options that make a repeat the same request: the rows have other revisions once it is done.
+        summary: one line per attempt, printed before sending.
+        repeat_with: options that make a retry identical, because success changes the row revisions.
     """
 
-    path: str
-    body: bytes
-    attests: tuple[str, ...]
+    call: Change[Decided]
+    summary: tuple[str, ...]
     repeat_with: Mapping[str, Sequence[object]]
 
 
-class _Attempt(msgspec.Struct):
-    """What an attestation needs of an attempt that `show` answers with."""
-
-    n: int
-    state: str
-    unresolved: bool
-    worker: str
-    evidence: str
-    row_revision: int
-
-
-class _Attempts(msgspec.Struct):
-    attempts: list[_Attempt]
-
-
-class _Uncertain(msgspec.Struct):
-    """What an attestation needs of an attempt that `unknown` answers with."""
-
-    namespace: str
-    schedule: str
-    run_id: str
-    attempt: int
-    state: str
-    since: str | None
-    row_revision: int
-
-
 def _prepare(arguments: Namespace, shell: Shell) -> Attestation:
-    """Return what is to be sent. Rows that were not given are read, and a person at a terminal confirms them.
+    """Build the request, fetching and confirming any row revisions that were not given.
 
     Raises:
-        Mistake: neither one attempt nor one incarnation is named, or both are; or a required revision is missing.
-        Failure: there is no such attempt, nothing to attest, or the rows cannot be read.
+        Mistake: the arguments select neither one attempt nor one incarnation, or a required revision is missing.
+        Failure: there is nothing to attest, or the rows cannot be read.
     """
     one = (arguments.run, arguments.attempt)
     whole = (arguments.worker, arguments.incarnation)
@@ -176,12 +148,12 @@ def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     row_revision = arguments.row_revision
     if row_revision is None:
-        row = _attempt(run_id, arguments.attempt, shell)
-        if not run_text.is_attestable(msgspec.structs.asdict(row)):
+        row = _fetch_attempt(run_id, arguments.attempt, shell)
+        if not is_attestable(row):
             raise Failure(f"attempt {row.n} of run {run_id} is {row.state}: there is nothing to attest")
         row_revision = row.row_revision
-        said = "; ".join(row.evidence.splitlines()) or "nothing was said of it"
-        line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {said}"
+        evidence = "; ".join(row.evidence.splitlines()) or "no evidence recorded"
+        line = f"attempt {row.n} of run {run_id} on worker {row.worker} is {row.state}: {evidence}"
         _confirm(arguments, shell, [line], f"--row-revision {row_revision}")
     body = AttestBody(
         run_id=run_id,
@@ -193,20 +165,20 @@ def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
         despite_evidence=arguments.despite,
     )
     read_now = {"row_revision": [row_revision]} if arguments.row_revision is None else {}
-    return Attestation("/v1/attest", msgspec.json.encode(body), (), read_now)
+    return Attestation(api.attest(body), (), read_now)
 
 
 def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
-    attests: tuple[str, ...]
+    summary: tuple[str, ...]
     if arguments.rows is None:
-        rows = _rows(arguments.worker, arguments.incarnation, shell)
-        attests = tuple(_line(row) for row in rows)
+        rows = _fetch_unconfirmed(arguments.worker, arguments.incarnation, shell)
+        summary = tuple(_describe(row) for row in rows)
         options = " ".join(f"--row {row.run_id}:{row.attempt}:{row.row_revision}" for row in rows)
-        _confirm(arguments, shell, attests, options)
+        _confirm(arguments, shell, summary, options)
         listed = [AttestedBody(row.run_id, row.attempt, row.row_revision) for row in rows]
     else:
         listed = [AttestedBody(*row) for row in arguments.rows]
-        attests = tuple(f"attempt {row.attempt} of run {row.run_id}" for row in listed)
+        summary = tuple(f"attempt {row.attempt} of run {row.run_id}" for row in listed)
     body = AttestIncarnationBody(
         worker=arguments.worker,
         incarnation=arguments.incarnation,
@@ -218,7 +190,7 @@ def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     )
     named = [f"{row.run_id}:{row.attempt}:{row.row_revision}" for row in listed]
     repeat_with = {"row": named} if arguments.rows is None else {}
-    return Attestation("/v1/attest/incarnation", msgspec.json.encode(body), attests, repeat_with)
+    return Attestation(api.attest_incarnation(body), summary, repeat_with)
 
 
 def _confirm(arguments: Namespace, shell: Shell, rows: Sequence[str], options: str) -> None:
@@ -235,36 +207,25 @@ def _confirm(arguments: Namespace, shell: Shell, rows: Sequence[str], options: s
                 f"a row revision is required: {read_now}; once you have verified that the work stopped, add {options}"
             )
         shell.deprecated(deprecated.warning("attesting without a row revision", f"{options}, which is assumed now"))
-    elif not shell.confirm(
-        "\n".join((*map(output.cell, rows), "Did you make sure that nothing of it is alive? [y/N]"))
-    ):
+    elif not shell.confirm("\n".join((*map(output.cell, rows), "Have you verified that this work has stopped? [y/N]"))):
         raise Failure("nothing was attested")
 
 
-def _attempt(run_id: str, n: int, shell: Shell) -> _Attempt:
-    for attempt in _read(shell.client.read(run_path(run_id)), _Attempts, shell).attempts:
+def _fetch_attempt(run_id: str, n: int, shell: Shell) -> AttemptInFull:
+    for attempt in shell.read(api.run(run_id)).attempts:
         if attempt.n == n:
             return attempt
-    raise Failure(f"run {quoted(run_id)} has no attempt {n}; `fencepost show` lists those it has")
+    raise Failure(f"run {quoted(run_id)} has no attempt {n}; see `fencepost show`")
 
 
-def _rows(worker: str, incarnation: str, shell: Shell) -> Sequence[_Uncertain]:
-    query = {"worker": worker, "incarnation": incarnation, "limit": str(MAX_ATTESTED)}
-    rows = _read(shell.client.read("/v1/unknown", query), list[_Uncertain], shell)
+def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[UnknownForm]:
+    rows = shell.read(api.unknown(worker=worker, incarnation=incarnation, limit=MAX_ATTESTED))
     if not rows:
-        whose = f"incarnation {quoted(incarnation)} of worker {quoted(worker)}"
-        raise Failure(f"nothing of {whose} can be attested; `fencepost unknown` lists what can")
+        subject = f"incarnation {quoted(incarnation)} of worker {quoted(worker)}"
+        raise Failure(f"{subject} has no attempts to attest; see `fencepost unknown`")
     return rows
 
 
-def _read(answer: Result, form: type[F], shell: Shell) -> F:
-    shell.warn_if_stale(answer)
-    try:
-        return msgspec.convert(answer.content, form)
-    except msgspec.ValidationError as fault:
-        raise Failure(OTHER_FORM) from fault
-
-
-def _line(row: _Uncertain) -> str:
+def _describe(row: UnknownForm) -> str:
     since = f" since {row.since}" if row.since is not None else ""
     return f"attempt {row.attempt} of run {row.run_id} ({row.namespace}/{row.schedule}), {row.state}{since}"

@@ -1,4 +1,4 @@
-"""`fencepost backup`: its words. What it does is in `backup_file`, which no other command waits for."""
+"""Arguments of `fencepost backup`. The implementation, `backup_file`, is imported on demand."""
 
 from argparse import Namespace
 from pathlib import Path
@@ -8,29 +8,29 @@ from fencepost.cli.parser import Commands, add_command, between
 from fencepost.cli.shell import Shell, add_client, add_output_options
 from fencepost.errors import Exit
 
-MOST_KEPT: Final = 10_000
+MAX_KEPT: Final = 10_000
 
 
 def add_backup(commands: Commands) -> None:
     """Add `backup` and `backup verify`."""
-    what = "Write a backup of the cluster state and verify it."
-    backup = add_client(commands, "backup", what, _take)
+    description = "Write a backup of the cluster state and verify it."
+    backup = add_client(commands, "backup", description, _create)
     backup.add_argument("--into", metavar="DIR", type=Path, help="destination directory; created if missing")
     stopped = "read a stopped voter's data directory without modifying it (default: ask a running voter)"
     backup.add_argument("--from", dest="stopped", metavar="DIR", type=Path, help=stopped)
     kept = "keep only this cluster's newest N backups in the directory, including this one (default: keep all)"
-    backup.add_argument("--keep", metavar="N", type=between(1, MOST_KEPT), help=kept)
+    backup.add_argument("--keep", metavar="N", type=between(1, MAX_KEPT), help=kept)
     add_output_options(backup)
     actions = backup.add_subparsers(dest="action", metavar="ACTION")
-    what = "Verify backup files and summarize their contents. Prints no secrets. Works offline."
-    verify = add_command(actions, "verify", what)
+    description = "Verify backup files and summarize their contents. Prints no secrets. Works offline."
+    verify = add_command(actions, "verify", description)
     verify.set_defaults(do=_verify)
     verify.add_argument("files", metavar="FILE", nargs="+", type=Path, help="backup files")
     add_output_options(verify)
 
 
-def _take(arguments: Namespace, shell: Shell) -> Exit:
-    from fencepost.cli.backup_file import create_backup  # noqa: PLC0415 - reading images takes a moment to load
+def _create(arguments: Namespace, shell: Shell) -> Exit:
+    from fencepost.cli.backup_file import create_backup  # noqa: PLC0415 - slow import
 
     return create_backup(arguments, shell)
 

@@ -1,4 +1,4 @@
-"""`fencepost backup`: what a voter has on record, in one file that is checked; and what such a file holds."""
+"""Creates, rotates and verifies backup files."""
 
 import os
 import re
@@ -18,7 +18,8 @@ import msgspec
 
 from fencepost.cli.output import Good, Part, Table
 from fencepost.cli.shell import Shell
-from fencepost.client.failover import ResponseLost, Result
+from fencepost.client import api
+from fencepost.client.failover import ResponseLost
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import Unsound
@@ -32,19 +33,16 @@ from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
 from fencepost.models.requests import BackupBody
 from fencepost.runner.ids import instant_text
 
-_BEGUN, _UNFINISHED = ".fencepost-", ".part"
+_TEMP_PREFIX, _TEMP_SUFFIX = ".fencepost-", ".part"
 _ABANDONED_S: Final = 6 * 3600
-"""A file that nobody has written to for so long was left by a process that was killed."""
-
-
-# ---- taking one
+"""A temporary file this old was left by a killed process."""
 
 
 def create_backup(arguments: Namespace, shell: Shell) -> Exit:
-    """Take a backup, and delete older ones; whatever fails once it is written is a warning."""
+    """Write a backup and delete old ones. Once it is written, failures are only warnings."""
     folder: Path | None = arguments.into
     if folder is None:
-        raise Mistake("say where it goes: --into DIR")
+        raise Mistake("specify the destination with --into DIR")
     try:
         folder.mkdir(mode=0o700, exist_ok=True)
         _delete_abandoned(folder, shell.now_ms() / 1000)
@@ -53,39 +51,39 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
             if arguments.stopped is None
             else _back_up_stopped(folder, arguments.stopped, shell)
         )
-    except (Unsound, Unfit) as fault:
-        raise Failure(f"no backup was written: {fault}") from fault
-    except OSError as fault:
-        raise Failure(f"no backup was written: {folder}: {fault.strerror or type(fault).__name__}") from fault
-    if arguments.keep is not None and is_sound:  # else an older one may be the better one
+    except (Unsound, Unfit) as error:
+        raise Failure(f"no backup was written: {error}") from error
+    except OSError as error:
+        raise Failure(f"no backup was written: {folder}: {error.strerror or type(error).__name__}") from error
+    if arguments.keep is not None and is_sound:  # otherwise an older backup may be better
         _delete_older(path, _stem(origin), arguments.keep, shell)
     done = {"file": str(path), "voter": origin.voter, "applied_index": origin.applied_index}
-    said = Good(f"{path}: all that {origin.voter} had on record at {instant_text(origin.taken_ms)}, checked")
+    message = Good(f"{path}: verified backup of {origin.voter} as of {instant_text(origin.taken_ms)}")
     try:
-        shell.show(arguments, Result(done), lambda _: [said])
-    except Unwritten as fault:
-        shell.warn(f"{path} is written, but {fault}")
+        shell.show_local(arguments, done, [message])
+    except Unwritten as error:
+        shell.warn(f"{path} is written, but {error}")
     return Exit.DONE
 
 
 def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
-    """Ask a voter for a copy of its tables, write the backup, and tell the cluster of it; return whether it is up to date."""
-    download = shell.client.download
+    """Back up a running voter and record that; return the file, its origin and whether it is current."""
+    download = shell.client.download_backup
     if download is None:
-        raise Mistake("a backup goes into a file of whoever asks: say this in a shell")
-    with NamedTemporaryFile(dir=folder, prefix=_BEGUN, suffix=_UNFINISHED) as copy:
-        answer = download("/v1/backup", partial(_save_download, folder, copy))
+        raise Mistake("backup writes a local file: run the command in a shell")
+    with NamedTemporaryFile(dir=folder, prefix=_TEMP_PREFIX, suffix=_TEMP_SUFFIX) as copy:
+        result = download(partial(_save_download, folder, copy))
         with closing(open_reader(Path(copy.name))) as db:
-            path, origin = _write_backup(folder, db, answer.content.get("fencepost-voter", "a voter"), shell.now_ms())
-    if answer.stale_index is not None:
-        shell.warn(f"{origin.voter} knows of no leader: the backup holds what it had heard of until then")
+            path, origin = _write_backup(folder, db, result.value.get("fencepost-voter", "a voter"), shell.now_ms())
+    if result.stale_index is not None:
+        shell.warn(f"{origin.voter} has no leader, so the backup may lack recent changes")
     else:
         _record_backup(shell, origin)
-    return path, origin, answer.stale_index is None
+    return path, origin, result.stale_index is None
 
 
 def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
-    """Write the backup of a voter that does not run, also of one that cannot start; return whether nothing is wrong with it."""
+    """Back up a data directory; return the file, its origin and whether it is current and undamaged."""
     require_disk(data_dir)
     lock = FolderLock.take(data_dir)
     try:
@@ -96,46 +94,46 @@ def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, 
         with suppress(Unfit), unchanged(log) as db:
             _, _, committed, _, doubt = raft_db_schema.read_raft_state(log, db)
         if doubt is None and not PageSums(tables).agree():
-            doubt = "its next start would find that, too"
+            doubt = "page checksum mismatch"
     finally:
         lock.release()
     if committed > origin.applied_index:
-        shell.warn(f"the log of {voter} holds later changes: if it can start, even alone, ask it for a backup then")
+        shell.warn(f"the log of {voter} holds later changes: if it can start, even alone, back it up while it runs")
     if doubt is not None:
-        shell.warn(f"use this backup only if there is no other one: bytes of {voter}'s tables have changed ({doubt})")
+        shell.warn(f"use this backup only as a last resort: the database of {voter} may be corrupt ({doubt})")
     return path, origin, doubt is None and committed <= origin.applied_index
 
 
 def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
-    """Return until when a stopped voter's tables know anything: its backup is as old as that, whenever it is taken."""
-    with suppress(sqlite3.Error):  # `_write_backup` says what is wrong with them
+    """Return the time of a stopped voter's last change, which is the effective time of its backup."""
+    with suppress(sqlite3.Error):  # `_write_backup` reports the damage
         (changed_ms,) = db.execute("SELECT now_ms FROM head").fetchone()
         if not changed_ms:
-            raise Unsound("this voter never had anything on record; take it from another one")
+            raise Unsound("this voter has no data; back up another voter")
         return min(int(changed_ms), now_ms)
     return now_ms
 
 
-def _save_download(folder: Path, copy: IO[bytes], headers: Mapping[str, str], pieces: Iterator[bytes]) -> None:
-    """Write a voter's copy to this disk, if it has room for that and for the backup."""
+def _save_download(folder: Path, copy: IO[bytes], headers: Mapping[str, str], chunks: Iterator[bytes]) -> None:
+    """Write a downloaded database to `copy` and verify its digest, if there is space for it and the backup."""
     needed, free = 2 * int(headers.get("content-length", "0")) + LOW_BYTES, free_bytes_of(folder)()
     if free < needed:
-        room = f"{free >> 20} MiB are free in {folder}, and it takes {needed >> 20} for a moment"
-        raise Failure(f"no backup was written: {room}; make room, or name a folder on another disk")
+        shortage = f"{free >> 20} MiB are free in {folder}, and {needed >> 20} MiB are needed temporarily"
+        raise Failure(f"no backup was written: {shortage}; free space or use another disk")
     digest = sha256()
     copy.seek(0)
     copy.truncate()
-    for piece in pieces:
-        digest.update(piece)
-        copy.write(piece)
+    for chunk in chunks:
+        digest.update(chunk)
+        copy.write(chunk)
     copy.flush()
     if headers.get("repr-digest") != f"sha-256=:{b64encode(digest.digest()).decode()}:":
-        raise ResponseLost("the copy has changed on its way")
+        raise ResponseLost("the download failed its checksum")
 
 
 def _write_backup(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int) -> tuple[Path, image.Origin]:
-    """Write the backup of a voter's tables: it gets its name once it is on disk, and was read back from there."""
-    file = NamedTemporaryFile(dir=folder, prefix=_BEGUN, suffix=_UNFINISHED, delete=False)  # noqa: SIM115 -- closed below
+    """Write a backup, giving it its final name only after syncing it and reading it back."""
+    file = NamedTemporaryFile(dir=folder, prefix=_TEMP_PREFIX, suffix=_TEMP_SUFFIX, delete=False)  # noqa: SIM115 -- closed below
     unfinished = Path(file.name)
     try:
         with file:
@@ -143,7 +141,7 @@ def _write_backup(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int)
             origin = image.write(db, file, voter=voter, taken_ms=now_ms)
             file.flush()
             os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # what is in memory proves nothing
+            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)  # verify the disk, not the page cache
             file.seek(0)
             for _ in image.read(file):
                 pass
@@ -158,36 +156,36 @@ def _write_backup(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int)
 
 
 def _check_integrity(db: sqlite3.Connection) -> None:
-    """Raise Unsound if the tables are damaged: a backup of those must not take the place of a good one."""
+    """Raise Unsound if the database is corrupt, so that its backup cannot displace a good one."""
     with suppress(sqlite3.Error):
         if db.execute("PRAGMA quick_check(1)").fetchone() == ("ok",):
             return
-    raise Unsound("this voter's tables are damaged on its disk; take it from another one, and replace this one's disk")
+    raise Unsound("this voter's database is corrupt; back up another voter and replace this one's disk")
 
 
 def _record_backup(shell: Shell, origin: image.Origin) -> None:
-    """Let the cluster know, so that `status` and alerts can tell how old the newest backup is."""
-    body = msgspec.json.encode(BackupBody(origin.voter, origin.applied_index))
+    """Report the backup to the cluster, for the backup age in `status` and metrics."""
+    call = api.record_backup(BackupBody(origin.voter, origin.applied_index))
     try:
-        shell.client.change("/v1/backup", body, shell.key(Namespace(key=None)))
-    except (Failure, Uncertain) as fault:
-        shell.warn(f"the backup is written, but `fencepost status` may not know of it: {fault}")
+        shell.client.change(call, shell.new_key())
+    except (Failure, Uncertain) as error:
+        shell.warn(f"the backup is written, but `fencepost status` may not show it: {error}")
 
 
 def _delete_older(newest: Path, stem: str, keep: int, shell: Shell) -> None:
-    """Delete the oldest backups of the same cluster beside the newest one; nothing else is touched."""
+    """Keep this cluster's latest `keep` backups in the directory; other files are untouched."""
     own = re.compile(rf"{re.escape(stem)}\d{{8}}T\d{{6}}\.\d{{3}}Z\.backup")
     older = [each for each in newest.parent.iterdir() if own.fullmatch(each.name) and each != newest]
     for each in sorted(older, reverse=True)[keep - 1 :]:
         try:
             if each.is_file() and not each.is_symlink():
                 each.unlink()
-        except OSError as fault:
-            shell.warn(f"{each} is one too many, and cannot be deleted: {fault.strerror}")
+        except OSError as error:
+            shell.warn(f"cannot delete old backup {each}: {error.strerror}")
 
 
 def _stem(origin: image.Origin) -> str:
-    """Return how the names of a cluster's backups begin; the rest is when each was taken, so that they sort by age."""
+    """Return the file name prefix of a cluster's backups. A timestamp follows, so that names sort by age."""
     return f"fencepost-{origin.cluster_id[:8]}-"
 
 
@@ -196,44 +194,37 @@ def _stamp(ms: int) -> str:
 
 
 def _delete_abandoned(folder: Path, now_s: float) -> None:
-    """Delete what killed processes have left unfinished."""
-    for each in folder.glob(f"{_BEGUN}*{_UNFINISHED}"):
-        with suppress(OSError):  # another process has finished it, or swept too
+    """Delete temporary files left by killed processes."""
+    for each in folder.glob(f"{_TEMP_PREFIX}*{_TEMP_SUFFIX}"):
+        with suppress(OSError):  # another process finished or deleted it
             if now_s - each.stat().st_mtime > _ABANDONED_S:
                 each.unlink()
 
 
-# ---- looking into one
-
-
 def verify(arguments: Namespace, shell: Shell) -> Exit:
-    """Say of each file what is in it; one that is not to be used keeps nobody from hearing of the others."""
-    found, faults = [], []
+    """Verify and summarize every file, then fail if any was unusable."""
+    found, errors = [], []
     for path in arguments.files:
         try:
             with path.open("rb") as file:
                 found.append({"file": str(path), **summarize(file)})
         except (KeyError, ValueError, TypeError, OverflowError):
-            faults.append(f"{path} is whole, but this version cannot list it; use the one that wrote it")
-        except Unsound as fault:
-            faults.append(f"{path} is not to be used: {fault}")
-        except OSError as fault:
-            faults.append(f"{path} cannot be read: {fault.strerror}")
+            errors.append(f"{path} is intact, but this version cannot list it; use the one that wrote it")
+        except Unsound as error:
+            errors.append(f"{path} is unusable: {error}")
+        except OSError as error:
+            errors.append(f"{path} cannot be read: {error.strerror}")
     if found:
-        shell.show(arguments, Result(found), lambda backups: [part for each in backups for part in _summary_page(each)])
-    for line in faults[:-1]:
+        shell.show_local(arguments, found, [part for each in found for part in _summary_page(each)])
+    for line in errors[:-1]:
         shell.warn(line)
-    if faults:
-        raise Failure(faults[-1])
+    if errors:
+        raise Failure(errors[-1])
     return Exit.DONE
 
 
 def summarize(backup: IO[bytes]) -> dict[str, Any]:
-    """Return what a whole backup holds, without anything that people wrote into it but names.
-
-    Raises:
-        Unsound: it is not whole, or no backup.
-    """
+    """Return a backup's origin, schedule names and row counts, but no definitions; raises Unsound."""
     found: dict[str, Any] = {}
     schedules: list[str] = []
     table = image.Table("", (), ())
@@ -255,19 +246,18 @@ def summarize(backup: IO[bytes]) -> dict[str, Any]:
     return found
 
 
-def _summary_page(answer: Mapping[str, Any]) -> Sequence[Part]:
-    """Return what a backup holds, for a person."""
+def _summary_page(result: Mapping[str, Any]) -> Sequence[Part]:
     by_namespace: dict[str, int] = {}
-    for name in answer["schedules"]:
+    for name in result["schedules"]:
         namespace = name.partition("/")[0]
         by_namespace[namespace] = by_namespace.get(namespace, 0) + 1
     return [
-        Good(f"{answer['file']} is whole."),
-        f"It holds what {answer['voter']} had on record at {answer['taken']}: the newest change is of {answer['now']}.",
-        f"Cluster {answer['cluster_id']}, generation {answer['generation']}, log entry {answer['applied_index']}.",
+        Good(f"{result['file']} is intact."),
+        f"Taken from {result['voter']} at {result['taken']}; last change at {result['now']}.",
+        f"Cluster {result['cluster_id']}, generation {result['generation']}, log entry {result['applied_index']}.",
         "",
         Table(("NAMESPACE", "SCHEDULES"), sorted(by_namespace.items()), empty="No schedules."),
         "",
-        Table(("TABLE", "ROWS"), sorted(answer["rows"].items())),
+        Table(("TABLE", "ROWS"), sorted(result["rows"].items())),
         "",
     ]

@@ -1,12 +1,19 @@
-"""What became of a change, for people."""
+"""Output for changes and their dry runs."""
 
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Iterator, Sequence
+from typing import Final, TypeGuard
+
+from msgspec import Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part, cell
+from fencepost.cli.schedule_text import NO_OCCURRENCES
+from fencepost.client.calls import Result
+from fencepost.client.formatting import plural, replay_command
+from fencepost.models import changes
+from fencepost.models.deliveries import RedeliveryForm
 from fencepost.runner.checkpoint.states.occurrence import DOUBTS, REPLAYABLE
 
-_LEFT: Final = {
+_OMITTED: Final = {
     "has_run": "it has a run",
     "pruned": "its history was pruned, and it may have run",
     "earlier_definition": "an earlier definition covered this period, and it may have run",
@@ -14,70 +21,111 @@ _LEFT: Final = {
 }
 _UNLISTED: Final = ("again", "before_creation")
 _SKIPPED: Final = {
-    "overlap": "overlap: an earlier run of this schedule is still open",
-    "queue_full": "queue_full: as many runs as may wait for an earlier one do so already",
+    "overlap": "overlap: an earlier run of this schedule has not finished",
+    "queue_full": "queue_full: the schedule's queue is at its limit",
 }
 
 
-def outcome(answer: object) -> Page:
-    """Return the answer to a change that was done, one line for each member that says something."""
-    told = answer if isinstance(answer, Mapping) else {}
-    done = "on record, not launched" if is_skipped(told) else Good("done")
-    lines: list[Part] = [f"{done} before, under this key" if told.get("again") else done]
-    is_backfill = {"schedule_id", "runs", "left"} <= told.keys()
-    if is_backfill and not told["runs"]:
-        lines = [Bad("no run was created" + (" (answered before, under this key)" if told.get("again") else ""))]
-    for key, value in told.items():
-        each = value if isinstance(value, list) else [value]
-        lines += [f"{cell(key)}: {named(one)}" for one in each if key not in _UNLISTED and one is not None]
-    lines += [f"to run them: {cell(replay_command(each))}" for each in told.get("skipped", ())]
-    return [*lines, *(backfill_hints(told) if is_backfill else ())]
+def outcome(result: Result[Struct]) -> Page:
+    """Format a committed change: a status line, then `field: value` lines, including fields from newer servers."""
+    value = result.value_or_none
+    status: str = Good("done")
+    if is_skipped(value):
+        status = "recorded, not launched"
+    elif isinstance(value, changes.Backfilled) and not value.runs:
+        status = Bad("no run was created")
+    if isinstance(value, changes.Decided) and value.again:
+        status = f"{status} (earlier request with this key)"
+    lines = [status, *_field_lines(result)]
+    if isinstance(value, changes.Attested | changes.IncarnationAttested):
+        lines += [f"to run them: {replay_command(skipped)}" for skipped in value.skipped or ()]
+    if isinstance(value, changes.Backfilled):
+        lines += _backfill_hints(value.left)
+    return lines
 
 
-def replay_command(skipped: Mapping[str, Any]) -> str:
-    """Return the command that runs the occurrences which an attestation lists as skipped."""
-    return f"fencepost backfill {skipped['schedule']} --from {skipped['from']} --to {skipped['to']} --include-skipped"
+def _field_lines(result: Result[Struct]) -> Iterator[str]:
+    decoded = structs.asdict(value) if (value := result.value_or_none) else {}
+    for name, raw in result.json.items() if isinstance(result.json, dict) else ():
+        field = decoded.get(name, raw)
+        if name not in _UNLISTED and field is not None:
+            yield from (f"{name}: {_describe(item)}" for item in (field if isinstance(field, list) else [field]))
 
 
-def backfill_hints(answer: Mapping[str, Any]) -> list[str]:
-    """Return the options that would run the occurrences that a backfill left alone."""
-    hints = (
+def _describe(item: object) -> str:
+    match item:
+        case changes.AppliedSchedule():
+            text = f"{item.namespace}/{item.name} {item.outcome}"
+        case changes.LeftForm():
+            text = f"{item.scheduled_for} alone ({_OMITTED.get(item.why, item.why)})"
+        case changes.SkippedMeanwhile():
+            text = f"{plural(item.count, 'occurrence')} of {item.schedule} from {item.first} to {item.last}"
+        case changes.UnresolvedForm():
+            text = f"{plural(item.count, 'occurrence')} between {item.first} and {item.last} ({item.why}); original times unknown"
+        case changes.AttestedAttempt():
+            text = f"attempt {item.attempt} of run {item.run_id} is {item.state}, the run {item.run_state}"
+        case changes.NotSent():
+            text = f"{item.run_id or item.schedule_id} ({item.why}{f', {item.state}' if item.state else ''})"
+        case _:
+            text = cell(item)
+    return text
+
+
+def is_skipped(value: object) -> TypeGuard[changes.Triggered]:
+    """Return whether a response reports a triggered run that the overlap policy skipped."""
+    return isinstance(value, changes.Triggered) and value.state == "Skipped"
+
+
+def skip_reason(run: changes.Triggered) -> str:
+    """Explain in one line why a triggered run was not launched."""
+    reason = cell(run.reason or None)
+    hint = f"; see `fencepost show {run.blocked_by}` for the blocking run" if run.blocked_by else ""
+    return f"run {run.run_id} was recorded as Skipped ({_SKIPPED.get(reason, reason)}){hint}"
+
+
+def apply_preview(preview: changes.PreviewForm) -> list[Part]:
+    """Format the result of `apply --dry-run`."""
+    lines: list[Part] = [
+        f"would {verb} {name}" + (f": {', '.join(keys)}" if (keys := preview.differences.get(name)) else "")
+        for verb, names in (("create", preview.creates), ("change", preview.changes), ("revive", preview.revives))
+        for name in names
+    ]
+    for kind, names, new in (
+        ("pool", preview.pools, preview.new_pools),
+        ("endpoint", preview.endpoints, preview.new_endpoints),
+    ):
+        lines += [f"would {'create' if name in new else 'change'} {kind} {name}" for name in names]
+    return [*lines, *(f"unchanged {name}" for name in preview.unchanged), *map(Bad, preview.warnings)]
+
+
+def backfill_preview(preview: changes.BackfillForm) -> Page:
+    """Format the result of `backfill --dry-run`."""
+    lines = [
+        *(f"would create {at}" for at in preview.creates),
+        *(f"would leave {_describe(item)}" for item in (*preview.left, *(preview.unresolved or ()))),
+        *(Bad(f"warning: {warning}") for warning in preview.warnings or ()),
+        *_backfill_hints(preview.left),
+    ]
+    return lines if preview.creates else [Bad("no run would be created"), *(lines or [NO_OCCURRENCES])]
+
+
+def _backfill_hints(omitted: Sequence[changes.LeftForm]) -> Iterator[str]:
+    """Name the options that would run the omitted occurrences."""
+    for reasons, hint in (
         (REPLAYABLE, "skipped; add --include-skipped to run"),
         (DOUBTS, "may already have run; check the job's effects before you add --force to run"),
-    )
-    counted = ((sum(each["why"] in reasons for each in answer["left"]), hint) for reasons, hint in hints)
-    return [f"{_occurrences(count)} {hint} {'it' if count == 1 else 'them'}" for count, hint in counted if count]
+    ):
+        if count := sum(item.why in reasons for item in omitted):
+            yield f"{plural(count, 'occurrence')} {hint} {'it' if count == 1 else 'them'}"
 
 
-def _occurrences(count: object) -> str:
-    return "1 occurrence" if count == 1 else f"{count} occurrences"
-
-
-def is_skipped(answer: object) -> bool:
-    """Return whether a trigger was answered with a run that policy decided not to launch."""
-    return isinstance(answer, Mapping) and answer.get("state") == "Skipped"
-
-
-def skipped(answer: Mapping[str, Any]) -> str:
-    """Return why a triggered run is not launched, as one line."""
-    reason, holder = cell(answer.get("reason")), cell(answer.get("blocked_by"))
-    why = _SKIPPED.get(reason, reason)
-    told = "" if holder == "-" else f"; `fencepost show {holder}` tells of the run in its way"
-    return f"run {cell(answer.get('run_id'))} is on record as Skipped ({why}){told}"
-
-
-def named(value: object) -> str:
-    """Return one thing that a change concerned: `demo/close created` for a schedule, else the value."""
-    match value:
-        case {"namespace": namespace, "name": name, "outcome": outcome}:
-            return cell(f"{namespace}/{name} {outcome}")
-        case {"scheduled_for": scheduled_for, "why": why}:
-            return cell(f"{scheduled_for} alone ({_LEFT.get(why, why)})")
-        case {"schedule": schedule, "from": first, "to": last, "count": count}:
-            return cell(f"{_occurrences(count)} of {schedule} from {first} to {last}")
-        case {"from": first, "to": last, "count": count, "why": why}:
-            return cell(f"{_occurrences(count)} between {first} and {last} ({why}); original times unknown")
-        case {"run_id": run_id, "attempt": attempt, "state": state, "run_state": run_state}:
-            return cell(f"attempt {attempt} of run {run_id} is {state}, the run {run_state}")
-        case _:
-            return cell(value)
+def redelivery_preview(preview: RedeliveryForm) -> Page:
+    """Format the result of `redeliver --dry-run`."""
+    missed = sum(each.count for each in preview.missed)
+    lines = [f"would send {preview.count}: {len(preview.runs)} finished, {missed} missed"]
+    if preview.more_from:
+        lines.append(f"request limit reached; send these, then repeat with --since {preview.more_from}")
+    return lines + [
+        f"would omit {row.count} from {row.scheduled_for} to {row.scheduled_until}: the schedule has changed since"
+        for row in preview.unclear
+    ]

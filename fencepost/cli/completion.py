@@ -1,4 +1,4 @@
-"""What bash, zsh and fish need to complete the command line, made from its parser."""
+"""Completion scripts for bash, zsh and fish, generated from the parser."""
 
 from pathlib import Path
 from typing import Final
@@ -18,7 +18,7 @@ _NAMES: Final = {
         "fish": f"function _fencepost_names; {_LISTED}; end",
     },
 }
-"""The names of schedules, for who has set FENCEPOST_CONFIG; a voter is asked only once one is wanted."""
+"""Completes schedule names by running `fencepost schedules` on demand."""
 
 
 def script(top: Parser, shell: str) -> str:

@@ -1,24 +1,27 @@
-"""The commands for credentials that the voters share, and what they show."""
+"""Commands that list, add, rotate and revoke credentials."""
 
 import hashlib
 from argparse import ArgumentTypeError, Namespace
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Callable, Sequence
+from typing import Final
 
-import msgspec
-
-from fencepost.cli.output import Bad, Page, Table, cell
+from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
-from fencepost.cli.shell import Shell, add_change, add_read, worded
+from fencepost.cli.shell import Shell, add_change, add_read
+from fencepost.client import api
+from fencepost.client.calls import Change
+from fencepost.client.formatting import plural
 from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, Mistake, Unwritten
+from fencepost.models.changes import Invited
+from fencepost.models.cluster import CredentialForm
 from fencepost.models.requests import AddCredentialBody, RevokeCredentialBody, RotateCredentialBody
 from fencepost.runner.ids import NAME
 
-PEOPLE: Final = ("operator", "recovery", "viewer")
-"""Roles of people and of their programs; workers have a command of their own."""
+USER_ROLES: Final = ("operator", "recovery", "viewer")
+"""Roles that `credential add` grants; workers use `worker add`."""
 
 
 def add_credentials(commands: Commands) -> None:
@@ -28,15 +31,15 @@ def add_credentials(commands: Commands) -> None:
     )
     credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.")
     actions = credential.add_subparsers(dest="action", required=True, metavar="ACTION")
-    what = "Invite a person or program. Redeem the invitation with `fencepost join` on a voter's host."
-    new = add_change(actions, "add", what, _add)
+    description = "Invite a person or program. Redeem the invitation with `fencepost join` on a voter's host."
+    new = add_change(actions, "add", description, _add)
     new.add_argument("name", metavar="NAME", type=text_argument, help="credential name")
-    new.add_argument("--role", required=True, choices=PEOPLE, help="role to grant")
+    new.add_argument("--role", required=True, choices=USER_ROLES, help="role to grant")
     new.add_argument(
         "--namespaces", metavar="NS,...", type=_names, help="restrict access to these namespaces (default: all)"
     )
-    what = "Print an invitation for a new token. The old token stays valid for 24 hours after it is redeemed."
-    add_change(actions, "rotate", what, _rotate).add_argument(
+    description = "Print an invitation for a new token. The old token stays valid for 24 hours after it is redeemed."
+    add_change(actions, "rotate", description, _rotate).add_argument(
         "name", metavar="NAME", type=text_argument, help="credential name"
     )
     revoke = add_change(actions, "revoke", "Revoke a credential immediately on all voters.", _revoke)
@@ -50,8 +53,8 @@ def add_credentials(commands: Commands) -> None:
 def add_worker_actions(worker: Parser) -> None:
     """Add `worker add`."""
     actions = worker.add_subparsers(dest="action", metavar="ACTION")
-    what = "Invite a worker host. Redeem the invitation there with `fencepost join`."
-    new = add_change(actions, "add", what, _add)
+    description = "Invite a worker host. Redeem the invitation there with `fencepost join`."
+    new = add_change(actions, "add", description, _add)
     new.add_argument("name", metavar="NAME", type=text_argument, help="worker name")
     new.add_argument(
         "--pools",
@@ -74,111 +77,104 @@ def _names(text: str) -> list[str]:
 
 
 def _list(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, shell.client.read("/v1/credentials"), listed)
+    return shell.show(arguments, shell.client.read(api.credentials()), _table)
 
 
 def _add(arguments: Namespace, shell: Shell) -> Exit:
-    pools = arguments.pools if arguments.role == "worker" else None
-    return _invite(
-        arguments,
-        shell,
-        "/v1/credentials/add",
-        lambda digest: AddCredentialBody(arguments.name, arguments.role, digest, arguments.namespaces, pools),
-    )
+    def request(digest: str) -> Change[Invited]:
+        pools = arguments.pools if arguments.role == "worker" else None
+        return api.add_credential(
+            AddCredentialBody(arguments.name, arguments.role, digest, arguments.namespaces, pools)
+        )
+
+    return _invite(arguments, shell, request)
 
 
 def _rotate(arguments: Namespace, shell: Shell) -> Exit:
-    return _invite(
-        arguments, shell, "/v1/credentials/rotate", lambda digest: RotateCredentialBody(arguments.name, digest)
-    )
+    return _invite(arguments, shell, lambda digest: api.rotate_credential(RotateCredentialBody(arguments.name, digest)))
 
 
-def _invite(arguments: Namespace, shell: Shell, path: str, body_with: Any) -> Exit:  # noqa: ANN401 -- the body of any of these requests
-    """Ask for an invitation, and print it alone on standard output, so that a pipe can take it to the new host.
+def _invite(arguments: Namespace, shell: Shell, request: Callable[[str], Change[Invited]]) -> Exit:
+    """Create an invitation and print only that on standard output, so that it can be piped to the new host.
 
-    Its secret comes from the caller's own credential and the operation key: a repeat with the same key prints it again.
+    Its secret is derived from the caller's token and the idempotency key, so a retry prints the same invitation.
     """
     client = shell.client
-    if client.secret_of is None:
-        raise Mistake("an invitation is a secret, and standard output may end up in a log: say this in a shell")
+    if client.derive_secret is None:
+        raise Mistake("an invitation is a secret, and this output may be logged: run the command in a shell")
     key = shell.key(arguments)
-    secret = client.secret_of(f"invitation {key}")
-    body = body_with(hashlib.sha256(secret.encode()).hexdigest())
-    done = client.change(worded(arguments, path), msgspec.json.encode(body), key).content
+    secret = client.derive_secret(f"invitation {key}")
+    result = client.change(request(hashlib.sha256(secret.encode()).hexdigest()), key, arguments.because)
+    invited = result.value
     invitation = Invitation(
         name=arguments.name,
-        role=done["role"],
+        role=invited.role,
         secret=secret,
-        admission_urls=done["admission_urls"],
-        management_urls=[] if done["role"] == "worker" else list(client.voters),
-        pools=done["pools"],
-        ca=done["ca"],
+        admission_urls=invited.admission_urls,
+        management_urls=[] if invited.role == "worker" else list(client.voters),
+        pools=invited.pools,
+        ca=invited.ca,
     )
-    where = "the new host" if done["role"] == "worker" else "the host of a voter"
-    shell.warn(f"on {where}, `fencepost join DIR` asks for the line below; it works once, until {done['until']}")
+    host = "the new host" if invited.role == "worker" else "a voter's host"
+    shell.warn(f"run `fencepost join DIR` on {host} and enter the line below; it works once, until {invited.until}")
     try:
-        shell.write(invitation.line(), done)
-    except (Unwritten, KeyboardInterrupt) as fault:
-        shell.warn(f"done, but the invitation is lost; repeat with --key {key}: {str(fault) or 'interrupted'}")
+        shell.write(invitation.line(), result.json)
+    except (Unwritten, KeyboardInterrupt) as error:
+        shell.warn(f"done, but the invitation is lost; repeat with --key {key}: {str(error) or 'interrupted'}")
         return Exit.REFUSED
     return Exit.DONE
 
 
 def _revoke(arguments: Namespace, shell: Shell) -> Exit:
     if not arguments.older and not arguments.yes:
-        _confirm(arguments.name, shell)
-    body = RevokeCredentialBody(arguments.name, arguments.older)
-    outcome, done = shell.changed(arguments, "/v1/credentials/revoke", msgspec.json.encode(body))
-    for name in done.get("let_in", ()):
-        what = f"{name} came in through {arguments.name}, and goes on"
-        if arguments.yes or shell.confirm is None or not shell.confirm(f"{what}. Revoke it, too? [y/N]"):
-            shell.warn(f"{what}; `fencepost credential revoke {name}` ends it")
+        _confirm_if_busy(arguments.name, shell)
+    code, result = shell.submit(arguments, api.revoke_credential(RevokeCredentialBody(arguments.name, arguments.older)))
+    revoked = result.value_or_none
+    for name in (revoked and revoked.let_in) or ():
+        warning = f"{name} was invited by {arguments.name} and remains valid"
+        if arguments.yes or shell.confirm is None or not shell.confirm(f"{warning}. Revoke it too? [y/N]"):
+            shell.warn(f"{warning}; revoke it with `fencepost credential revoke {name}`")
         else:
-            outcome = _revoke(Namespace(**{**vars(arguments), "name": name, "key": None}), shell)
-    return outcome
+            code = _revoke(Namespace(**{**vars(arguments), "name": name, "key": None}), shell)
+    return code
 
 
-def _confirm(name: str, shell: Shell) -> None:
-    """Say what becomes of what a worker has open, and let a person decide.
-
-    Raises:
-        Mistake: nobody can be asked.
-        Failure: the answer is no.
-    """
-    rows = shell.client.read("/v1/credentials").content
-    count = next((each["open_attempts"] for each in rows if each["name"] == name), None)
+def _confirm_if_busy(name: str, shell: Shell) -> None:
+    """Ask before revoking a worker with unfinished attempts; raises Failure if declined, Mistake without a terminal."""
+    count = next((each.open_attempts for each in shell.client.read(api.credentials()).value if each.name == name), None)
     if not count:
         return
-    what = f"{name} has {count} open attempt{'s' if count > 1 else ''}: what runs goes on there, and nobody hears how it ends"
+    warning = f"{name} has {plural(count, 'unfinished attempt')}: its jobs keep running but cannot report results"
     if shell.confirm is None:
-        raise Mistake(f"{what}; `fencepost drain {name}` empties it first, --yes revokes it all the same")
-    then = "It will be Unknown, and wait for a human. `fencepost drain` empties a worker first. Revoke it now? [y/N]"
-    if not shell.confirm(f"{what}.\n{then}"):
+        raise Mistake(f"{warning}; run `fencepost drain {name}` first, or add --yes")
+    question = "They become Unknown and need attestation; `fencepost drain` avoids that. Revoke it now? [y/N]"
+    if not shell.confirm(f"{warning}.\n{question}"):
         raise Failure("nothing was changed")
 
 
-def listed(rows: list[Mapping[str, Any]]) -> Page:
-    """Return who may get in, for people."""
+def _table(credentials: Sequence[CredentialForm]) -> Page:
     contested = [
-        Bad(f"A second host came with the invitation of {cell(each['name'])}: was the first one yours?")
-        for each in rows
-        if each["invitation"] == "contested"
+        Bad(f"A second host presented the invitation of {each.name}. Verify that the first one was yours.")
+        for each in credentials
+        if each.invitation == "contested"
     ]
-    headings = ("NAME", "ROLE", "FOR", "ADDED", "BY", "VALUE SINCE", "NOTE")
-    return [*contested, Table(headings, list(map(_row, rows)), spare=("BY", "ADDED"))]
+    rows = [
+        (each.name, each.role, _scope(each), each.added, each.by or "config file", each.joined, _note(each))
+        for each in credentials
+    ]
+    return [
+        *contested,
+        Table(("NAME", "ROLE", "SCOPE", "ADDED", "BY", "TOKEN SINCE", "NOTE"), rows, spare=("BY", "ADDED")),
+    ]
 
 
-def _row(each: Mapping[str, Any]) -> tuple[object, ...]:
-    bounds = [*(each["pools"] or ()), *(f"{name}/*" for name in each["namespaces"] or ())]
-    return (
-        *(each["name"], each["role"], " ".join(bounds) or "all"),
-        *(each["added"], each["by"] or "the voters' files", each["joined"], _note(each)),
-    )
+def _scope(credential: CredentialForm) -> str:
+    return " ".join([*(credential.pools or ()), *(f"{name}/*" for name in credential.namespaces or ())]) or "all"
 
 
-def _note(each: Mapping[str, Any]) -> str | None:
-    if each["invitation"] == "open":
-        return f"may join until {each['invited_until']}"
-    if each["invitation"] == "ended" and each["joined"] is None:
-        return "nobody joined in time"
-    return None if each["older_until"] is None else f"the value before goes on until {each['older_until']}"
+def _note(credential: CredentialForm) -> str | None:
+    if credential.invitation == "open":
+        return f"may join until {credential.invited_until}"
+    if credential.invitation == "ended" and credential.joined is None:
+        return "invitation expired"
+    return credential.older_until and f"previous token valid until {credential.older_until}"

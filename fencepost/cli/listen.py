@@ -1,34 +1,46 @@
-"""`fencepost webhook listen`: copies of what schedules send, for a program that is being written on this machine."""
+"""`fencepost webhook listen`: forwards copies of deliveries to a receiver under development."""
 
 import http.client
 from argparse import Namespace
 from base64 import b64encode
 from pathlib import Path
 from secrets import token_bytes
-from typing import Any, Final
+from typing import Final
 
 import msgspec
 
 from fencepost.cli.parser import Commands, add_command, text_argument
-from fencepost.cli.shell import OTHER_FORM, Shell, add_read, schedule_name
-from fencepost.errors import Exit, Failure, Mistake
+from fencepost.cli.shell import Shell, add_read, full_name
+from fencepost.client import api
+from fencepost.client.records import first_due, schedule_of
+from fencepost.errors import Exit, Mistake
+from fencepost.models.runs import RunForm
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.webhook_request import Request, request_of
-from fencepost.worker.protocol import Binding, Claim, Endpoint, WebhookTarget
+from fencepost.worker.protocol import Binding, Claim, Endpoint
 
-LOOK_S: Final = 0.5  # between two looks for new runs
-NEWEST: Final = "200"
-ANSWER_S: Final = 30.0
-_TEXTS: Final = ("cluster_id", "occurrence", "owner", "worker", "incarnation", "ledger", "digest", "authority")
+POLL_S: Final = 0.5
+RUNS_PER_POLL: Final = 200
+TIMEOUT_S: Final = 30.0
+_UNUSED_BINDING_FIELDS: Final = (
+    "cluster_id",
+    "occurrence",
+    "owner",
+    "worker",
+    "incarnation",
+    "ledger",
+    "digest",
+    "authority",
+)
 
 
 def add_listen(commands: Commands) -> None:
     """Add the command."""
     webhook = add_command(commands, "webhook", "Test a webhook receiver during development.")
     actions = webhook.add_subparsers(dest="action", required=True, metavar="ACTION")
-    what = "Forward copies of new deliveries to your receiver. Deliveries to the real endpoints are unaffected."
-    listen = add_read(actions, "listen", what, _listen)
+    description = "Forward copies of new deliveries to your receiver. Deliveries to the real endpoints are unaffected."
+    listen = add_read(actions, "listen", description, _listen)
     listen.add_argument(
         "--forward-to",
         required=True,
@@ -39,8 +51,8 @@ def add_listen(commands: Commands) -> None:
     listen.add_argument("--schedule", metavar="NS/NAME", help="forward only this schedule's deliveries")
 
 
-class _OneSecret(SecretFiles):
-    """A secret of this command's own, since the real ones stand on workers alone."""
+class _TemporarySecret(SecretFiles):
+    """A temporary signing secret, because the real ones exist only on workers."""
 
     def __init__(self) -> None:
         super().__init__(Path())
@@ -53,67 +65,64 @@ class _OneSecret(SecretFiles):
 
 def _listen(arguments: Namespace, shell: Shell) -> Exit:
     if shell.sleep is None or arguments.json:
-        raise Mistake("`webhook listen` is for a shell, and for text")
+        raise Mistake("`webhook listen` is available only in a shell, without --json")
     if not arguments.forward_to.startswith(("http://", "https://")):
-        raise Mistake("--forward-to takes an address that begins with http:// or https://")
-    query = {"limit": NEWEST}
-    if arguments.schedule is not None:
-        name = schedule_name(arguments.schedule)
-        query["schedule"] = f"{name.namespace}/{name.name}"
-    try:
-        _follow(shell, query, arguments.forward_to)
-    except (KeyError, TypeError, ValueError) as fault:
-        raise Failure(OTHER_FORM) from fault
+        raise Mistake("--forward-to must start with http:// or https://")
+    _follow(shell, None if arguments.schedule is None else full_name(arguments.schedule), arguments.forward_to)
     return Exit.DONE
 
 
-def _follow(shell: Shell, query: dict[str, str], url: str) -> None:
-    """Look for new runs until interrupted."""
-    assert shell.sleep is not None, "it was looked at before"
-    seen = {run["run_id"] for run in _runs(shell, query)}
-    secret = _OneSecret()
-    shell.write(f"copies go to {url}, signed with {secret.text} (Ctrl-C ends this)", None)
+def _follow(shell: Shell, schedule: str | None, url: str) -> None:
+    """Poll for new runs until interrupted."""
+    assert shell.sleep is not None
+    seen = {run.run_id for run in _runs(shell, schedule)}
+    secret = _TemporarySecret()
+    shell.write(f"forwarding to {url}, signed with {secret.text} (Ctrl-C to stop)", None)
     while True:
-        for run in reversed(_runs(shell, query)):
-            if run["run_id"] not in seen:
-                seen.add(run["run_id"])
-                _copy(shell, run, url, secret)
-        shell.sleep(LOOK_S)
+        for run in reversed(_runs(shell, schedule)):
+            if run.run_id not in seen:
+                seen.add(run.run_id)
+                _forward(shell, run, url, secret)
+        shell.sleep(POLL_S)
 
 
-def _runs(shell: Shell, query: dict[str, str]) -> list[dict[str, Any]]:
-    """Return the newest runs; what was skipped has none."""
-    return [run for run in shell.client.read("/v1/runs", query).content if run["run_id"] is not None]
+def _runs(shell: Shell, schedule: str | None) -> list[RunForm]:
+    """Return the latest runs, without skipped ranges."""
+    return [
+        run
+        for run in shell.client.read(api.runs(schedule=schedule, limit=RUNS_PER_POLL)).value
+        if isinstance(run, RunForm)
+    ]
 
 
-def _copy(shell: Shell, run: dict[str, Any], url: str, secret: SecretFiles) -> None:
-    """Send what a run sends, if it is a delivery, and say how the program answered."""
-    name = f"{run['namespace']}/{run['schedule']}"
-    (schedule,) = shell.client.read(f"/v1/schedules/{name}").content["schedules"]
-    if schedule.get("webhook") is None:
+def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
+    """If the run is a webhook delivery, send a copy and print the response status."""
+    name, at = schedule_of(run), first_due(run)
+    target = next((each.webhook for each in shell.client.read(api.definition(name)).value.schedules), None)
+    if target is None:
         return
-    at = run["scheduled_for"] or run["triggered_at"]
-    told_of = {"namespace": run["namespace"], "schedule_id": run["schedule_id"], "run_id": run["run_id"], "attempt": 1}
-    binding = msgspec.convert(dict.fromkeys(_TEXTS, "") | {"generation": 0, "epoch": 0} | told_of, Binding)
-    target = msgspec.convert(schedule["webhook"], WebhookTarget)
+    identity = {"namespace": run.namespace, "schedule_id": run.schedule_id, "run_id": run.run_id, "attempt": 1}
+    binding = msgspec.convert(
+        dict.fromkeys(_UNUSED_BINDING_FIELDS, "") | {"generation": 0, "epoch": 0} | identity, Binding
+    )
     endpoint = Endpoint(url, timeout_ms=1, sign_with=("own",))
-    claim = Claim(binding, run["schedule"], at, run["idempotency_key"], target, 0, endpoint)
+    claim = Claim(binding, run.schedule, at, run.idempotency_key, target, 0, endpoint)
     try:
         request = request_of(claim, secret, now_ms=shell.now_ms())
     except Refused as refused:
         raise Mistake(f"--forward-to: {refused}") from None
-    shell.write(f"{at}  {name}  {_answer(request)}", None)
+    shell.write(f"{at}  {name}  {_send(request)}", None)
 
 
-def _answer(request: Request) -> str:
-    form = http.client.HTTPSConnection if request.url.scheme == "https" else http.client.HTTPConnection
-    connection = form(request.url.raw_host or "", request.url.port, timeout=ANSWER_S)
+def _send(request: Request) -> str:
+    connect = http.client.HTTPSConnection if request.url.scheme == "https" else http.client.HTTPConnection
+    connection = connect(request.url.raw_host or "", request.url.port, timeout=TIMEOUT_S)
     try:
         connection.request(request.method, request.url.raw_path_qs, request.body, dict(request.headers))
-        answer = connection.getresponse()
-    except (OSError, http.client.HTTPException) as fault:
-        return f"no answer ({fault})"
+        response = connection.getresponse()
+    except (OSError, http.client.HTTPException) as error:
+        return f"no response ({error})"
     else:
-        return f"{answer.status} {answer.reason}"
+        return f"{response.status} {response.reason}"
     finally:
         connection.close()

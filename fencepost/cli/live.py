@@ -1,4 +1,4 @@
-"""A screen that is drawn anew while somebody watches; a voter that does not answer delays neither it nor its end."""
+"""A full-screen view that refreshes in a background thread, so that a hung voter blocks neither redrawing nor quitting."""
 
 import select
 import sys
@@ -8,70 +8,72 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from threading import Event, Thread
-from typing import Final
+from typing import Final, Generic, TypeVar
 
 from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
+from fencepost.cli.output import Page
 from fencepost.cli.terminal import Terminal
-from fencepost.cli.top import Snapshot, screen
 from fencepost.errors import Failure
 
-LOOK_S: Final = 2.0  # between two pictures
-DRAW_S: Final = 0.5  # between two drawings: ages grow, the window may have another size
-LISTS: Final = 3
-AROUND: Final = 12  # lines that are not rows of lists, as a rule
+T = TypeVar("T")
+
+FETCH_S: Final = 2.0
+REDRAW_S: Final = 0.5  # ages and the window size change between fetches
 
 
-class _Watcher:
-    """Takes one picture after the other in a thread of its own."""
+class _Poller(Generic[T]):
+    """Keeps the latest fetched value, and the error of the last fetch if it failed."""
 
-    def __init__(self, look: Callable[[], Snapshot]) -> None:
-        self._look = look
-        self._ended = Event()
-        self.picture: Snapshot | None = None
-        self.trouble: str | None = None
+    def __init__(self, fetch: Callable[[T | None], T]) -> None:
+        self._fetch = fetch
+        self.stopped = Event()
+        self.value: T | None = None
+        self.error: str | None = None
 
     def run(self) -> None:
-        while not self._ended.is_set():
+        while not self.stopped.is_set():
             try:
-                self.picture, self.trouble = self._look(), None
-            except Failure as fault:
-                self.trouble = str(fault)
-            self._ended.wait(LOOK_S)
-
-    def end(self) -> None:
-        self._ended.set()
+                self.value, self.error = self._fetch(self.value), None
+            except Failure as error:
+                self.error = str(error)
+            self.stopped.wait(FETCH_S)
 
 
-def watch(look: Callable[[], Snapshot], now_ms: Callable[[], int], *, local: bool) -> None:
-    """Show pictures until q or Ctrl-C; the terminal is as it was before then.
+def watch(
+    fetch: Callable[[T | None], T],
+    layout: Callable[[T | None, str | None, int], Page],
+    now_ms: Callable[[], int],
+    *,
+    local: bool,
+) -> None:
+    """Redraw the screen until q or Ctrl-C, then restore the terminal.
 
     Args:
-        look: takes a picture, or raises Failure; it may block for as long as a voter is silent.
-        now_ms: wall clock, milliseconds since the epoch.
-        local: as `Terminal` has it.
+        fetch: returns new data, given the previous data; may block or raise Failure.
+        layout: builds the page from the data, the last error and the screen height.
     """
-    console, watcher = Console(), _Watcher(look)
-    Thread(target=watcher.run, daemon=True).start()
+    console, poller = Console(), _Poller(fetch)
+    Thread(target=poller.run, daemon=True).start()
     with (
         suppress(KeyboardInterrupt),
         _keys() as pressed,
         Live(console=console, screen=True, auto_refresh=False) as live,
     ):
-        while pressed(DRAW_S) != "q":
-            height, now = console.height, now_ms()
-            page = screen(watcher.picture, watcher.trouble, now, max(1, (height - AROUND) // LISTS))
-            terminal = Terminal(console, datetime.fromtimestamp(now / 1_000, UTC), local)
+        while pressed(REDRAW_S) != "q":
+            height = console.height
+            page = layout(poller.value, poller.error, height)
+            terminal = Terminal(console, datetime.fromtimestamp(now_ms() / 1_000, UTC), local)
             lines = [] if isinstance(page, str) else list(terminal.lines(page))
             live.update(Text("\n", no_wrap=True).join(lines[:height]), refresh=True)
-    watcher.end()
+    poller.stopped.set()
 
 
 @contextmanager
 def _keys() -> Iterator[Callable[[float], str]]:
-    """Yield what waits so long for a key and returns it, or nothing, or `q` if there will be no more; keys are neither shown nor held back meanwhile."""
+    """Disable echo and line buffering. Yield a function that reads one key: "" on timeout, "q" at end of input."""
     terminal = sys.stdin.fileno()
     before = termios.tcgetattr(terminal)
 

@@ -1,31 +1,32 @@
-"""`fencepost logs`: what a run's command wrote, read from its worker piece by piece, and followed while it runs."""
+"""`fencepost logs` and `--wait`: read a job's output from its worker and follow it."""
 
 from argparse import Namespace
 from base64 import b64decode
 from codecs import IncrementalDecoder, getincrementaldecoder
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from textwrap import shorten
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Final
 
 from fencepost.cli.output import cell
 from fencepost.cli.parser import Commands, between, text_argument
-from fencepost.cli.run_lookup import resolve_run_id, run_path
-from fencepost.cli.shell import OTHER_FORM, Shell, add_read, schedule_name
-from fencepost.client.failover import Result
+from fencepost.cli.run_lookup import resolve_run_id
+from fencepost.cli.shell import Shell, add_read, full_name
+from fencepost.client import api
+from fencepost.client.records import IN_PROGRESS, permitted_attempts
 from fencepost.errors import Exit, Failure, Mistake, NotYetKnown, Unanswered
 from fencepost.models.requests import MAX_ATTEMPT
+from fencepost.models.runs import AttemptInFull, ShowForm
 
-LOOKS_AT: Final = "100"  # runs of a schedule, for one that was started
+SEARCHED_RUNS: Final = 100
 NOT_STARTED: Final = frozenset({"refused", "not_started"})
 STREAMS: Final = MappingProxyType({"stdout": "standard output", "stderr": "standard error"})
-FOLLOW_S: Final = 0.5  # between two looks for more
-OWNERLESS_MS: Final = 3_000  # before a person is told: most elections are over by then
-MOST_CHARS: Final = 300  # of what came of an attempt, on the line that tells its end
-_UNDER_WAY: Final = frozenset({"Pending", "Active", "Cancelling"})
-_LINES: Final = getincrementaldecoder("utf-8")
+POLL_S: Final = 0.5
+OWNERLESS_MS: Final = 3_000  # delay before warning; most elections are shorter
+MAX_SUMMARY_CHARS: Final = 300  # of output in an attempt's summary line
+_UTF8_DECODER: Final = getincrementaldecoder("utf-8")
 
 
 def add_logs(commands: Commands) -> None:
@@ -42,266 +43,228 @@ def add_logs(commands: Commands) -> None:
 
 
 def finished_attempts(run_id: str, shell: Shell) -> Collection[int]:
-    """Return the attempts of a run that have ended."""
-    attempts = shell.client.read(run_path(run_id)).content["attempts"]
-    return [each["n"] for each in attempts if each["ended_at"] is not None]
+    """Return the numbers of a run's finished attempts."""
+    attempts = shell.client.read(api.run(run_id)).value.attempts
+    return [each.n for each in attempts if each.ended_at is not None]
 
 
-def wait_for_run(run_id: str, shell: Shell, pause: Callable[[float], None], earlier: Collection[int] = ()) -> Exit:
-    """Show what a run's command writes until it has ended, then how; success is `Exit.DONE`.
-
-    Args:
-        pause: waits so many seconds.
-        earlier: attempts that are not shown.
-    """
-    shown, waiting = set(earlier), _Waiting(shell, set(earlier))
+def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earlier: Collection[int] = ()) -> Exit:
+    """Stream a run's output until it finishes, skipping the `earlier` attempts; return DONE if it succeeded."""
+    shown, progress = set(earlier), _ProgressReporter(shell, set(earlier))
     streams: list[_Stream] = []
-    are_open: list[_Stream] = []
+    open_streams: list[_Stream] = []
     while True:
-        run = _begun(run_id, shell, pause)
-        launched = [each["n"] for each in run["attempts"] if each["permit"] is not None and each["n"] not in shown]
+        run = _fetch_from_owner(run_id, shell, sleep)
+        launched = [n for n in permitted_attempts(run) if n not in shown]
         if launched:
             shown.add(launched[0])
-            streams = _both(_Attempt(shell, run_id, launched[0]))
-            are_open = [*streams]
-        with suppress(Failure):  # owner or worker is away, and the next look goes on from here; or it is a webhook
-            _follow(are_open, pause)
-        if run["state"] in _UNDER_WAY:
-            waiting.look(run, is_shown=_wrote(streams))
+            streams = _both_streams(_Attempt(shell, run_id, launched[0]))
+            open_streams = [*streams]
+        with suppress(Failure):  # the owner or worker is unreachable, so resume at the next poll; or it is a webhook
+            _follow(open_streams, sleep)
+        if run.state in IN_PROGRESS:
+            progress.update(run, is_shown=_has_output(streams))
         elif not launched:
             break
-        pause(FOLLOW_S)
-    last = run["attempts"][-1] if run["attempts"] else {}
-    is_whole = _wrote(streams) and not are_open
-    if last.get("tail") and not is_whole:  # why it was not started, what a task raised, how an endpoint answered
-        shell.write_error("\n".join(map(cell, last["tail"].splitlines())))
-    how = f", {code}" if (code := _code(last)) else ""
-    shell.warn(f"{run['state']}{how}; `fencepost show {run_id}` has the rest")
-    return Exit.DONE if run["state"] == "Succeeded" else Exit.REFUSED
+        sleep(POLL_S)
+    last = run.attempts[-1] if run.attempts else None
+    is_whole = _has_output(streams) and not open_streams
+    if last and last.tail and not is_whole:  # a launch error, a task's exception or an endpoint's response
+        shell.write_error("\n".join(map(cell, last.tail.splitlines())))
+    how = f", {code}" if last and (code := _result_code(last)) else ""
+    shell.warn(f"{run.state}{how}; see `fencepost show {run_id}`")
+    return Exit.DONE if run.state == "Succeeded" else Exit.REFUSED
 
 
-def wait_for_first_attempt(run_id: str, shell: Shell, pause: Callable[[float], None]) -> Exit:
-    """Wait until a first attempt has ended, and say how: a webhook that failed is tried again for hours."""
-    waiting = _Waiting(shell)
+def wait_for_first_attempt(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> Exit:
+    """Report the first finished attempt, without waiting for retries, which may take hours."""
+    progress = _ProgressReporter(shell)
     while True:
-        run = _begun(run_id, shell, pause)
-        ended = next((each for each in run["attempts"] if each["ended_at"] is not None), None)
-        if ended is not None or run["state"] not in _UNDER_WAY:
+        run = _fetch_from_owner(run_id, shell, sleep)
+        finished = next((each for each in run.attempts if each.ended_at is not None), None)
+        if finished is not None or run.state not in IN_PROGRESS:
             break
-        waiting.look(run)
-        pause(FOLLOW_S)
-    if ended is None:
-        shell.warn(f"{run['state']} without a try; `fencepost show {run_id}` has the rest")
+        progress.update(run)
+        sleep(POLL_S)
+    if finished is None:
+        shell.warn(f"{run.state} without an attempt; see `fencepost show {run_id}`")
         return Exit.REFUSED
-    shell.warn(_end(ended, ended["tail"]))
-    if ended["state"] == "Succeeded":  # success may come with a warning, such as a killed background mailer
-        for line in ended.get("evidence", "").splitlines():
+    shell.warn(_summarize(finished, finished.tail))
+    if finished.state == "Succeeded":  # success may come with a warning, such as a killed background mailer
+        for line in finished.evidence.splitlines():
             shell.warn(cell(line))
-    return Exit.DONE if ended["state"] == "Succeeded" else Exit.REFUSED
+    return Exit.DONE if finished.state == "Succeeded" else Exit.REFUSED
 
 
-def _end(attempt: Mapping[str, Any], words: str) -> str:
-    """Return how an attempt has ended, as one line with the start of what came of it."""
-    how = f": {code}" if (code := _code(attempt)) else ""
-    return f"attempt {attempt['n']} {attempt['state']}{how}; {shorten(words, MOST_CHARS)}".rstrip("; ")
+def _summarize(attempt: AttemptInFull, output: str) -> str:
+    """Summarize a finished attempt in one line, with the start of `output`."""
+    how = f": {code}" if (code := _result_code(attempt)) else ""
+    return f"attempt {attempt.n} {attempt.state}{how}; {shorten(output, MAX_SUMMARY_CHARS)}".rstrip("; ")
 
 
-def _code(attempt: Mapping[str, Any]) -> str:
-    """Return with what an endpoint answered, or how a command failed; nothing for neither."""
-    if attempt.get("http_status") is not None:
-        return f"HTTP {attempt['http_status']}"
-    if attempt.get("reason") == "timeout":  # its exit code is only that of the signal that ended it
+def _result_code(attempt: AttemptInFull) -> str:
+    """Return the HTTP status, timeout or nonzero exit code; empty if there is none."""
+    if attempt.http_status is not None:
+        return f"HTTP {attempt.http_status}"
+    if attempt.reason == "timeout":  # its exit code is only that of the signal that killed it
         return "timeout"
-    return f"exit code {attempt['exit_code']}" if attempt.get("exit_code") else ""
+    return f"exit code {attempt.exit_code}" if attempt.exit_code else ""
 
 
 @dataclass(slots=True)
-class _Waiting:
-    """Tells once how each attempt ended that is followed by another one, and each thing that a run waits for.
+class _ProgressReporter:
+    """Reports each finished attempt and each reason for waiting once.
 
-    It does so of what the run waits for at two looks: most wait for a moment alone.
-
-    Attributes:
-        ended: attempts whose end was told, or is not to be.
-        told: what the run waited for.
+    A reason must last for two polls, because most waits are brief.
     """
 
     shell: Shell
-    ended: set[int] = field(default_factory=set)
+    finished: set[int] = field(default_factory=set)
     seen: str | None = None
-    told: set[str | None] = field(default_factory=lambda: {None})
+    reported: set[str | None] = field(default_factory=lambda: {None})
 
-    def look(self, run: Mapping[str, Any], *, is_shown: bool = False) -> None:
-        """Look at a run that has not ended; `is_shown` says that what its newest attempt wrote was shown."""
-        for each in run["attempts"]:
-            if each.get("ended_at") is not None and each["n"] not in self.ended:
-                self.ended.add(each["n"])
-                self.shell.warn(_end(each, "" if is_shown else each["tail"]))
-        before, self.seen = self.seen, run.get("waits_for")
-        if self.seen == before and self.seen not in self.told:
-            self.told.add(self.seen)
-            self.shell.warn(f"it waits for {self.seen}")
+    def update(self, run: ShowForm, *, is_shown: bool = False) -> None:
+        """Report changes in an unfinished run. `is_shown` means that its latest output was already printed."""
+        for each in run.attempts:
+            if each.ended_at is not None and each.n not in self.finished:
+                self.finished.add(each.n)
+                self.shell.warn(_summarize(each, "" if is_shown else each.tail))
+        before, self.seen = self.seen, run.waits_for
+        if self.seen == before and self.seen not in self.reported:
+            self.reported.add(self.seen)
+            self.shell.warn(f"waiting for {self.seen}")
 
 
-def _begun(run_id: str, shell: Shell, pause: Callable[[float], None]) -> dict[str, Any]:
-    """Return a run as the owner has it, however long none is reached: the run goes on meanwhile.
-
-    While a new owner is elected, the other voters may not have heard what began.
-    """
-    since_ms, told = shell.now_ms(), False
+def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> ShowForm:
+    """Fetch a run from the owner, retrying indefinitely: during an election, other voters may not have it yet."""
+    since_ms, reported = shell.now_ms(), False
     while True:
         with suppress(NotYetKnown, Unanswered):
-            answer = shell.client.read(run_path(run_id))
-            if answer.stale_index is None:
-                if told:
-                    shell.warn("an owner is reached again")
-                run: dict[str, Any] = answer.content
-                return run
-        if not told and shell.now_ms() - since_ms >= OWNERLESS_MS:
-            shell.warn("no owner is reached, and this goes on trying; `fencepost status` says which voters are away")
-            told = True
-        pause(FOLLOW_S)
+            result = shell.client.read(api.run(run_id))
+            if result.stale_index is None:
+                if reported:
+                    shell.warn("reconnected to the owner")
+                return result.value
+        if not reported and shell.now_ms() - since_ms >= OWNERLESS_MS:
+            shell.warn("no owner is reachable; still trying (see `fencepost status`)")
+            reported = True
+        sleep(POLL_S)
 
 
 def _logs(arguments: Namespace, shell: Shell) -> Exit:
     if arguments.follow and (shell.sleep is None or arguments.json):
-        raise Mistake("--follow is for a shell, and for text")
+        raise Mistake("--follow is available only in a shell, without --json")
     if "/" in arguments.run:
-        arguments.run = _newest(shell, arguments.run)
+        arguments.run = _latest_started_run(shell, arguments.run)
     arguments.run = resolve_run_id(arguments.run, shell)
     attempt = _Attempt(shell, arguments.run, arguments.attempt)
     streams = [_Stream(attempt, name, attempt.write) for name in STREAMS if getattr(arguments, name)]
     if len(streams) != 1:
-        streams = _both(attempt)
+        streams = _both_streams(attempt)
     if arguments.follow and shell.sleep is not None:
         _follow([*streams], shell.sleep)
     else:
         for each in streams:
-            while each.look():
+            while each.fetch():
                 pass
-    return _ended(arguments, attempt, streams)
+    return _flush(arguments, attempt, streams)
 
 
 @dataclass(slots=True)
 class _Attempt:
-    """Whose output is read.
-
-    Attributes:
-        n: None for the newest one, until a piece says which that is: all streams are of the same one.
-    """
+    """The attempt being read. The first chunk fixes `n` if it was None, so that both streams are from one attempt."""
 
     shell: Shell
     run_id: str
     n: int | None
+    worker: str | None = None
 
     def write(self, text: str) -> None:
-        """Show a text on standard output."""
+        """Print on standard output."""
         self.shell.write(text, None)
 
 
 @dataclass(slots=True)
 class _Stream:
-    """What an attempt writes to one stream, read piece by piece.
-
-    Attributes:
-        name: one of `STREAMS`.
-        say: shows a text.
-        piece: the last one.
-        text: what was read and not shown.
-    """
+    """A reader for one of an attempt's `STREAMS`; `text` is fetched but not yet printed."""
 
     attempt: _Attempt
     name: str
     write: Callable[[str], None]
-    piece: dict[str, Any] = field(default_factory=lambda: {"next": 0})
+    offset: int = 0
+    may_grow: bool = True
     text: str = ""
-    _decoder: IncrementalDecoder = field(default_factory=lambda: _LINES(errors="replace"))
+    _decoder: IncrementalDecoder = field(default_factory=lambda: _UTF8_DECODER(errors="replace"))
 
-    def look(self) -> bool:
-        """Read the next piece; return whether there was one.
-
-        Raises:
-            Failure: refused, the worker is away, or a voter of another version answered in another form.
-        """
-        attempt, offset = self.attempt, self.piece["next"]
-        query = {"stream": self.name.removeprefix("std"), "offset": str(offset)}
-        if attempt.n is not None:
-            query["attempt"] = str(attempt.n)
-        found = attempt.shell.client.read(f"{run_path(attempt.run_id)}/output", query).content
-        if not (
-            isinstance(found, dict) and {"offset", "next", "data", "may_grow", "attempt", "worker"} <= found.keys()
-        ):
-            raise Failure(OTHER_FORM)
-        self.piece, attempt.n, data = found, found["attempt"], b64decode(found["data"])
-        if found["offset"] > offset:
-            self.text += f"\n[fencepost: {found['offset'] - offset} bytes were not kept]\n"
-        self.text += self._decoder.decode(data, final=not data and not found["may_grow"])
+    def fetch(self) -> bool:
+        """Buffer the next chunk and return whether it had data; raises Failure if the output is unavailable."""
+        attempt = self.attempt
+        call = api.output(attempt.run_id, stream=self.name.removeprefix("std"), attempt=attempt.n, offset=self.offset)
+        chunk = attempt.shell.client.read(call).value
+        data = b64decode(chunk.data)
+        if chunk.offset > self.offset:
+            self.text += f"\n[fencepost: {chunk.offset - self.offset} bytes were not kept]\n"
+        self.text += self._decoder.decode(data, final=not data and not chunk.may_grow)
+        self.offset, self.may_grow = chunk.next, chunk.may_grow
+        attempt.n, attempt.worker = chunk.attempt, chunk.worker
         return bool(data)
 
     def show_lines(self) -> None:
-        """Show the lines that are whole."""
+        """Print the complete lines in the buffer."""
         lines, newline, rest = self.text.rpartition("\n")
         if newline:
             self.text = rest
             self.write(lines)
 
     def show_rest(self) -> None:
-        """Show what was not shown."""
+        """Print the whole buffer."""
         if self.text:
             self.write(self.text.removesuffix("\n"))
         self.text = ""
 
 
-def _both(attempt: _Attempt) -> list[_Stream]:
-    """Return both streams of an attempt, each shown where it was written to: a pipe gets the output alone."""
+def _both_streams(attempt: _Attempt) -> list[_Stream]:
+    """Return readers that print the job's stdout and stderr on the corresponding streams."""
     return [_Stream(attempt, "stdout", attempt.write), _Stream(attempt, "stderr", attempt.shell.write_error)]
 
 
-def _follow(are_open: list[_Stream], pause: Callable[[float], None]) -> None:
-    """Show what is written to streams until they have ended, and take out each that has."""
-    while are_open:
+def _follow(open_streams: list[_Stream], sleep: Callable[[float], None]) -> None:
+    """Print streams until they close, removing each from the list, so that a caller can resume after an error."""
+    while open_streams:
         grew = False
-        for each in tuple(are_open):
-            if each.look():
+        for each in tuple(open_streams):
+            if each.fetch():
                 grew = True
                 each.show_lines()
-            elif not each.piece["may_grow"]:
-                are_open.remove(each)
+            elif not each.may_grow:
+                open_streams.remove(each)
                 each.show_rest()
-        if are_open and not grew:
-            pause(FOLLOW_S)
+        if open_streams and not grew:
+            sleep(POLL_S)
 
 
-def _wrote(streams: Sequence[_Stream]) -> bool:
-    """Return whether anything was written to streams, as far as they were read."""
-    return any(each.piece["next"] for each in streams)
+def _has_output(streams: Sequence[_Stream]) -> bool:
+    return any(each.offset for each in streams)
 
 
-def _newest(shell: Shell, schedule: str) -> str:
-    """Return the newest run of a schedule that was started.
-
-    Raises:
-        Mistake: the name has another form.
-        Failure: there is none among the newest runs.
-    """
-    name = schedule_name(schedule)
-    rows = shell.client.read("/v1/runs", {"schedule": f"{name.namespace}/{name.name}", "limit": LOOKS_AT}).content
-    for row in rows:
-        if any(each["permit"] is not None for each in row["attempts"]):
-            return str(row["run_id"])
-    raise Failure(f"none of its newest runs was started; `fencepost why {schedule}` says why")
+def _latest_started_run(shell: Shell, schedule: str) -> str:
+    """Return the ID of the schedule's latest run with a permit; raises Failure if no recent run has one."""
+    for run in shell.client.read(api.runs(schedule=full_name(schedule), limit=SEARCHED_RUNS)).value:
+        if run.run_id is not None and permitted_attempts(run):
+            return run.run_id
+    raise Failure(f"none of its recent runs started; see `fencepost why {schedule}`")
 
 
-def _ended(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) -> Exit:
-    """Show what was not shown yet; a program gets all of it, each stream by its name."""
-    may_grow = any(each.piece["may_grow"] for each in streams)
+def _flush(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) -> Exit:
+    """Print the buffered output, or explain why there is none."""
+    may_grow = any(each.may_grow for each in streams)
     if arguments.json:
-        form = {key: streams[0].piece[key] for key in ("run_id", "attempt", "worker")}
+        form = {"run_id": attempt.run_id, "attempt": attempt.n, "worker": attempt.worker}
         texts = {each.name: each.text for each in streams}
-        return attempt.shell.show(arguments, Result(form | {"may_grow": may_grow} | texts), str)
+        return attempt.shell.show_local(arguments, form | {"may_grow": may_grow} | texts, "")
     for each in streams:
         each.show_rest()
-    if not _wrote(streams):
+    if not _has_output(streams):
         where = f" to its {STREAMS[streams[0].name]}" if len(streams) == 1 else ""
         nothing = f"wrote nothing{where}{' yet' if may_grow else ''}"
         attempt.shell.warn(f"attempt {attempt.n} {_not_started(attempt) or nothing}")
@@ -309,8 +272,8 @@ def _ended(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) 
 
 
 def _not_started(attempt: _Attempt) -> str:
-    """Return why an attempt's command was not started; nothing if it was."""
-    for each in attempt.shell.client.read(run_path(attempt.run_id)).content["attempts"]:
-        if each["n"] == attempt.n and each["reason"] in NOT_STARTED:
-            return f"was not started: {cell(each['tail'])}"
+    """Explain why an attempt was not launched; empty if it was."""
+    for each in attempt.shell.client.read(api.run(attempt.run_id)).value.attempts:
+        if each.n == attempt.n and each.reason in NOT_STARTED:
+            return f"was not started: {cell(each.tail)}"
     return ""

@@ -1,14 +1,12 @@
-"""`fencepost next`: when a cron expression fires and why then, asked of the calendar alone."""
+"""Offline evaluation of cron expressions for `fencepost next`."""
 
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from itertools import islice
-from typing import Any
-
-from msgspec import to_builtins
 
 from fencepost.config.nearest import quoted
 from fencepost.errors import Mistake
+from fencepost.models.schedules import PlannedForm
 from fencepost.runner.calendar import BadExpression, Timing, check_timing, check_trigger
 from fencepost.runner.calendar.dst import dst_policy
 from fencepost.runner.calendar.exclusions import exclusions_of
@@ -17,22 +15,16 @@ from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.management.forms import next_instants
 from fencepost.runner.schedule_spec import Cron
 
-Row = dict[str, Any]
 
-
-def is_schedule(what: str) -> bool:
-    """Return whether `next` is asked about a schedule, `NS/NAME`, and not about a cron expression."""
-    return "/" in what and not what.startswith("@") and len(what.split()) == 1
+def is_schedule(argument: str) -> bool:
+    """Return whether the argument is `NS/NAME` rather than a cron expression."""
+    return "/" in argument and not argument.startswith("@") and len(argument.split()) == 1
 
 
 def parse_timing(
     expression: str, timezone: str, *, dst_gap: str = "next", dst_fold: str = "first", exclude: Sequence[str] = ()
 ) -> Timing:
-    """Return the timing that the arguments of `next` describe.
-
-    Raises:
-        Mistake: one of them is not valid.
-    """
+    """Validate a cron expression and its options; raises Mistake."""
     timezone = canonical_name(timezone)
     with _as_mistake():
         found = Timing(
@@ -42,37 +34,30 @@ def parse_timing(
     return found
 
 
-def next_occurrences(when: Timing, after_ms: int, count: int) -> list[Row]:
-    """Return the next instants strictly after one that run, as `{at, local, rule}`.
-
-    Raises:
-        Mistake: none ever does.
-    """
-    rows: list[Row] = [to_builtins(form) for form in islice(next_instants.following(when, after_ms), count)]
+def next_occurrences(when: Timing, after_ms: int, count: int) -> list[PlannedForm]:
+    """Return the occurrences that run strictly after `after_ms`; raises Mistake if none ever does."""
+    rows = list(islice(next_instants.following(when, after_ms), count))
     if not rows:
         with _as_mistake():
             check_timing(when, after_ms)
     return rows
 
 
-def explain_occurrences(when: Timing, after_ms: int, count: int) -> list[Row]:
-    """Return the next planned instants strictly after one, with those that are skipped; `because` gives the reason."""
-    return [to_builtins(form) for form in islice(next_instants.explained(when, after_ms), count)]
+def explain_occurrences(when: Timing, after_ms: int, count: int) -> list[PlannedForm]:
+    """Return the occurrences strictly after `after_ms`, including skipped ones, each with its reason."""
+    return list(islice(next_instants.explained(when, after_ms), count))
 
 
 @contextmanager
 def _as_mistake() -> Iterator[None]:
     try:
         yield
-    except BadExpression as fault:
-        raise Mistake(str(fault)) from fault
+    except BadExpression as error:
+        raise Mistake(str(error)) from error
 
 
 def parse_time_ms(text: str, option: str) -> int:
-    """Return an ISO 8601 instant in milliseconds since the epoch; UTC unless it says otherwise.
-
-    Args:
-        option: where it was given.
+    """Parse an ISO 8601 time, UTC by default, to milliseconds since the epoch.
 
     Raises:
         Mistake: the text is invalid, or outside the years 1970 to 9995.

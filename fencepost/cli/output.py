@@ -1,7 +1,7 @@
-"""What a command tells a person, in pieces that a pipe and a terminal write each in its own way.
+"""Command output as styled parts, and their plain rendering.
 
-`plain` is for pipes and for a runner's standard input: nothing is cut, no colour, columns stay where they are.
-`terminal.drawn` is for people: lines that fit, colours, ages, short ids. Neither writes anything that a terminal obeys.
+`plain` serves pipes and a runner's standard input: no truncation, no color and stable columns. `terminal.Terminal`
+serves terminals. Both replace control characters in untrusted text.
 """
 
 import json
@@ -12,44 +12,45 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final, TypeAlias
 
+from fencepost.client.formatting import printable
 from fencepost.runner.checkpoint.records import RunState
 
 _TIMESTAMP: Final = re.compile(r"`[^`]*`|\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d+)?Z")
-"""An instant as voters write it, wherever it stands in a text; or a command, in which it has to stay so."""
+"""Matches API timestamps, and commands in backticks so that the timestamps inside them are skipped."""
 
 
 class RelativeTime(str):
-    """An instant of which a person wants to know how far away it is."""
+    """A timestamp that a terminal shows as an age: `3 min ago`."""
 
     __slots__ = ()
 
 
 class Bad(str):
-    """What needs a human."""
+    """Text that needs attention; red."""
 
     __slots__ = ()
 
 
 class Warn(str):
-    """What waits for something."""
+    """Text about a waiting or degraded state; yellow."""
 
     __slots__ = ()
 
 
 class Good(str):
-    """What is as it should be."""
+    """Text about a healthy state; green."""
 
     __slots__ = ()
 
 
 class Verbatim(str):
-    """Lines that are shown as they are: a file, or what a command wrote."""
+    """Text that is never wrapped or abbreviated, such as a file or job output."""
 
     __slots__ = ()
 
 
 class ShellCommand(str):
-    """A command to copy; where it does not fit, it goes on in the next line as a shell takes it."""
+    """A command to copy. A terminal wraps it with backslashes."""
 
     __slots__ = ()
 
@@ -59,9 +60,9 @@ class Table:
     """Rows under headings.
 
     Attributes:
-        headings: of the columns, the one with free text last; none for a sheet of names and values.
-        spare: headings that a narrow terminal leaves out, the first one first.
-        empty: the one line that stands there if there are no rows.
+        headings: the free-text column comes last; empty for a list of names and values.
+        spare: columns that a narrow terminal drops, in this order.
+        empty: printed instead of the table if there are no rows.
     """
 
     headings: tuple[str, ...]
@@ -71,11 +72,11 @@ class Table:
 
 
 Part: TypeAlias = str | Table
-"""A `str` of no kind above is a line of prose; an empty one stands between paragraphs."""
+"""A plain `str` is a line of prose; an empty one separates paragraphs."""
 Page: TypeAlias = str | Sequence[Part]
-"""All that a command tells; a `str` is a text that is shown as it is."""
+"""A command's whole output; a `str` is printed unchanged."""
 Render: TypeAlias = Callable[[Page, bool], str]
-"""Writes a page; the second argument asks for local time in the place of UTC."""
+"""Renders a page; the second argument selects local time instead of UTC."""
 
 _STATE_STYLES: Final[dict[str, type[str]]] = {
     RunState.SUCCEEDED.value: Good,
@@ -88,17 +89,17 @@ _STATE_STYLES: Final[dict[str, type[str]]] = {
 
 
 def state(text: str, *, stuck: bool = False) -> str:
-    """Return a state as good, waiting or bad; `stuck` says that it ends only if a human does something."""
+    """Style a run state. `stuck` means that only an operator can resolve it."""
     return (Bad if stuck else _STATE_STYLES.get(text, str))(text)
 
 
-def as_json(answer: object) -> str:
-    """Return an answer as a program reads it, in ASCII, whatever the terminal."""
-    return json.dumps(answer, indent=2)
+def as_json(value: object) -> str:
+    """Return indented JSON, in ASCII so that any terminal encoding works."""
+    return json.dumps(value, indent=2)
 
 
-def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- as `Render` says
-    """Return a page for a pipe."""
+def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- signature of `Render`
+    """Render a page for a pipe."""
     return page if isinstance(page, str) else "\n".join(_plain(part, local=local) for part in page)
 
 
@@ -118,15 +119,15 @@ def _in_local_time(text: str) -> str:
     return replace_timestamps(text, lambda at: at.astimezone().isoformat())
 
 
-def replace_timestamps(text: str, tell: Callable[[datetime], str]) -> str:
-    """Return a text with each instant told in another way; commands in backticks stay as they are."""
+def replace_timestamps(text: str, format_time: Callable[[datetime], str]) -> str:
+    """Reformat every timestamp in a text, except inside backticks."""
 
-    def told(found: re.Match[str]) -> str:
-        with suppress(ValueError, OverflowError):  # what others wrote may only look like an instant
-            return found[0] if found[0][0] == "`" else tell(parse_time(found[0]))
+    def replace_match(found: re.Match[str]) -> str:
+        with suppress(ValueError, OverflowError):  # untrusted text may only resemble a timestamp
+            return found[0] if found[0][0] == "`" else format_time(parse_time(found[0]))
         return found[0]
 
-    return _TIMESTAMP.sub(told, text)
+    return _TIMESTAMP.sub(replace_match, text)
 
 
 def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
@@ -136,12 +137,12 @@ def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
 
 
 def parse_time(text: str) -> datetime:
-    """Return the instant that a voter wrote."""
+    """Parse an API timestamp to UTC."""
     return datetime.fromisoformat(text).astimezone(UTC)
 
 
 def cell(value: object) -> str:
-    """Return a value as one printable line; `-` for nothing."""
+    """Format a value as one printable line; `-` if it is empty."""
     match value:
         case None | "":
             return "-"
@@ -149,17 +150,3 @@ def cell(value: object) -> str:
             return "yes" if value else "no"
         case _:
             return printable(str(value))
-
-
-def printable(text: str) -> str:
-    """Return a text as one line in which nothing is left that a terminal would obey."""
-    return "".join(letter if letter.isprintable() else "\N{REPLACEMENT CHARACTER}" for letter in text)
-
-
-def format_duration(length_s: float) -> str:
-    """Return a length of time as people say it: `0.3 s`, `42 s`, `3 m 20 s`, `5 h 12 m`, `3 d 4 h`."""
-    whole_s = round(length_s)
-    for size_s, unit, part_s, part in ((86_400, "d", 3_600, "h"), (3_600, "h", 60, "m"), (60, "m", 1, "s")):
-        if whole_s >= size_s:
-            return f"{whole_s // size_s} {unit} {whole_s % size_s // part_s} {part}"
-    return f"{length_s:.1f} s" if whole_s < 10 else f"{whole_s} s"  # noqa: PLR2004 -- from there on tenths say nothing

@@ -1,4 +1,4 @@
-"""What a command line and a line on standard input are parsed with: every error is one line, and nothing prints or exits."""
+"""The argument parser for the shell, standard input and MCP. It raises one-line errors instead of printing or exiting."""
 
 import argparse
 from collections.abc import Mapping, Sequence
@@ -23,15 +23,15 @@ SYNONYMS: Final = MappingProxyType(
         "stop": "cancel",
     }
 )
-"""What other programs call our commands: by its letters, each is nearer to another one."""
+"""Other tools' names for our commands. Matching by spelling would suggest the wrong command for each."""
 
 
-class Help(Exception):  # it ends a command, and nothing is wrong
+class Help(Exception):  # not an error
     """The command line asks for help; the message is the help."""
 
 
 class _StoreOnce(argparse.Action):
-    """Stores an option's value, and refuses a second one: two readers would believe different ones."""
+    """Stores an option's value and rejects a repetition as ambiguous."""
 
     def __call__(
         self,
@@ -40,7 +40,7 @@ class _StoreOnce(argparse.Action):
         values: Any,  # noqa: ANN401  # whatever the option's type returns
         option_string: str | None = None,
     ) -> None:
-        if values == [] or (option_string and values == "--"):  # what argparse makes of `--key=--`, by its version
+        if values == [] or (option_string and values == "--"):  # `--key=--`, depending on the Python version
             parser.error(f"argument {option_string}: expected one argument")
         if getattr(namespace, self.dest) is not self.default:
             parser.error(f"argument {option_string or self.dest}: given twice")
@@ -61,20 +61,20 @@ class Parser(argparse.ArgumentParser):
         return super().format_help() + (f"\nexamples:\n{examples}" if examples else "")
 
     def error(self, message: str) -> NoReturn:
-        """Raise a Mistake: wrong usage is one line like every other mistake, without the usage in front."""
-        raise Mistake(f"{message} (`{self.prog} --help` shows what is right)")
+        """Raise a one-line Mistake instead of printing the usage."""
+        raise Mistake(f"{message} (see `{self.prog} --help`)")
 
     def _check_value(self, action: argparse.Action, value: object) -> None:
-        """Name the nearest choice instead of all of them: that is what was meant as a rule."""
+        """Suggest the nearest choice instead of listing all."""
         if action.choices is not None and value not in action.choices:
-            what = "command" if isinstance(action.choices, dict) else action.dest
+            kind = "command" if isinstance(action.choices, dict) else action.dest
             word, known = str(value), list(map(str, action.choices))
-            meant = SYNONYMS.get(word)
-            hint = f"did you mean {quoted(meant)}?" if meant in known else suggestion(word, known)
-            self.error(f"{quoted(word)} is no {what}; {hint}")
+            synonym = SYNONYMS.get(word)
+            hint = f"did you mean {quoted(synonym)}?" if synonym in known else suggestion(word, known)
+            self.error(f"invalid {kind} {quoted(word)}; {hint}")
 
     def parse_args(self, args: Any = None, namespace: Any = None) -> Any:  # noqa: ANN401  # argparse's own
-        """Return the arguments; an option that there is not is answered with the nearest one."""
+        """Parse arguments, suggesting the nearest option for an unknown one."""
         found, left = self.parse_known_args(args, namespace)
         if left:
             self._refuse(left[0], found.command)
@@ -82,13 +82,13 @@ class Parser(argparse.ArgumentParser):
 
     def _refuse(self, word: str, command: str) -> NoReturn:
         if not word.startswith("-"):
-            self.error(f"{quoted(word)} is one argument too many")
+            self.error(f"unexpected argument {quoted(word)}")
         known = (self.command(command) or self).options
-        self.error(f"{quoted(word)} is no option of {command}; {suggestion(word.partition('=')[0], known)}")
+        self.error(f"unknown option {quoted(word)} for {command}; {suggestion(word.partition('=')[0], known)}")
 
     @property
     def options(self) -> list[str]:
-        """Return what its options are called."""
+        """All option strings."""
         return [option for each in self._actions for option in each.option_strings]
 
     def print_help(self, file: object = None) -> NoReturn:
@@ -97,52 +97,47 @@ class Parser(argparse.ArgumentParser):
         raise Help(self.format_help().rstrip())
 
     def parse_words(self, words: Sequence[str]) -> argparse.Namespace:
-        """Return the arguments that words mean; `help COMMAND` is `COMMAND --help`.
-
-        Raises:
-            Mistake: wrong usage.
-            Help: the words ask for help.
-        """
+        """Parse a command line, treating `help COMMAND` as `COMMAND --help`; raises Mistake or Help."""
         found: argparse.Namespace = self.parse_args([*words[1:], "--help"] if words[:1] == ["help"] else words)
         return found
 
     def words(self, named: Mapping[str, object]) -> list[str]:
-        """Return named values as words: `{"run": "R", "dry_run": true}` as `--dry-run -- R`.
+        """Convert JSON arguments to a command line: `{"run": "R", "dry_run": true}` to `--dry-run -- R`.
 
-        An option's name has `_` for `-`, true stands for an option without a value, a list for a repeated option.
+        Names use `_` for `-`, true selects a flag, and a list repeats an option.
 
         Raises:
-            Mistake: the command takes no such name, or a value is neither text nor a whole number, true, false or null.
+            Mistake: a name is unknown, or a value is not a string, integer, boolean or null.
         """
-        places = [each.dest for each in self._actions if not each.option_strings]
+        positionals = [each.dest for each in self._actions if not each.option_strings]
         options = {
             option.lstrip("-").replace("-", "_"): option for each in self._actions for option in each.option_strings
         }
         found: list[str] = []
         for name, value in named.items():
-            if name not in options and name not in places:
-                self.error(f"{quoted(name)} is no argument of this command")
+            if name not in options and name not in positionals:
+                self.error(f"unknown argument {quoted(name)}")
             for one in value if isinstance(value, list) else [value]:
                 if not (one is None or isinstance(one, int) or (isinstance(one, str) and is_one_plain_line(one))):
-                    self.error(f"argument {name}: one line of plain text, a whole number, true or false is right")
+                    self.error(f"argument {name}: expected one line of plain text, an integer, true or false")
                 if name in options and one is not None and one is not False:
                     found += [options[name]] if one is True else _with_value(options[name], str(one))
-        in_place = [str(named[name]) for name in places if named.get(name) is not None]
-        return [*found, "--", *in_place] if in_place else found
+        values = [str(named[name]) for name in positionals if named.get(name) is not None]
+        return [*found, "--", *values] if values else found
 
     @property
     def arguments(self) -> Sequence[argparse.Action]:
-        """Return its options and places."""
+        """All options and positional arguments."""
         return self._actions
 
     @property
     def commands(self) -> list["Parser"]:
-        """Return the parsers of its commands."""
+        """The parsers of the subcommands."""
         found = [dict(each.choices) for each in self._actions if isinstance(each.choices, dict)]
         return [each for choices in found for each in choices.values()]
 
     def schema(self) -> dict[str, Any]:
-        """Return the JSON schema of what `words` takes."""
+        """Return the JSON schema of the input of `words`."""
         named = {
             max(each.option_strings or [each.dest], key=len).lstrip("-").replace("-", "_"): each
             for each in self._actions
@@ -155,7 +150,7 @@ class Parser(argparse.ArgumentParser):
 
     def _schema(self, action: argparse.Action) -> dict[str, Any]:
         metavar = str(action.metavar or "")
-        told = ": ".join(part for part in (metavar if len(metavar) > 1 else "", action.help) if part)
+        description = ": ".join(part for part in (metavar if len(metavar) > 1 else "", action.help) if part)
         value: dict[str, Any] = {"type": "string"}
         if isinstance(action.type, IntegerRange):
             value = {"type": "integer", "minimum": action.type.low, "maximum": action.type.high}
@@ -165,7 +160,7 @@ class Parser(argparse.ArgumentParser):
             value["enum"] = list(action.choices)
         if isinstance(action, self._registry_get("action", "append")):
             value = {"type": "array", "items": value}
-        return value | ({"description": told} if told else {})
+        return value | ({"description": description} if description else {})
 
     def command(self, name: str) -> "Parser | None":
         """Return the parser of one of this parser's commands."""
@@ -193,16 +188,16 @@ def summary(description: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class IntegerRange:
-    """What argparse takes for the type of a whole number in a range, both ends included."""
+    """An argparse type for an integer in an inclusive range."""
 
     low: int
     high: int
 
     def __call__(self, text: str) -> int:
-        """Return the number that an argument states."""
+        """Parse an argument of ASCII digits."""
         plain = text.isascii() and text.isdigit() and len(text) <= len(str(self.high))
         if not plain or not self.low <= int(text) <= self.high:
-            raise argparse.ArgumentTypeError(f"a number from {self.low} to {self.high} is right")
+            raise argparse.ArgumentTypeError(f"expected an integer from {self.low} to {self.high}")
         return int(text)
 
 
@@ -210,9 +205,9 @@ between: Final = IntegerRange
 
 
 def text_argument(text: str) -> str:
-    """Return an argument that is sent to a voter: bytes that are no UTF-8 arrive here as surrogates."""
+    """Reject an argument that is not valid UTF-8, which Python represents with surrogates."""
     try:
         text.encode()
     except UnicodeEncodeError:
-        raise argparse.ArgumentTypeError("it is not UTF-8 text") from None
+        raise argparse.ArgumentTypeError("invalid UTF-8") from None
     return text

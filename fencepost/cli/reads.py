@@ -1,33 +1,31 @@
-"""The commands that read: for each its arguments, its request, and the text of its answer."""
+"""Read-only commands."""
 
 from argparse import Namespace
 from contextlib import suppress
-from dataclasses import replace
 from functools import partial
 from typing import Final, get_args
 
 from fencepost.cli import run_text, schedule_text, status_text
 from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_timing, query_time_ms
 from fencepost.cli.parser import Commands, between, text_argument
-from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id, run_path
-from fencepost.cli.shell import Shell, add_read, schedule_name, told
-from fencepost.client.failover import Result
-from fencepost.client.sync import Client
+from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
+from fencepost.cli.shell import Shell, add_read, full_name
+from fencepost.client import api
+from fencepost.client.calls import UnexpectedResponse
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
+from fencepost.errors import Exit, Failure, Forbidden, Mistake
 from fencepost.models.common import Fold, Gap
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.ids import NAME, instant_text
 from fencepost.schedules.file_text import file_text
 
 PAGE: Final = 1_000
-MAX_INSTANTS: Final = 10_000
-_NO_MORE: Final = "its trigger, its end or max_runs leaves no more; `fencepost show {}` has them"
-_OF_CRON: Final = ("tz", "dst_gap", "dst_fold", "exclude")
+MAX_OCCURRENCES: Final = 10_000
+_CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude")
 
 
 def add_reads(commands: Commands) -> None:
-    """Add them all."""
+    """Register the read-only commands."""
     add_read(commands, "status", "Show cluster health, voters, workers and open problems.", _status)
     add_read(commands, "schedules", "List schedules with their next run, last result and health.", _schedules)
     add_read(commands, "endpoints", "List webhook endpoints with their health and backlog.", _endpoints)
@@ -36,19 +34,19 @@ def add_reads(commands: Commands) -> None:
     runs.add_argument(
         "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
     )
-    what = "earliest scheduled time: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
-    runs.add_argument("--since", metavar="DURATION|ISO", help=what)
+    description = "earliest scheduled time: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
+    runs.add_argument("--since", metavar="DURATION|ISO", help=description)
     runs.add_argument(
         "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
     )
     events = add_read(commands, "events", "Show the audit log, newest first.", _events)
     events.add_argument("--run", metavar="RUN", type=text_argument, help=f"show only this run: {RUN_HELP}")
-    what = "List undelivered webhooks and their last responses."
-    deliveries = add_read(commands, "deliveries", what, _deliveries)
+    description = "List undelivered webhooks and their last responses."
+    deliveries = add_read(commands, "deliveries", description, _deliveries)
     deliveries.add_argument("--endpoint", metavar="NS/NAME", help="show only this endpoint")
     states = [state.value for state in RunState if state not in {RunState.UNKNOWN, RunState.QUIESCED}]
-    what = "show deliveries in this state, delivered or not"
-    deliveries.add_argument("--state", type=str.capitalize, choices=states, help=what)
+    description = "show deliveries in this state, delivered or not"
+    deliveries.add_argument("--state", type=str.capitalize, choices=states, help=description)
     for each in (runs, events, deliveries):
         each.add_argument(
             "--limit", type=between(1, PAGE), default=50, metavar="N", help="maximum number of rows (default: 50)"
@@ -59,11 +57,11 @@ def add_reads(commands: Commands) -> None:
             type=text_argument,
             help="continue from the cursor printed with the previous page",
         )
-    what = (
+    description = (
         "Show a run, or the definition of a schedule or endpoint. Definitions are printed in the format that "
         "`apply` reads."
     )
-    show = add_read(commands, "show", what, _show)
+    show = add_read(commands, "show", description, _show)
     show.add_argument(
         "run",
         metavar="RUN|NS/NAME",
@@ -80,125 +78,101 @@ def add_reads(commands: Commands) -> None:
 
 
 def _add_why(commands: Commands) -> None:
-    what = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
-    why = add_read(commands, "why", what, _why)
+    description = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
+    why = add_read(commands, "why", description, _why)
     why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
-    what = "start of the range: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
+    description = "start of the range: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
     default = "default: the last 1,000 occurrences in the day before --to"
-    why.add_argument("--from", dest="first", metavar="DURATION|ISO", help=f"{what}; {default}")
+    why.add_argument("--from", dest="first", metavar="DURATION|ISO", help=f"{description}; {default}")
     why.add_argument("--to", dest="last", metavar="ISO", help="end of the range (default: now)")
 
 
 def _status(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, whole_status(shell.client), status_text.status)
-
-
-def whole_status(client: Client) -> Result:
-    """Return what one voter says, with what only the owner hears of the workers."""
-    answer = client.read("/v1/status")
-    content = answer.content
-    if isinstance(content, dict) and content.get("workers") is None and content.get("owner"):
-        with suppress(Failure, Uncertain):  # then they stay unknown, and the answer says so
-            return replace(answer, content={**content, **client.read("/v1/workers").content})
-    return answer
+    return shell.show(arguments, shell.client.full_status(), status_text.status)
 
 
 def _schedules(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, shell.client.read_all("/v1/schedules"), schedule_text.schedules)
+    return shell.show(arguments, shell.client.read_all(api.schedules()), schedule_text.schedules)
 
 
 def _endpoints(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, shell.client.read_all("/v1/endpoints"), schedule_text.endpoints)
+    return shell.show(arguments, shell.client.read_all(api.endpoints()), schedule_text.endpoints)
 
 
 def _runs(arguments: Namespace, shell: Shell) -> Exit:
-    query = {"limit": str(arguments.limit)}
-    if arguments.schedule is not None:
-        name = schedule_name(arguments.schedule)
-        query["schedule"] = f"{name.namespace}/{name.name}"
-    if arguments.without is not None:
-        names = [schedule_name(each) for each in arguments.without]
-        query["not"] = ",".join(f"{name.namespace}/{name.name}" for name in names)
-    if arguments.since is not None:
-        query["since"] = since(arguments.since, shell.now_ms(), "--since")
-    if arguments.state is not None:
-        query["state"] = arguments.state
-    is_filtered = len(query) > 1 or arguments.before is not None
-    return shell.show_page(arguments, "/v1/runs", query, partial(run_text.runs, is_filtered=is_filtered))
+    call = api.runs(
+        schedule=None if arguments.schedule is None else full_name(arguments.schedule),
+        exclude=[full_name(name) for name in arguments.without or ()],
+        since=_query_time(arguments.since, shell.now_ms(), "--since"),
+        state=arguments.state,
+    )
+    is_filtered = any(call.query.values()) or arguments.before is not None
+    return shell.show_page(arguments, call, partial(run_text.runs, is_filtered=is_filtered))
 
 
 def _deliveries(arguments: Namespace, shell: Shell) -> Exit:
-    query = {"limit": str(arguments.limit)}
-    if arguments.endpoint is not None:
-        name = schedule_name(arguments.endpoint, "endpoint")
-        query["endpoint"] = f"{name.namespace}/{name.name}"
-    if arguments.state is not None:
-        query["state"] = arguments.state
-    return shell.show_page(arguments, "/v1/deliveries", query, schedule_text.deliveries)
+    endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
+    return shell.show_page(
+        arguments, api.deliveries(endpoint=endpoint, state=arguments.state), schedule_text.deliveries
+    )
 
 
 def _events(arguments: Namespace, shell: Shell) -> Exit:
-    query = {"limit": str(arguments.limit)}
-    if arguments.run is not None:
-        query["run_id"] = resolve_run_id(arguments.run, shell)
-    return shell.show_page(arguments, "/v1/events", query, run_text.events)
+    run_id = None if arguments.run is None else resolve_run_id(arguments.run, shell)
+    return shell.show_page(arguments, api.events(run_id=run_id), run_text.events)
 
 
 def _show(arguments: Namespace, shell: Shell) -> Exit:
-    namespace, slash, name = arguments.run.partition("/")
-    if slash and NAME.fullmatch(namespace) and NAME.fullmatch(name):
-        try:
-            whole = shell.client.read(f"/v1/schedules/{arguments.run}")
-        except Forbidden as fault:
-            others = "`fencepost schedules`, `next`, `why` and `runs` tell of a schedule without what it launches"
-            raise Failure(f"{fault}; {others}") from fault
-        done = shell.show(arguments, whole, file_text)
-        if not arguments.json:
-            _tell_latest_run(arguments.run, shell)
-        return done
-    return shell.show(
-        arguments, shell.client.read(run_path(arguments.run)), partial(run_text.run, recovery=shell.recovery())
-    )
+    namespace, _, name = arguments.run.partition("/")
+    if NAME.fullmatch(namespace) and NAME.fullmatch(name):
+        return _show_definition(arguments, shell)
+    result = shell.client.read(api.run(arguments.run))
+    return shell.show(arguments, result, partial(run_text.run, recovery_config=shell.recovery()))
 
 
-def _tell_latest_run(schedule: str, shell: Shell) -> None:
-    """Say how the latest run of a schedule stands: who looks at a definition may want to know why a run failed."""
-    with suppress(Failure):  # there is none, or the name is that of an endpoint
-        latest = shell.client.read(run_path(schedule)).content
-        line = told(latest, lambda run: f"latest run: {run['state']}; `fencepost show {run['run_id']}` has the rest")
-        shell.warn(line)
+def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
+    try:
+        result = shell.client.read(api.definition(arguments.run))
+    except Forbidden as error:
+        hint = "`fencepost schedules`, `next`, `why` and `runs` show a schedule without its target"
+        raise Failure(f"{error}; {hint}") from error
+    try:  # decode strictly: a file that dropped unknown keys would reset them when applied
+        shell.show(arguments, result, lambda _: file_text(result.json))
+    except TypeError as error:
+        raise UnexpectedResponse(error) from error
+    if not arguments.json:
+        with suppress(Failure):  # it has no runs, or it is an endpoint
+            latest = shell.client.read(api.run(arguments.run)).value
+            shell.warn(f"latest run: {latest.state}; see `fencepost show {latest.run_id}`")
+    return Exit.DONE
 
 
-def since(text: str, now_ms: int, option: str) -> str:
-    """Resolve an absolute or relative time option to RFC 3339; raises Mistake if it is invalid."""
-    return instant_text(query_time_ms(text, now_ms, option))
+def _query_time(text: str | None, now_ms: int, option: str) -> str | None:
+    """Resolve an absolute or relative time option to an API timestamp; raises Mistake."""
+    return None if text is None else instant_text(query_time_ms(text, now_ms, option))
 
 
 def _unknown(arguments: Namespace, shell: Shell) -> Exit:
-    query = {"limit": str(PAGE)}
-    query |= {key: value for key in ("worker", "incarnation") if (value := getattr(arguments, key)) is not None}
-    return shell.show(
-        arguments, shell.client.read_all("/v1/unknown", query), partial(run_text.unknown, recovery=shell.recovery())
-    )
+    result = shell.client.read_all(api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, limit=PAGE))
+    return shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery()))
 
 
 def _why(arguments: Namespace, shell: Shell) -> Exit:
-    name = schedule_name(arguments.schedule)
     now_ms = shell.now_ms()
-    query = {"namespace": name.namespace, "name": name.name}
-    if arguments.first is not None:
-        query["from"] = since(arguments.first, now_ms, "--from")
-    query["to"] = instant_text(now_ms) if arguments.last is None else since(arguments.last, now_ms, "--to")
-    answer = shell.client.read("/v1/why", query)
-    return shell.show(arguments, answer, schedule_text.why)
+    call = api.why(
+        full_name(arguments.schedule),
+        first=_query_time(arguments.first, now_ms, "--from"),
+        last=_query_time(arguments.last, now_ms, "--to") or instant_text(now_ms),
+    )
+    return shell.show(arguments, shell.client.read(call), schedule_text.why)
 
 
 def _add_next(commands: Commands) -> None:
-    what = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
-    upcoming = add_read(commands, "next", what, _next)
+    description = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
+    upcoming = add_read(commands, "next", description, _next)
     upcoming.add_argument("schedule", metavar="NS/NAME|CRON", help="schedule name or cron expression")
     upcoming.add_argument(
-        "-n", type=between(1, MAX_INSTANTS), default=5, metavar="N", help="number of occurrences (default: 5)"
+        "-n", type=between(1, MAX_OCCURRENCES), default=5, metavar="N", help="number of occurrences (default: 5)"
     )
     upcoming.add_argument(
         "--after", metavar="ISO", help="start strictly after this time (UTC unless it has an offset; default: now)"
@@ -228,7 +202,7 @@ def _next(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
-    """Ask the calendar alone; no voter is needed."""
+    """Evaluate a cron expression offline."""
     when = parse_timing(
         arguments.schedule,
         arguments.tz or "UTC",
@@ -238,23 +212,23 @@ def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
     )
     after_ms = shell.now_ms() if arguments.after is None else query_time_ms(arguments.after, shell.now_ms(), "--after")
     rows = (explain_occurrences if arguments.explain else next_occurrences)(when, after_ms, arguments.n)
-    return shell.show(arguments, Result(rows), schedule_text.planned)
+    return shell.show_local(arguments, rows, schedule_text.planned(rows))
 
 
 def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
-    given = [f"--{key.replace('_', '-')}" for key in _OF_CRON if getattr(arguments, key) is not None]
+    given = [f"--{key.replace('_', '-')}" for key in _CRON_OPTIONS if getattr(arguments, key) is not None]
     if given:
-        raise Mistake(f"{given[0]} goes with a cron expression; schedule {quoted(arguments.schedule)} has its own")
+        raise Mistake(
+            f"{given[0]} applies only to a cron expression; schedule {quoted(arguments.schedule)} has its own"
+        )
     if arguments.n > PAGE:
-        raise Mistake(f"-n {arguments.n} is too many of a schedule; 1 to {PAGE} is right")
-    name = schedule_name(arguments.schedule)
-    query = {"namespace": name.namespace, "name": name.name, "n": str(arguments.n)}
-    if arguments.after is not None:
-        query["after"] = since(arguments.after, shell.now_ms(), "--after")
-    if arguments.explain:
-        query["explain"] = "true"
-    answer = shell.client.read("/v1/next", query)
-    done = shell.show(arguments, answer, schedule_text.planned)
-    if isinstance(answer.content, list) and len(answer.content) < arguments.n:
-        shell.warn(f"{'that is all' if answer.content else 'none is left'}: {_NO_MORE.format(arguments.schedule)}")
-    return done
+        raise Mistake(f"-n {arguments.n} is too large for a schedule; expected 1 to {PAGE}")
+    after = _query_time(arguments.after, shell.now_ms(), "--after")
+    call = api.next_occurrences(
+        full_name(arguments.schedule), count=arguments.n, after=after, explain=arguments.explain
+    )
+    result = shell.client.read(call)
+    shell.show(arguments, result, schedule_text.planned)
+    if (rows := result.value_or_none) is not None and len(rows) < arguments.n:
+        shell.warn(f"no more occurrences; see the trigger, end and max_runs in `fencepost show {arguments.schedule}`")
+    return Exit.DONE

@@ -1,70 +1,45 @@
-"""Which run a person means: a voter finds it by its last digits, or as the latest run of `NS/NAME`."""
+"""Resolves abbreviated run references: an ID's last digits, or `NS/NAME` for a schedule's latest run."""
 
 import re
-from typing import Any, Final
-from urllib.parse import quote
+from typing import Final
 
-from fencepost.cli.shell import OTHER_FORM, Shell
-from fencepost.client.failover import Result
+from fencepost.cli.shell import Shell
+from fencepost.client import api
+from fencepost.client.records import schedule_of
 from fencepost.errors import Failure, Mistake
 
 RUN_HELP: Final = "run ID, its last 8 digits, or NS/NAME for a schedule's latest run"
 _SHORT: Final = re.compile(r"[0-9A-Fa-f-]{8,35}|.*/.*")
 
 
-def run_path(named: str) -> str:
-    """Return the path of one run."""
-    return f"/v1/runs/{quote(named, safe='')}"
+def resolve_run_id(reference: str, shell: Shell) -> str:
+    """Return the full run ID; raises Failure if the reference matches no run or several."""
+    return reference if _SHORT.fullmatch(reference) is None else shell.client.read(api.run(reference)).value.run_id
 
 
-def resolve_run_id(named: str, shell: Shell) -> str:
-    """Return the whole id of the run that is meant.
+def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str:
+    """Return the full ID of the run to change.
 
-    Raises:
-        Failure: there is none, or several are meant.
-    """
-    return named if _SHORT.fullmatch(named) is None else _id(_found(named, shell))
-
-
-def resolve_run_for_change(named: str, key: str | None, shell: Shell) -> str:
-    """Return the whole id of the run that a change is to concern, so that the change can concern no other one.
-
-    A schedule may have another latest run by the time the change arrives: a person says yes to the one that was found,
-    and a script has to name it.
-
-    Args:
-        named: the run, as the person named it.
-        key: of a change that is repeated: it was about one certain run.
-        shell: asks the voter and the person.
+    A schedule's latest run can change at any time, so `NS/NAME` needs confirmation at a terminal. A retry with `key`
+    must target the same run as before, so it needs the full ID.
 
     Raises:
-        Mistake: it has to be named by its id.
-        Failure: there is none, several are meant, the answer is no, or only one voter's own checkpoint was there to ask.
+        Mistake: the full ID is required.
+        Failure: there is no unique match, the response is stale, or the user declined.
     """
-    if _SHORT.fullmatch(named) is None:
-        return named
+    if _SHORT.fullmatch(reference) is None:
+        return reference
     if key is not None:
-        raise Mistake("--key repeats a change of one certain run: name it by its whole id, as the first try printed it")
-    answer = _found(named, shell)
-    if answer.stale_index is not None:
-        raise Failure(f"no owner was reached, and one voter alone may not know every run; name {named} by its whole id")
-    found, run = _id(answer), answer.content
-    which = f"run {found} of {run['namespace']}/{run['schedule']}, {run['state']}"
-    if "/" in named:
+        raise Mistake("--key requires the full run ID, as printed by the first try")
+    result = shell.client.read(api.run(reference))
+    if result.stale_index is not None:
+        raise Failure(f"no owner is reachable to resolve {reference}; use the full run ID")
+    run = result.value
+    description = f"run {run.run_id} of {schedule_of(run)}, {run.state}"
+    if "/" in reference:
         if shell.confirm is None:
-            raise Mistake(f"the latest is {which}; name it by its id, since another one may follow")
-        if not shell.confirm(f"The latest is {which}.\nDo you mean that one? [y/N]"):
+            raise Mistake(f"the latest is {description}; use its ID, because a newer run may start")
+        if not shell.confirm(f"The latest is {description}.\nUse this run? [y/N]"):
             raise Failure("nothing was changed")
-    shell.warn(which)
-    return found
-
-
-def _found(named: str, shell: Shell) -> Result:
-    return shell.client.read(run_path(named))
-
-
-def _id(answer: Result) -> str:
-    content: Any = answer.content
-    if not (isinstance(content, dict) and {"run_id", "namespace", "schedule", "state"} <= content.keys()):
-        raise Failure(OTHER_FORM)
-    return str(content["run_id"])
+    shell.warn(description)
+    return run.run_id

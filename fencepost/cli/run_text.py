@@ -1,227 +1,201 @@
-"""What became of runs and attempts, for people."""
+"""Output for runs, attempts and audit events.
 
-import re
-from collections.abc import Iterator, Mapping, Sequence
-from datetime import datetime
+`recovery_config` is the path to print in attest commands, or None for a placeholder.
+"""
+
+from collections.abc import Iterator, Sequence
 from itertools import groupby, islice
-from typing import Any, Final
+from typing import Final
 
-from fencepost.cli.output import (
-    Bad,
-    Page,
-    Part,
-    RelativeTime,
-    ShellCommand,
-    Table,
-    Verbatim,
-    cell,
-    format_duration,
-    state,
+from fencepost.cli.output import Bad, Page, Part, RelativeTime, ShellCommand, Table, Verbatim, cell, state
+from fencepost.client.formatting import format_duration
+from fencepost.client.records import (
+    AnyRun,
+    blocking_run,
+    duration_s,
+    first_due,
+    is_attestable,
+    is_manual,
+    last_attempt,
+    schedule_of,
 )
-from fencepost.runner.management.forms.explain import WHY
+from fencepost.models.requests import RetryBody
+from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
 
-Row = Mapping[str, Any]
-MOST_COMMANDS: Final = 20
-_LOST: Final = (WHY["worker_out_of_contact"], WHY["incarnation_replaced"])
-_SENTENCE: Final = re.compile(r"(?<=\.) (?=[A-Z])")
-
-
-def runs(rows: Sequence[Row], *, is_filtered: bool = True) -> Page:
-    """Return runs and skipped ranges, newest first as they came."""
-    headings = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
-    empty = "There is no such run." if is_filtered else "No run is on record."
-    return [Table(headings, list(map(run_row, rows)), empty=empty)]
+MAX_COMMANDS: Final = 20
+RUN_HEADINGS: Final = ("SCHEDULE", "PLANNED FOR", "STATE", "TOOK", "RUN", "WHY")
+_INCARNATION_LOST: Final = frozenset({"worker_out_of_contact", "incarnation_replaced"})
 
 
-def run_row(row: Row) -> tuple[object, ...]:
-    """Return a run or a skipped range as a row: schedule, instant, state, how long it took, id, why."""
-    name = f"{row['namespace']}/{row['schedule']}"
-    return name, _instant(row), _state(row), _took(row["attempts"]), row["run_id"], "; ".join(_why(row))
+def runs(rows: Sequence[AnyRun], *, is_filtered: bool = True) -> Page:
+    """Format a table of runs and skipped ranges."""
+    return [Table(RUN_HEADINGS, list(map(run_row, rows)), empty="No matching runs." if is_filtered else "No runs.")]
 
 
-def _state(row: Row) -> str:
-    return state(row["state"], stuck=row["reason"] == "unresolved")
+def run_row(row: AnyRun) -> tuple[object, ...]:
+    """Return the cells for `RUN_HEADINGS`."""
+    return (
+        schedule_of(row),
+        first_due(row),
+        _state(row),
+        _duration(last_attempt(row)),
+        row.run_id,
+        "; ".join(_notes(row)),
+    )
 
 
-def _instant(row: Row) -> str:
-    return str(row["scheduled_for"] or row["triggered_at"])
+def _state(row: AnyRun) -> str:
+    return state(row.state, stuck=row.reason == "unresolved")
 
 
-def _why(row: Row) -> Iterator[str]:
-    """Yield why a run is in its state, with the exit code or the answer of its last attempt, and what else is special."""
-    last = row["attempts"][-1] if row["attempts"] else {}
-    if row["reason"] == "exit" and last.get("exit_code") is not None:
-        yield f"exit {last['exit_code']}"
-    elif row["reason"] == "http" and last.get("http_status"):
-        yield f"HTTP {last['http_status']}"
-    elif row["reason"]:
-        yield f"{row['reason']} with run {row['blocked_by']}" if row.get("blocked_by") else row["reason"]
-    if len(row["attempts"]) > 1:
-        yield f"attempt {last['n']}"
-    if row.get("count", 1) > 1:
-        yield f"{row['count']} times, until {row['scheduled_until']}"
-    if row.get("triggered_at"):
+def _notes(row: AnyRun) -> Iterator[str]:
+    """Yield the reason for a run's state, then its attempt number, repetitions and origin where notable."""
+    last = last_attempt(row)
+    if row.reason == "exit" and last and last.exit_code is not None:
+        yield f"exit {last.exit_code}"
+    elif row.reason == "http" and last and last.http_status:
+        yield f"HTTP {last.http_status}"
+    elif row.reason:
+        yield f"{row.reason} with run {blocker}" if (blocker := blocking_run(row)) else row.reason
+    if last and len(row.attempts) > 1:
+        yield f"attempt {last.n}"
+    if isinstance(row, RangeForm) and row.count > 1:
+        yield f"{row.count} times, until {row.scheduled_until}"
+    if is_manual(row):
         yield "triggered"
 
 
-def _took(attempts: Sequence[Row]) -> str | None:
-    """Return how long the last attempt ran."""
-    if not attempts or not attempts[-1].get("started_at") or not attempts[-1].get("ended_at"):
-        return None
-    began, ended = (datetime.fromisoformat(attempts[-1][key]) for key in ("started_at", "ended_at"))
-    return format_duration(max(0.0, (ended - began).total_seconds())).replace(" ", "")
+def _duration(attempt: AttemptForm | None) -> str | None:
+    seconds = duration_s(attempt)
+    return None if seconds is None else format_duration(seconds).replace(" ", "")
 
 
-def events(rows: Sequence[Row]) -> Page:
-    """Return the trail, newest first as it came, each line with the evidence that it stands on."""
-    listed = [
+def events(rows: Sequence[EventForm]) -> Page:
+    """Format the audit log, with each event's evidence."""
+    cells = [
         (
-            *(row["at"], row["run_id"], row["attempt"], row["op"], row["from"], row["to"], row.get("run_state")),
-            *(row["actor"], row["revision"]),
-            "; ".join(each for each in (row["why"], row.get("evidence")) if each),
+            *(row.at, row.run_id, row.attempt, row.op, row.from_state, row.to_state, row.run_state),
+            *(row.actor, row.revision, "; ".join(filter(None, (row.why, row.evidence)))),
         )
         for row in rows
     ]
-    headings = ("AT", "RUN", "N", "OP", "FROM", "TO", "RUN IS", "ACTOR", "REVISION", "WHY")
-    return [Table(headings, listed, spare=("REVISION", "ACTOR", "FROM", "RUN IS"), empty="Nothing has happened yet.")]
+    headings = ("AT", "RUN", "N", "OP", "FROM", "TO", "RUN STATE", "ACTOR", "REVISION", "WHY")
+    return [Table(headings, cells, spare=("REVISION", "ACTOR", "FROM", "RUN STATE"), empty="No events.")]
 
 
-def unknown(rows: Sequence[Row], recovery: str | None = None) -> Page:
-    """Return the attempts that a human may attest, by worker and incarnation as they came; `recovery` as in `run`."""
-    listed = [
+def unknown(rows: Sequence[UnknownForm], recovery_config: str | None = None) -> Page:
+    """Format the unconfirmed attempts and the commands that attest them."""
+    cells = [
         (
-            *(f"{row['namespace']}/{row['schedule']}", row["run_id"], row["attempt"]),
-            f"{row['state']}, released" if row["released"] else state(row["state"], stuck=True),
-            row["since"] and RelativeTime(row["since"]),
-            *(row["worker"], row["incarnation"], row["row_revision"], row["why"]),
+            *(f"{row.namespace}/{row.schedule}", row.run_id, row.attempt),
+            f"{row.state}, released" if row.released else state(row.state, stuck=True),
+            *(row.since and RelativeTime(row.since), row.worker, row.incarnation, row.row_revision, row.why),
         )
         for row in rows
     ]
     headings = ("SCHEDULE", "RUN", "N", "STATE", "SINCE", "WORKER", "INCARNATION", "REVISION", "WHY")
-    table = Table(headings, listed, spare=("REVISION", "INCARNATION"), empty="Nothing is uncertain.")
+    page: list[Part] = [Table(headings, cells, spare=("REVISION", "INCARNATION"), empty="No unconfirmed attempts.")]
     if not rows:
-        return [table]
-    first = "First start each worker again that was out of contact, unless it runs: as a rule its report resolves what it left."
-    may_report = any(row["why"] == WHY["worker_out_of_contact"] for row in rows)
-    hint = "`fencepost show RUN` tells what is known of each. Once you made sure that nothing of an attempt is alive, with recovery.toml:"
-    return [table, "", *([first] if may_report else []), hint, *islice(_attest_commands(rows, recovery), MOST_COMMANDS)]
+        return page
+    page.append("")
+    if any(row.reason == "worker_out_of_contact" for row in rows):
+        page.append("First restart any worker that is down: its report usually resolves its attempts.")
+    page.append("See `fencepost show RUN` for the evidence. After verifying that the work has stopped, attest it:")
+    return [*page, *islice(_attest_commands(rows, recovery_config), MAX_COMMANDS)]
 
 
-def _attest_commands(rows: Sequence[Row], recovery: str | None) -> Iterator[ShellCommand]:
-    """Yield one command for all that a lost process life left, else one for each attempt.
+def _attest_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -> Iterator[ShellCommand]:
+    """Yield one command per lost incarnation, or else per attempt.
 
-    The command for all retires that life, so it is none for a worker that is there and cannot tell how some of it ended.
+    Attesting an incarnation retires it, so that form is not suggested for a worker that is still in contact.
     """
-    for (worker, incarnation), found in groupby(rows, key=lambda row: (row["worker"], row["incarnation"])):
-        left = list(found)
-        if len(left) > 1 and any(row["why"].startswith(_LOST) for row in left):
-            yield _attest(f"--worker {cell(worker)} --incarnation {cell(incarnation)}", recovery)
-            continue
-        for row in left:
-            yield attest_command(row["run_id"], row["attempt"], row["row_revision"], recovery)
+    for (worker, incarnation), group in groupby(rows, key=lambda row: (row.worker, row.incarnation)):
+        attempts = list(group)
+        if len(attempts) > 1 and any(row.reason in _INCARNATION_LOST for row in attempts):
+            yield _attest(f"--worker {cell(worker)} --incarnation {cell(incarnation)}", recovery_config)
+        else:
+            yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in attempts)
 
 
-def attest_command(run_id: str, n: int, row_revision: int, recovery: str | None = None) -> ShellCommand:
-    """Return the command that attests an attempt as it was read; its texts are the person's own. `recovery` as in `run`."""
-    return _attest(f"{cell(run_id)} {n} --row-revision {row_revision}", recovery)
+def attest_command(run_id: str, n: int, row_revision: int, recovery_config: str | None = None) -> ShellCommand:
+    """Return the command that attests attempt `n` at this revision, with placeholders for the attester's input."""
+    return _attest(f"{cell(run_id)} {n} --row-revision {row_revision}", recovery_config)
 
 
-def _attest(what: str, recovery: str | None) -> ShellCommand:
-    config = recovery or "DIR/recovery.toml"
-    return ShellCommand(f"  fencepost attest {what} --config {config} --attester NAME --statement TEXT --evidence TEXT")
+def _attest(selector: str, recovery_config: str | None) -> ShellCommand:
+    config = recovery_config or "DIR/recovery.toml"
+    return ShellCommand(
+        f"  fencepost attest {selector} --config {config} --attester NAME --statement TEXT --evidence TEXT"
+    )
 
 
-def run(answer: Row, recovery: str | None = None) -> Page:
-    """Return one run: how it stands, what is known of it, what is not and why, and its attempts.
-
-    Args:
-        recovery: the configuration that attests, as the person would type it; None if it is not known.
-    """
-    is_unknown = answer["state"] == "Unknown"
-    page: list[Part] = [Table((), list(_sheet(answer)))]
-    if answer.get("waits_for"):
-        page += ["", f"Waits for: {answer['waits_for']}"]
-    if answer.get("restored"):
+def run(details: ShowForm, recovery_config: str | None = None) -> Page:
+    """Format a run's state, any uncertainty, its attempts and the next command."""
+    page: list[Part] = [Table((), list(_properties(details)))]
+    if details.waits_for:
+        page += ["", f"Waiting for: {details.waits_for}"]
+    if details.restored:
         page += ["", "This result comes from a backup; the job may have run between that backup and the restore."]
-    if answer["unknown_because"]:
-        first, *more = _paragraphs(answer["unknown_because"])
-        page += ["", Bad(f"Unknown because: {first}") if is_unknown else f"Not known because: {first}", *more]
-    if answer["attempts"]:
-        page += ["", _attempts(answer["attempts"])]
-    said = "what came of" if answer.get("endpoint") else "end of the output of"
-    for each in answer["attempts"]:
-        if not is_attestable(each):  # else it was told above
-            page += _lines(f"said of attempt {each['n']}", each["evidence"])
-        page += _lines(f"{said} attempt {each['n']}", each["tail"])
-    for each in filter(is_attestable, answer["attempts"]):
-        page += ["", f"Once you made sure that nothing of attempt {each['n']} is alive:"]
-        page += [attest_command(answer["run_id"], each["n"], each["row_revision"], recovery)]
-    return [*page, "", f"`fencepost events --run {cell(answer['run_id'])}` tells how it came to this."]
+    if details.unknown_because:
+        first, *more = details.uncertainty or [details.unknown_because]
+        page += ["", Bad(f"Unknown because: {first}") if details.state == "Unknown" else f"Unconfirmed: {first}", *more]
+    if details.attempts:
+        page += ["", _attempts(details.attempts)]
+    for attempt in details.attempts:
+        if not is_attestable(attempt):  # otherwise the explanation above quotes it
+            page += _quote(f"Evidence for attempt {attempt.n}", attempt.evidence)
+        page += _quote(f"{'Result' if details.endpoint else 'Last output'} of attempt {attempt.n}", attempt.tail)
+    for attempt in filter(is_attestable, details.attempts):
+        page += ["", f"After verifying that attempt {attempt.n} has stopped:"]
+        page += [attest_command(details.run_id, attempt.n, attempt.row_revision, recovery_config)]
+    return [*page, "", f"History: `fencepost events --run {cell(details.run_id)}`"]
 
 
-def _paragraphs(because: str) -> list[str]:
-    """Return what a voter says of an uncertain run, each sentence by itself; the command to attest it follows later.
-
-    Evidence is words of others, and no part of it may pass for a sentence of the voter.
-    """
-    told, _, commands = because.rpartition(", then say so: ")
-    known, evidence, rest = (f"{told}." if commands and told else because).partition(" Evidence: ")
-    return [*_SENTENCE.split(known), *([f"{evidence.strip()} {rest}"] if evidence else [])]
-
-
-def _sheet(answer: Row) -> Iterator[tuple[str, object]]:
-    """Yield what a run is, by name."""
-    yield "schedule", f"{answer['namespace']}/{answer['schedule']}"
-    yield "run", Verbatim(answer["run_id"])
-    yield "state", _state(answer)
-    if why := "; ".join(_why(answer)):
-        yield "why", why
-    yield ("triggered" if answer.get("triggered_at") else "planned for"), _instant(answer)
-    if answer.get("caught_up"):
-        yield "caught up", f"{format_duration(answer['late_s'])} late, by the policy {answer['caught_up']}"
-    if answer.get("endpoint"):
-        yield "endpoint", answer["endpoint"]
-        yield "key", answer["idempotency_key"]
-    if "retry" in answer:
-        yield "retry", _policy(answer["retry"])
+def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
+    yield "schedule", schedule_of(details)
+    yield "run", Verbatim(details.run_id)
+    yield "state", _state(details)
+    if notes := "; ".join(_notes(details)):
+        yield "why", notes
+    yield ("triggered" if is_manual(details) else "planned for"), first_due(details)
+    if details.caught_up:
+        yield "caught up", f"{format_duration(details.late_s or 0)} late, under policy {details.caught_up}"
+    if details.endpoint:
+        yield "endpoint", details.endpoint
+        yield "key", details.idempotency_key
+    yield "retry", _retry_policy(details.retry)
 
 
-def _attempts(attempts: Sequence[Row]) -> Table:
-    rows = [
+def _attempts(attempts: Sequence[AttemptInFull]) -> Table:
+    cells = [
         (
-            *(each["n"], _stands(each), each["worker"], each["started_at"], _took([each])),
-            f"HTTP {each['http_status']}" if each.get("http_status") else each["exit_code"],
-            *(each["incarnation"], each["epoch"], each["permit"], each["reason"]),
+            *(each.n, _attempt_state(each), each.worker, each.started_at, _duration(each)),
+            f"HTTP {each.http_status}" if each.http_status else each.exit_code,
+            *(each.incarnation, each.epoch, each.permit, each.reason),
         )
         for each in attempts
     ]
     headings = ("N", "STATE", "WORKER", "STARTED", "TOOK", "EXIT", "INCARNATION", "EPOCH", "PERMIT", "WHY")
-    return Table(headings, rows, spare=("EPOCH", "INCARNATION", "PERMIT"))
+    return Table(headings, cells, spare=("EPOCH", "INCARNATION", "PERMIT"))
 
 
-def _stands(attempt: Row) -> str:
-    marks = [mark for mark in ("unresolved", "released") if attempt.get(mark)]
-    return type(state(attempt["state"], stuck="unresolved" in marks))(", ".join([attempt["state"], *marks]))
+def _attempt_state(attempt: AttemptInFull) -> str:
+    style = type(state(attempt.state, stuck=attempt.unresolved))
+    return style(
+        f"{attempt.state}{', unresolved' if attempt.unresolved else ''}{', released' if attempt.released else ''}"
+    )
 
 
-def is_attestable(attempt: Row) -> bool:
-    """Return whether a human may attest an attempt of `show`."""
-    return attempt["state"] == "Unknown" or (attempt["state"] == "Cancelling" and bool(attempt.get("unresolved")))
-
-
-def _lines(title: str, text: str) -> list[Part]:
-    """Return a text of several lines under its title, each line printable by itself; nothing for none."""
+def _quote(title: str, text: str) -> list[Part]:
+    """Indent untrusted lines under a title; return nothing for an empty text."""
     lines = [Verbatim(f"  {cell(line)}") for line in text.rstrip("\n").split("\n")]
     return ["", f"{title}:", *lines] if text else []
 
 
-def _policy(retry: Row) -> str:
-    """Return a retry policy in words: `3 attempts; pauses of 1 s, each later one 2 times as long, at most 300 s`."""
-    if retry["attempts"] == 1:
+def _retry_policy(retry: RetryBody) -> str:
+    if retry.attempts == 1:
         return "1 attempt"
-    first_s, most_s = (f"{retry[key] / 1_000:g} s" for key in ("backoff_ms", "max_ms"))
-    codes = retry["on_exit_codes"]
-    only = "" if codes is None else f"; only after exit codes {', '.join(map(str, codes))}"
-    pauses = f"pauses of {first_s}, each later one {retry['factor']:g} times as long, at most {most_s}"
-    attempts = f"{retry['attempts']} attempts" if retry["attempts"] else "as often as its deadline leaves time for"
-    return f"{attempts}; {pauses}{only}"
+    attempts = f"{retry.attempts} attempts" if retry.attempts else "until the deadline"
+    backoff = f"backoff {retry.backoff_ms / 1_000:g} s, factor {retry.factor:g}, at most {retry.max_ms / 1_000:g} s"
+    codes = f"; only after exit codes {', '.join(map(str, retry.on_exit_codes))}" if retry.on_exit_codes else ""
+    return f"{attempts}; {backoff}{codes}"

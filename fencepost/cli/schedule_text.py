@@ -1,199 +1,145 @@
-"""What schedules are and plan, for people."""
+"""Output for schedules, occurrences, endpoints, deliveries and notification rules."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import groupby
-from typing import Any, Final
+from typing import Final
 
-from fencepost.cli.change_text import backfill_hints, named, outcome
-from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, cell, state
+from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, state
+from fencepost.client.api import DeliveryOrRange
+from fencepost.models.deliveries import EndpointForm, NotifyForm
+from fencepost.models.requests import TriggerBody
+from fencepost.models.schedules import ExplainedForm, PlannedForm, ScheduleForm, WhyForm
 from fencepost.runner.calendar.duration import format_duration
 from fencepost.runner.management.forms.blocked import WAITING
 
-Row = Mapping[str, Any]
+NO_OCCURRENCES: Final = "no occurrences in this range"
+_BLOCKED: Final = {"blocked": "blocked", "no_task": "no task"}
+_PROBLEMS: Final = {"failed": "failing", "unknown": "unknown outcome", "missed": "missed occurrences"}
 
-NOTHING_PLANNED: Final = "nothing is planned in that time"
 
-
-def schedules(rows: Sequence[Row]) -> Page:
-    """Return schedules: what they plan, how the last run of each ended, and what is wrong with some of them."""
-    listed = [
+def schedules(rows: Sequence[ScheduleForm]) -> Page:
+    """Format a table of schedules, followed by the reasons why any is blocked."""
+    cells = [
         (
-            *(f"{row['namespace']}/{row['name']}", _trigger(row), row["timezone"], row["pool"], row["enabled"]),
-            row["next"] and RelativeTime(row["next"]["at"]),
-            *((None, None) if row["last"] is None else (state(row["last"]["state"]), RelativeTime(row["last"]["at"]))),
-            _wrong(row),
+            *(_name(row), _trigger(row), row.timezone, row.pool, row.enabled, row.next and RelativeTime(row.next.at)),
+            *(row.last and state(row.last.state), row.last and RelativeTime(row.last.at), _problem(row)),
         )
         for row in rows
     ]
-    headings = ("SCHEDULE", "TRIGGER", "TIMEZONE", "POOL", "ENABLED", "NEXT", "LAST", "WHEN", "WRONG")
-    table = Table(headings, listed, spare=("POOL", "ENABLED", "TIMEZONE"), empty="No schedule is there.")
-    blocked = [(f"{row['namespace']}/{row['name']}", row["blocked"]) for row in rows if row["blocked"]]
-    frozen = [Bad(f"Nothing runs: {what['says']}") for _, what in blocked if what["why"] == "frozen"]
-    told = [Bad(f"{name}: {what['says']}") for name, what in blocked if what["why"] in _STUCK]
-    paused = [
-        cell(f"{row['namespace']}/{row['name']}: disabled until {row['disabled_until']}")
-        for row in rows
-        if row.get("disabled_until")
+    headings = ("SCHEDULE", "TRIGGER", "TIMEZONE", "POOL", "ENABLED", "NEXT", "LAST", "WHEN", "PROBLEM")
+    table = Table(headings, cells, spare=("POOL", "ENABLED", "TIMEZONE"), empty="No schedules.")
+    blocked = {_name(row): row.blocked for row in rows if row.blocked}
+    frozen = [Bad(f"No new runs start: {block.says}") for block in blocked.values() if block.why == "frozen"]
+    notes = [
+        *frozen[:1],
+        *(Bad(f"{name}: {block.says}") for name, block in blocked.items() if block.why in _BLOCKED),
+        *(f"{_name(row)}: disabled until {row.disabled_until}" for row in rows if row.disabled_until),
     ]
-    return [table, *([""] if told or frozen or paused else []), *frozen[:1], *told, *paused]
+    return [table, "", *notes] if notes else [table]
 
 
-_STUCK: Final = {"blocked": "blocked", "no_task": "no task"}
-_TROUBLES: Final = {"failed": "fails", "unknown": "unknown end", "missed": "missed instants", "overdue": "overdue"}
+def _name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
+    return f"{row.namespace}/{row.name}"
 
 
-def _wrong(row: Row) -> str | None:
-    """Return what is wrong with a schedule, and since when it is not well."""
-    why = row["blocked"] and row["blocked"]["why"]
-    if why in {"disabled", "shadow"}:
-        return str(why)
-    if row["troubled_by"] is None:
-        return Bad(_STUCK[why]) if why in _STUCK else None
-    since = f"last success {row['last_success']}" if row["last_success"] else "no success on record"
-    what = _STUCK[why] if why in _STUCK else _TROUBLES.get(row["troubled_by"], row["troubled_by"])
-    return Bad(f"{what}; {since}")
+def _trigger(row: ScheduleForm | TriggerBody) -> str:
+    if isinstance(row, ScheduleForm) and row.triggers:
+        return ", or ".join(map(_trigger, row.triggers))
+    if isinstance(row, ScheduleForm) and row.after:
+        return f"after {row.after}"
+    if row.every_s is not None:
+        return f"every {format_duration(row.every_s * 1_000)}"
+    if isinstance(row.at, tuple):
+        return f"at {row.at[0]} and {len(row.at) - 1} more"
+    return row.cron or f"at {row.at}"
 
 
-def endpoints(rows: Sequence[Row]) -> Page:
-    """Return endpoints, and what is wrong with some of them."""
-    listed = [
+def _problem(row: ScheduleForm) -> str | None:
+    block = row.blocked.why if row.blocked else ""
+    if block in {"disabled", "shadow"}:
+        return block
+    if row.troubled_by is None:
+        return Bad(_BLOCKED[block]) if block in _BLOCKED else None
+    since = f"last success {row.last_success}" if row.last_success else "no success recorded"
+    return Bad(f"{_BLOCKED.get(block) or _PROBLEMS.get(row.troubled_by, row.troubled_by)}; {since}")
+
+
+def endpoints(rows: Sequence[EndpointForm]) -> Page:
+    """Format a table of endpoints, followed by their problems."""
+    cells = [
         (
-            *(f"{row['namespace']}/{row['name']}", (Bad if row["says"] else str)(row["state"])),
-            *(
-                f"{row['under_way']} of {row['places']}",
-                row["waiting"],
-                row["next_try"] and RelativeTime(row["next_try"]),
-            ),
-            f"secret {row['url']['secret']}" if isinstance(row["url"], dict) else row["url"],
+            *(_name(row), (Bad if row.says else str)("healthy" if row.state == "well" else row.state)),
+            *(f"{row.under_way} of {row.places}", row.waiting, row.next_try and RelativeTime(row.next_try)),
+            row.url if isinstance(row.url, str) else f"secret {row.url.secret}",
         )
         for row in rows
     ]
-    headings = ("ENDPOINT", "STATE", "UNDER WAY", "WAITING", "NEXT TRY", "URL")
-    return [Table(headings, listed, empty="No endpoint is there."), *_troubles(rows)]
+    headings = ("ENDPOINT", "STATE", "IN FLIGHT", "WAITING", "NEXT TRY", "URL")
+    return [Table(headings, cells, empty="No endpoints."), *_advice(rows)]
 
 
-def rules(rows: Sequence[Row]) -> Page:
-    """Return rules of notices, and what could not be told."""
-    listed = [
+def rules(rows: Sequence[NotifyForm]) -> Page:
+    """Format a table of notification rules, followed by their delivery problems."""
+    cells = [
+        (_name(row), row.schedules, row.endpoint or row.program, row.enabled, row.waiting, ", ".join(row.on))
+        for row in rows
+    ]
+    headings = ("RULE", "SCHEDULES", "TARGET", "ENABLED", "WAITING", "ON")
+    return [Table(headings, cells, empty="No notification rules."), *_advice(rows)]
+
+
+def _advice(rows: Sequence[EndpointForm | NotifyForm]) -> list[Part]:
+    lines = [Bad(f"{_name(row)}: {row.says}") for row in rows if row.says]
+    return ["", *lines] if lines else []
+
+
+def deliveries(rows: Sequence[DeliveryOrRange]) -> Page:
+    """Format a table of deliveries and missed ranges."""
+    cells = [
         (
-            *(f"{row['namespace']}/{row['name']}", row["schedules"], row["endpoint"] or row["program"]),
-            *(row["enabled"], row["waiting"], ", ".join(row["on"])),
+            *(f"{row.namespace}/{row.schedule}", row.scheduled_for, row.endpoint, state(row.state), row.tries),
+            *(row.next_try and RelativeTime(row.next_try), row.run_id, "; ".join(_delivery_notes(row))),
         )
         for row in rows
     ]
-    headings = ("RULE", "SCHEDULES", "TELLS", "ENABLED", "WAITING", "ON")
-    return [Table(headings, listed, empty="Nobody asked to be told: no rule is there."), *_troubles(rows)]
+    headings = ("SCHEDULE", "PLANNED FOR", "ENDPOINT", "STATE", "TRIES", "NEXT TRY", "RUN", "LAST RESPONSE")
+    return [Table(headings, cells, spare=("ENDPOINT",), empty="No matching deliveries.")]
 
 
-def _troubles(rows: Sequence[Row]) -> list[Part]:
-    told: list[Part] = [Bad(f"{row['namespace']}/{row['name']}: {row['says']}") for row in rows if row["says"]]
-    return ["", *told] if told else []
+def _delivery_notes(row: DeliveryOrRange) -> Iterator[str]:
+    if response := row.last_answer or row.reason:
+        yield response
+    if row.count > 1:
+        yield f"{row.count} occurrences"
 
 
-def deliveries(rows: Sequence[Row]) -> Page:
-    """Return deliveries and missed ranges."""
-    listed = [
+def planned(rows: Sequence[PlannedForm]) -> Page:
+    """Format upcoming occurrences, with their explanations if present. LOCAL is in the schedule's time zone."""
+    explained = [row for row in rows if isinstance(row, ExplainedForm)]
+    if not explained:
+        return [
+            Table(
+                ("AT", "LOCAL", "RULE"),
+                [(row.at, row.local, row.rule) for row in rows],
+                empty="No upcoming occurrences.",
+            )
+        ]
+    has_jitter = any(row.starts for row in explained)
+    cells = [
         (
-            *(f"{row['namespace']}/{row['schedule']}", row["scheduled_for"], row["endpoint"], state(row["state"])),
-            *(row["tries"], row["next_try"] and RelativeTime(row["next_try"]), row["run_id"]),
-            "; ".join(_answered(row)),
+            *(row.at, row.local, "waits" if row.skipped in WAITING else row.skipped is None),
+            *([row.starts or None] if has_jitter else []),
+            *(row.rule, row.because),
         )
-        for row in rows
+        for row in explained
     ]
-    headings = ("SCHEDULE", "PLANNED FOR", "ENDPOINT", "STATE", "TRIES", "NEXT TRY", "RUN", "LAST ANSWER")
-    return [Table(headings, listed, spare=("ENDPOINT",), empty="Everything has arrived.")]
+    return [Table(("AT", "LOCAL", "RUNS", *(["STARTS"] if has_jitter else []), "RULE", "BECAUSE"), cells)]
 
 
-def _answered(row: Row) -> Iterator[str]:
-    if said := row["last_answer"] or row["reason"]:
-        yield str(said)
-    if row["count"] > 1:
-        yield f"{row['count']} instants"
-
-
-def redelivery(answer: Row) -> Page:
-    """Return what a redelivery would send."""
-    missed = sum(each["count"] for each in answer["missed"])
-    lines = [f"would send {answer['count']}: {len(answer['runs'])} that have ended, {missed} that were missed"]
-    if answer["more_from"]:
-        lines.append(
-            f"there are more than one request takes; send these, then repeat with --since {answer['more_from']}"
-        )
-    lines += [
-        f"would leave {row['count']} from {row['scheduled_for']} to {row['scheduled_until']}: its schedule was changed since"
-        for row in answer["unclear"]
+def why(rows: Sequence[WhyForm]) -> Page:
+    """Format the outcomes of occurrences, merging consecutive identical ones."""
+    groups = [list(group) for _, group in groupby(rows, key=lambda row: (row.what, row.says))]
+    cells = [
+        (first.at, rest[-1].at if rest else None, 1 + len(rest), first.what, first.says) for first, *rest in groups
     ]
-    return lines
-
-
-def planned(rows: Sequence[Row]) -> Page:
-    """Return what `next` found, explained or not; local there is what the schedule's own time zone says."""
-    if not rows or "because" not in rows[0]:
-        listed = [(row["at"], row["local"], row["rule"]) for row in rows]
-        return [Table(("AT", "LOCAL", "RULE"), listed, empty="Nothing is planned.")]
-    starts = any("starts" in row for row in rows)
-    return [
-        Table(
-            ("AT", "LOCAL", "RUNS", *(["STARTS"] if starts else []), "RULE", "BECAUSE"),
-            [
-                (
-                    *(row["at"], row["local"], "waits" if row["skipped"] in WAITING else row["skipped"] is None),
-                    *([row.get("starts")] if starts else []),
-                    *(row["rule"], row["because"]),
-                )
-                for row in rows
-            ],
-        )
-    ]
-
-
-def why(rows: Sequence[Row]) -> Page:
-    """Return what became of each planned instant; neighbours of which the same is said share a line."""
-    alike = [list(same) for _, same in groupby(rows, key=lambda row: (row["what"], row["says"]))]
-    listed = [
-        (same[0]["at"], same[-1]["at"] if len(same) > 1 else None, len(same), same[0]["what"], same[0]["says"])
-        for same in alike
-    ]
-    return [Table(("AT", "UNTIL", "TIMES", "WHAT", "WHY"), listed, empty=NOTHING_PLANNED)]
-
-
-def preview(answer: Row) -> list[Part]:
-    """Return what an apply would do."""
-    differ = answer.get("differences", {})
-    lines: list[Part] = [
-        f"would {verb} {cell(name)}" + (f": {cell(', '.join(differ[name]))}" if differ.get(name) else "")
-        for verb, key in (("create", "creates"), ("change", "changes"), ("revive", "revives"))
-        for name in (answer.get(key, ()) if key == "revives" else answer[key])
-    ]
-    fresh = answer.get("new_pools", ())
-    lines += [f"would {'create' if name in fresh else 'change'} pool {cell(name)}" for name in answer["pools"]]
-    fresh = answer.get("new_endpoints", ())
-    lines += [
-        f"would {'create' if name in fresh else 'change'} endpoint {cell(name)}" for name in answer.get("endpoints", ())
-    ]
-    lines += [f"unchanged {cell(name)}" for name in answer["unchanged"]]
-    return [*lines, *(Bad(cell(each)) for each in answer.get("warnings", ()))]
-
-
-def backfill(answer: Row) -> Page:
-    """Return what a backfill would do."""
-    if "creates" not in answer:
-        return outcome(answer)
-    lines: list[Part] = [f"would create {cell(at)}" for at in answer["creates"]]
-    lines += [f"would leave {named(each)}" for each in answer["left"]]
-    lines += [f"would leave {named(each)}" for each in answer.get("unresolved", ())]
-    lines += [*(Bad(f"warning: {cell(each)}") for each in answer.get("warnings", ())), *backfill_hints(answer)]
-    return lines if answer["creates"] else [Bad("no run would be created"), *(lines or [NOTHING_PLANNED])]
-
-
-def _trigger(row: Row) -> str:
-    if row.get("triggers"):
-        return ", or ".join(_trigger(each) for each in row["triggers"])
-    if row.get("after"):
-        return f"after {row['after']}"
-    if row.get("every_s") is not None:
-        return f"every {format_duration(row['every_s'] * 1_000)}"
-    at = row.get("at")
-    if isinstance(at, list):
-        return f"at {at[0]} and {len(at) - 1} more"
-    return str(row.get("cron") or f"at {at}")
+    return [Table(("AT", "UNTIL", "TIMES", "OUTCOME", "WHY"), cells, empty=NO_OCCURRENCES)]

@@ -1,4 +1,4 @@
-"""What client commands share, in a shell and on a runner's standard input: their options, and how they end."""
+"""The environment and common options of API commands, whether run from a shell, standard input or MCP."""
 
 from argparse import Namespace
 from collections.abc import Callable
@@ -6,40 +6,40 @@ from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Final, TypeAlias, TypeVar
+
+from msgspec import Struct, to_builtins
 
 from fencepost.cli import change_text, output
 from fencepost.cli.next import parse_time_ms
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
-from fencepost.client.failover import Result
-from fencepost.client.sync import Client, with_query
+from fencepost.client.calls import Change, Read, Result
+from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
-from fencepost.errors import Exit, Failure, Mistake, Unwritten
+from fencepost.errors import Exit, Mistake, Unwritten
 from fencepost.models.requests import ScheduleName
 from fencepost.runner.ids import NAME, instant_text, uuid7, uuid7_ms
 
-F = TypeVar("F")
+T = TypeVar("T")
+S = TypeVar("S", bound=Struct)
 
 DEFAULT_CONFIG: Final = "default: $FENCEPOST_CONFIG, then .fencepost/operator.toml, then /etc/fencepost/operator.toml"
-OTHER_FORM: Final = "the answer is not in the form that this version knows; --json shows it as it is"
 
 
 @dataclass(frozen=True, slots=True)
 class Shell:
-    """What a client command works with.
+    """The client, output streams and clock that a command uses.
 
     Attributes:
-        connect: returns the client, always the same one.
-        say: gives the person one text, beside the answer that it tells of, or raises Unwritten.
-        say_error: gives the person one text as what a command wrote to standard error, or raises Unwritten.
-        warn: gives the person one line that is no answer.
-        now_ms: wall clock, milliseconds since the epoch.
-        draw: writes what a command tells as this person, or a pipe, is to read it.
-        confirm: puts a question to a person at a terminal and returns whether it was answered with yes; None where none sits.
-        sleep: waits so many seconds before a command that follows something looks again; None where none may follow.
-        recovery: returns the configuration that attests, as the person would type it; None if it is not known.
-        body: of an `apply` that brings its schedules along instead of naming a file.
+        connect: returns the client; cached, and not called by offline commands.
+        write: prints a text, given with the JSON value that it represents; raises Unwritten.
+        write_error: prints a text unchanged on standard error; raises Unwritten.
+        warn: prints a one-line diagnostic.
+        confirm: asks a yes/no question; None without a terminal.
+        sleep: waits between polls; None where commands must not block.
+        recovery: returns the path of the recovery configuration, if known.
+        body: inline JSON for `apply`, instead of files.
         deprecated: reports the use of a deprecated alias; None where aliases are not accepted.
     """
 
@@ -57,85 +57,92 @@ class Shell:
 
     @property
     def client(self) -> Client:
-        """Return the client."""
+        """The API client. The first use loads its configuration."""
         return self.connect()
 
-    def show(self, arguments: Namespace, answer: Result, text: Callable[[Any], output.Page]) -> Exit:
-        """Show an answer, as text or with `--json` as it is."""
-        self.warn_if_stale(answer)
-        if arguments.json:
-            self.write(output.as_json(answer.content), answer.content)
-        else:
-            self.write(self.render(told(answer.content, text), arguments.local), answer.content)
+    def read(self, call: Read[T]) -> T:
+        """Return a decoded response, with a warning if it is stale."""
+        result = self.client.read(call)
+        self.warn_if_stale(result)
+        return result.value
+
+    def show(self, arguments: Namespace, result: Result[T], format_page: Callable[[T], output.Page]) -> Exit:
+        """Print a response as text, or with `--json` as the server sent it."""
+        self.warn_if_stale(result)
+        text = (
+            output.as_json(result.json) if arguments.json else self.render(format_page(result.value), arguments.local)
+        )
+        self.write(text, result.json)
         return Exit.DONE
 
-    def show_page(
-        self, arguments: Namespace, path: str, query: dict[str, str], text: Callable[[Any], output.Page]
-    ) -> Exit:
-        """Show a page of a list and how to ask for the next one."""
-        if arguments.before is not None:
-            query["before"] = arguments.before
-        answer = self.client.read(path, query)
-        done = self.show(arguments, answer, text)
-        if answer.next_page is not None:
-            self.warn(f"there may be older ones: --before {answer.next_page}")
-        return done
+    def show_local(self, arguments: Namespace, value: object, page: output.Page) -> Exit:
+        """Print a result that the command computed itself: `page`, or `value` with `--json`."""
+        return self.show(arguments, Result(to_builtins(value), object), lambda _: page)
 
-    def change(self, arguments: Namespace, path: str, body: bytes) -> Exit:
-        """Send a change and show its outcome; a change that was done stays done if the output fails."""
-        return self.changed(arguments, path, body)[0]
+    def show_page(self, arguments: Namespace, call: Read[T], format_page: Callable[[T], output.Page]) -> Exit:
+        """Print the page selected by `--limit` and `--before`, and the cursor of the next one."""
+        result = self.client.read(call.with_query(limit=arguments.limit, before=arguments.before))
+        self.show(arguments, result, format_page)
+        if result.next_page is not None:
+            self.warn(f"for older entries, add --before {result.next_page}")
+        return Exit.DONE
 
-    def changed(self, arguments: Namespace, path: str, body: bytes, *, aside: bool = False) -> tuple[Exit, Any]:
-        """As `change`; return the answer, too.
+    def change(self, arguments: Namespace, call: Change[Struct]) -> Exit:
+        """Send a change and print its outcome. The exit code describes the change, even if printing fails."""
+        return self.submit(arguments, call)[0]
 
-        Args:
-            aside: the outcome goes to standard error, since standard output is for what a run writes.
-        """
+    def submit(self, arguments: Namespace, call: Change[S], *, to_stderr: bool = False) -> tuple[Exit, Result[S]]:
+        """Like `change`, but also return the response. `to_stderr` leaves standard output to a job's output."""
         key = self.key(arguments)
-        done = self.client.change(worded(arguments, path), body, key).content
+        result = self.client.change(call, key, arguments.because)
+        value = result.value_or_none
         try:
-            outcome = self.render(change_text.outcome(done), False)  # noqa: FBT003 -- as `Draw` says
-            self.write_error(outcome) if aside else self.write(outcome, done)
-        except (Unwritten, KeyboardInterrupt) as fault:
-            what = "on record" if change_text.is_skipped(done) else "done"
-            self.warn(f"{what} (key {key}), but {str(fault) or 'interrupted while writing the output'}")
-        if not change_text.is_skipped(done):
-            return Exit.DONE, done
-        self.warn(f"not launched: {change_text.skipped(done)}")
-        return Exit.REFUSED, done
+            text = self.render(change_text.outcome(result), False)  # noqa: FBT003 -- signature of `Render`
+            self.write_error(text) if to_stderr else self.write(text, result.json)
+        except (Unwritten, KeyboardInterrupt) as error:
+            status = "recorded" if change_text.is_skipped(value) else "done"
+            self.warn(f"{status} (key {key}), but {str(error) or 'interrupted while writing the output'}")
+        if change_text.is_skipped(value):
+            self.warn(f"not launched: {change_text.skip_reason(value)}")
+            return Exit.REFUSED, result
+        return Exit.DONE, result
 
     def key(self, arguments: Namespace) -> str:
-        """Return the operation key of a change: the one that the person repeats, or a fresh one."""
-        return uuid7(self.now_ms(), SystemRandom()) if arguments.key is None else parse_key(arguments.key)
+        """Return the idempotency key given with `--key`, or a new one."""
+        return self.new_key() if arguments.key is None else parse_key(arguments.key)
 
-    def warn_if_stale(self, answer: Result) -> None:
-        """Warn if a voter answered from its own checkpoint."""
-        if answer.stale_index is not None:
-            self.warn(
-                f"stale: no owner was reached; this is one voter's own checkpoint at applied index {answer.stale_index}"
-            )
+    def new_key(self) -> str:
+        """Generate an idempotency key."""
+        return uuid7(self.now_ms(), SystemRandom())
+
+    def warn_if_stale(self, result: Result[object]) -> None:
+        """Warn if a voter responded from its local state."""
+        if result.stale_index is not None:
+            self.warn(f"stale: no owner is reachable; showing one voter's state at applied index {result.stale_index}")
 
 
 Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
-"""Carries out a command; raises Mistake, Failure, Uncertain or Unwritten."""
+"""Runs a command; raises Mistake, Failure, Uncertain or Unwritten."""
 
 
-def add_read(commands: Commands, name: str, what: str, do: Handler) -> Parser:
+def add_read(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
     """Add a command that changes nothing."""
-    command = add_client(commands, name, what, do)
+    command = add_client(commands, name, description, handler)
     add_output_options(command)
     return command
 
 
-def add_output_options(command: Parser, what: str = "") -> None:
-    """Add the forms in which an answer can be had; `what` says of which answer, if not of every one."""
-    command.add_argument("--json", action="store_true", help=f"print JSON{what}")
-    command.add_argument("--local", action="store_true", help=f"show times in the local time zone instead of UTC{what}")
+def add_output_options(command: Parser, description: str = "") -> None:
+    """Add `--json` and `--local`; `description` is appended to their help."""
+    command.add_argument("--json", action="store_true", help=f"print JSON{description}")
+    command.add_argument(
+        "--local", action="store_true", help=f"show times in the local time zone instead of UTC{description}"
+    )
 
 
-def add_change(commands: Commands, name: str, what: str, do: Handler) -> Parser:
-    """Add a command that asks for a change."""
-    command = add_client(commands, name, what, partial(_change, do))
+def add_change(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
+    """Add a mutating command, with `--key` and `--because`."""
+    command = add_client(commands, name, description, partial(_change, handler))
     command.add_argument(
         "--key", metavar="K", help="idempotency key, to retry a change whose outcome is unknown (default: a new key)"
     )
@@ -143,28 +150,23 @@ def add_change(commands: Commands, name: str, what: str, do: Handler) -> Parser:
     return command
 
 
-def _change(do: Handler, arguments: Namespace, shell: Shell) -> Exit:
-    """Carry out a command that changes something, with a client that knows whether a person repeats it."""
-    connect = cache(lambda: replace(shell.connect(), repeats=arguments.key is not None))
-    return do(arguments, replace(shell, connect=connect))
-
-
-def worded(arguments: Namespace, path: str) -> str:
-    """Return the path of a change with why the person wants it, if they said so."""
-    return path if arguments.because is None else with_query(path, because=arguments.because)
+def _change(handler: Handler, arguments: Namespace, shell: Shell) -> Exit:
+    """Run a mutating command, treating an explicit `--key` as a retry."""
+    connect = cache(lambda: replace(shell.connect(), is_retry=arguments.key is not None))
+    return handler(arguments, replace(shell, connect=connect))
 
 
 def add_time_range(command: Parser) -> None:
     """Add `--from` and `--to`, both included."""
-    for name, what in (("from", "first"), ("to", "last")):
-        told = f"{what} scheduled time, inclusive (UTC unless it has an offset)"
-        command.add_argument(f"--{name}", dest=what, required=True, metavar="ISO", help=told)
+    for name, description in (("from", "first"), ("to", "last")):
+        text = f"{description} scheduled time, inclusive (UTC unless it has an offset)"
+        command.add_argument(f"--{name}", dest=description, required=True, metavar="ISO", help=text)
 
 
-def add_client(commands: Commands, name: str, what: str, do: Handler) -> Parser:
-    """Add a command that speaks to voters."""
-    command = add_command(commands, name, what)
-    command.set_defaults(do=do)
+def add_client(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
+    """Add a command that calls the API, with `--config`."""
+    command = add_command(commands, name, description)
+    command.set_defaults(do=handler)
     command.add_argument(
         "--config",
         type=Path,
@@ -174,42 +176,28 @@ def add_client(commands: Commands, name: str, what: str, do: Handler) -> Parser:
     return command
 
 
-def told(content: Any, text: Callable[[Any], F]) -> F:  # noqa: ANN401  # whatever JSON can hold
-    """Return what an answer tells a person.
-
-    Raises:
-        Failure: a voter of another version answered in another form.
-    """
-    try:
-        return text(content)
-    except (KeyError, IndexError, TypeError, AttributeError) as fault:
-        raise Failure(OTHER_FORM) from fault
-
-
 def parse_key(text: str) -> str:
-    """Return a key that a person repeats, as it goes on the wire.
-
-    Raises:
-        Mistake: it is no UUID of version 7.
-    """
+    """Normalize the value of `--key`; raises Mistake unless it is a UUIDv7."""
     key = text.lower()
     if uuid7_ms(key) is None:
-        raise Mistake(f"--key {quoted(text)} is not a key: a UUID of version 7, as printed with an unknown outcome")
+        raise Mistake(f"--key {quoted(text)} is invalid: expected the UUIDv7 that was printed with the unknown outcome")
     return key
 
 
 def schedule_name(text: str, kind: str = "schedule") -> ScheduleName:
-    """Return the schedule, or what else of a namespace, that `NAMESPACE/NAME` names.
-
-    Raises:
-        Mistake: the text has another form.
-    """
+    """Parse `NAMESPACE/NAME`; raises a Mistake that calls the object a `kind`."""
     namespace, _, name = text.partition("/")
     if NAME.fullmatch(namespace) is None or NAME.fullmatch(name) is None:
-        raise Mistake(f"{quoted(text)} is no {kind}: NAMESPACE/NAME, each {NAME_FORM}")
+        raise Mistake(f"invalid {kind} name {quoted(text)}: expected NAMESPACE/NAME, each {NAME_FORM}")
     return ScheduleName(namespace, name)
 
 
 def time_argument(text: str, option: str) -> str:
-    """Return an instant that an option states, as it goes on the wire; raises Mistake as `instant_ms`."""
+    """Convert an option's ISO 8601 value to an API timestamp; raises Mistake."""
     return instant_text(parse_time_ms(text, option))
+
+
+def full_name(text: str, kind: str = "schedule") -> str:
+    """Return `text` if it is a valid `NAMESPACE/NAME`; raises Mistake otherwise."""
+    schedule_name(text, kind)
+    return text

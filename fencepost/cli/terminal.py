@@ -1,7 +1,7 @@
-"""Pages on a terminal: lines that fit without a broken word, states in colour, ages, short ids, in the time that is asked for.
+"""Renders pages for a terminal, with wrapping, color, relative times and short run IDs.
 
-Colours are those of the terminal's own palette, so that they suit its background; each only repeats what a word says.
-`NO_COLOR` and `TERM=dumb` are honoured. Only this module and `live` import `rich`, and only for a person at a terminal.
+Colors come from the terminal's palette and never carry information alone. `NO_COLOR` and `TERM=dumb` are honored.
+Only this module and `live` import `rich`.
 """
 
 import re
@@ -32,34 +32,28 @@ from fencepost.cli.output import (
 )
 
 GAP: Final = 2  # columns between two cells
-MIN_PROSE: Final = 28  # a column of free text that would be narrower stands below its row
-BELOW: Final = 4  # how far it is indented there
-FAR: Final = timedelta(days=2)  # from there on a date says more than an age
+MIN_PROSE: Final = 28  # a narrower free-text column moves below its row
+BELOW: Final = 4  # its indentation there
+FAR: Final = timedelta(days=2)  # more distant times are shown as dates
 HEADING: Final = "bold"
 STYLES: Final[dict[type, str]] = {Bad: "red", Warn: "yellow", Good: "green"}
 MONTHS: Final = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 _RUN_ID: Final = re.compile(r"\b[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{4}([0-9a-f]{8})\b")
-"""No other id is a UUID of version 8; wherever a command takes a run, its last 8 digits do."""
+"""Only run IDs are version 8 UUIDs, and every command accepts their last 8 digits."""
 _COMMAND: Final = re.compile(r"`[^`]+`")
 GLUE: Final = "\N{NO-BREAK SPACE}"
 
 
 @dataclass(frozen=True, slots=True)
 class Terminal:
-    """How a page is written at one moment.
-
-    Attributes:
-        console: the person's terminal.
-        now: for ages.
-        local: whether instants are told in this machine's time zone, else in UTC.
-    """
+    """A renderer. Ages are relative to `now`; `local` selects this host's time zone instead of UTC."""
 
     console: Console
     now: datetime
     local: bool
 
     def render(self, page: Page) -> str:
-        """Return a page with everything that gives it its colours."""
+        """Return a page with ANSI color codes."""
         if isinstance(page, str):
             return page
         with self.console.capture() as written:
@@ -68,7 +62,7 @@ class Terminal:
         return written.get().removesuffix("\n")
 
     def lines(self, page: Sequence[Part]) -> Iterator[Text]:
-        """Yield the lines of a page, each as it fits."""
+        """Yield a page's lines, fitted to the terminal's width."""
         for part in page:
             match part:
                 case Table():
@@ -81,19 +75,15 @@ class Terminal:
                     yield from self._prose(part)
 
     def _prose(self, line: str) -> Iterator[Text]:
-        """Yield a line of prose, wrapped between words, and indented as it begins."""
-        told = self._told(plain([line]))
-        indent = len(told) - len(told.lstrip(" -"))
+        """Wrap a line with a hanging indent."""
+        text = self._abbreviate(plain([line]))
+        indent = len(text) - len(text.lstrip(" -"))
         style = STYLES.get(type(line), "")
-        for n, each in enumerate(wrap_text(told[indent:], self.console.width - indent)):
-            yield Text(f"{told[:indent] if n == 0 else ' ' * indent}{each}", style)
+        for n, each in enumerate(wrap_text(text[indent:], self.console.width - indent)):
+            yield Text(f"{text[:indent] if n == 0 else ' ' * indent}{each}", style)
 
     def _table(self, table: Table) -> Iterator[Text]:
-        """Yield a table.
-
-        A narrow terminal leaves spare columns out. A first cell that is still too long stands above its row, a last one
-        below it.
-        """
+        """Fit a table by dropping spare columns, then moving long first cells above and long last cells below."""
         if not table.rows:
             yield from self._prose(table.empty)
             return
@@ -110,7 +100,7 @@ class Terminal:
             yield from self._row(row, widths, shares=following is not None and following[-1] == row[-1])
 
     def _row(self, row: list[Text], widths: Sequence[int], *, shares: bool) -> Iterator[Text]:
-        """Yield a row; free text that stands below it and that the next row shares stands below that one."""
+        """Yield a row's lines. If the next row `shares` its overflowing last cell, that cell is printed only there."""
         if row[0].cell_len > widths[0]:
             yield row[0]
             row = [Text(), *row[1:]]
@@ -132,71 +122,66 @@ class Terminal:
     def _cell(self, value: object) -> Text:
         match value:
             case RelativeTime():
-                return Text(self._distance(parse_time(value)))
+                return Text(self._relative_time(parse_time(value)))
             case Verbatim():
                 return Text(cell(value))
             case _:
-                return Text(self._told(cell(value)), STYLES.get(type(value), ""))
+                return Text(self._abbreviate(cell(value)), STYLES.get(type(value), ""))
 
-    def _told(self, text: str) -> str:
-        """Return a text with its instants in the time that is asked for, and its runs by their last digits."""
-        return _RUN_ID.sub(r"\1", replace_timestamps(text, self._instant))
+    def _abbreviate(self, text: str) -> str:
+        """Shorten the timestamps and run IDs in a text."""
+        return _RUN_ID.sub(r"\1", replace_timestamps(text, self._absolute_time))
 
-    def _instant(self, at: datetime) -> str:
-        """Return an instant, its zone always beside it: `Dec 17 06:18:36Z`, `Dec 17 07:30 CET`."""
+    def _absolute_time(self, at: datetime) -> str:
+        """Format a time with its zone: `Dec 17 06:18:36Z`, `Dec 17 07:30 CET`."""
         there = at.astimezone(None if self.local else UTC)
         year = "" if there.year == self.now.astimezone(there.tzinfo).year else f" {there.year}"
         form = "%H:%M:%S" if there.second else "%H:%M"
         return f"{MONTHS[there.month - 1]} {there.day:2}{year} {there:{form}}{f' {there:%Z}' if self.local else 'Z'}"
 
-    def _distance(self, at: datetime) -> str:
-        """Return how far away an instant is: `3 min ago`, `in 4 h`; one that is days away as it is."""
+    def _relative_time(self, at: datetime) -> str:
+        """Format a time as `3 min ago` or `in 4 h`, or as a date if it is days away."""
         away = at - self.now
         if abs(away) >= FAR:
-            return self._instant(at)
-        length = format_coarse_duration(abs(away).total_seconds())
-        return f"in {length}" if away > timedelta() else f"{length} ago"
+            return self._absolute_time(at)
+        duration = format_coarse_duration(abs(away).total_seconds())
+        return f"in {duration}" if away > timedelta() else f"{duration} ago"
 
 
-def format_coarse_duration(length_s: float) -> str:
-    """Return a length of time in one unit: `42 s`, `3 min`, `5 h`."""
+def format_coarse_duration(seconds: float) -> str:
+    """Format a duration in one unit: `42 s`, `3 min`, `5 h`."""
     for size_s, unit in ((3_600, "h"), (60, "min")):
-        if length_s >= size_s:
-            return f"{length_s // size_s:.0f} {unit}"
-    return f"{length_s:.0f} s"
+        if seconds >= size_s:
+            return f"{seconds // size_s:.0f} {unit}"
+    return f"{seconds:.0f} s"
 
 
 def wrap_text(text: str, width: int) -> list[str]:
-    """Return a text as lines that end between words; a longer word stays whole, and a command in backticks that fits."""
+    """Wrap between words, keeping a command in backticks on one line if it fits."""
     glued = _COMMAND.sub(lambda found: found[0].replace(" ", GLUE) if len(found[0]) <= width else found[0], text)
     lines = textwrap.wrap(glued, width, break_long_words=False, break_on_hyphens=False)
     return [line.replace(GLUE, " ") for line in lines] or [""]
 
 
-def _first_width(rows: Sequence[Sequence[Text]], room: int) -> int:
-    """Return the width of a first column with which the fewest rows need a further line.
-
-    Args:
-        rows: with their headings.
-        room: columns of the terminal that the first and the last column share.
-    """
+def _first_width(rows: Sequence[Sequence[Text]], available: int) -> int:
+    """Return the first column's width that wraps the fewest rows; it shares `available` with the last column."""
 
     def broken(width: int) -> int:
-        return sum(row[0].cell_len > width or row[-1].cell_len > room - width for row in rows)
+        return sum(row[0].cell_len > width or row[-1].cell_len > available - width for row in rows)
 
     return min(
-        sorted({row[0].cell_len for row in rows if row[0].cell_len <= room}, reverse=True), key=broken, default=0
+        sorted({row[0].cell_len for row in rows if row[0].cell_len <= available}, reverse=True), key=broken, default=0
     )
 
 
 def _min_width(rows: Sequence[Sequence[Text]], kept: Sequence[int]) -> int:
-    """Return how wide some columns are at least; free text needs no more than `MIN_PROSE`."""
+    """Return the width that the `kept` columns need, counting at most `MIN_PROSE` for the last."""
     *widths, last = (max(row[i].cell_len for row in rows) for i in kept)
     return sum(widths) + GAP * len(widths) + min(last, MIN_PROSE)
 
 
 def _wrap_command(command: str, width: int) -> Iterator[Text]:
-    """Yield a command in lines that a shell takes as one."""
+    """Wrap a shell command with backslash continuations."""
     line, indent = "", " " * (len(command) - len(command.lstrip()))
     for word in re.split(r" (?=--)", command.strip()):  # an option stays with its value
         longer = f"{line} {word}" if line else f"{indent}{word}"

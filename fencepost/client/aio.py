@@ -1,47 +1,51 @@
-"""The voters as the console asks them: the steps of `fencepost.client.failover`, taken without keeping anybody else waiting."""
+"""The asyncio client."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, TypeVar
 
 import aiohttp
 
-from fencepost.client.failover import Request, Response, ResponseLost, Result, Steps
+from fencepost.client.calls import Change, Read, Result
+from fencepost.client.failover import Request, Response, ResponseLost, Steps, change_steps, read_steps
 
-CONNECT_S: Final = 3.0
-ANSWER_S: Final = 20.0
-MAX_ANSWER_BYTES: Final = 16 << 20
-HANGS: Final = "it takes requests and does not answer; its process may hang"
+T = TypeVar("T")
+
+CONNECT_TIMEOUT_S: Final = 3.0
+READ_TIMEOUT_S: Final = 20.0
+MAX_RESPONSE_BYTES: Final = 16 << 20
+_TIMED_OUT: Final = "timed out waiting for a response; the voter may be hung"
 
 
 @dataclass(frozen=True, slots=True)
 class AsyncClient:
-    """The way to the management API.
+    """A client that many credentials can share. Its methods raise the errors described in `failover`.
 
     Attributes:
-        urls: of each voter, in the order in which they are tried.
-        http: opens a connection for each request: if nobody takes it, certainly nothing was done.
-        silent: those that took the newest request and did not answer.
+        http: must open a connection per request, so that a failure to connect proves that nothing was sent.
+        unresponsive: voters that left their last request unanswered; they are tried last.
     """
 
     urls: Sequence[str]
     http: aiohttp.ClientSession
     mono_s: Callable[[], float]
-    silent: set[str] = field(default_factory=set, kw_only=True)
+    unresponsive: set[str] = field(default_factory=set, kw_only=True)
+
+    async def read(self, call: Read[T], token: bytes, timeout_s: float | None = None) -> Result[T]:
+        """Send a query or dry run, allowing each voter `timeout_s`."""
+        return await self._run(read_steps(self._order, call), token, timeout_s)
+
+    async def change(self, call: Change[T], token: bytes, key: str, because: str | None = None) -> Result[T]:
+        """Send a change under an idempotency key; `because` goes into the audit log."""
+        return await self._run(change_steps(self._order, call.with_query(because=because), key, self.mono_s), token)
 
     @property
-    def in_turn(self) -> Sequence[str]:
-        """The voters as a call tries them: last those that took a request and did not answer."""
-        return sorted(self.urls, key=self.silent.__contains__)
+    def _order(self) -> Sequence[str]:
+        return sorted(self.urls, key=self.unresponsive.__contains__)
 
-    async def take(self, steps: Steps, token: bytes, answer_s: float | None = None) -> Result:
-        """Take the steps of a call as the holder of a credential, and return what it comes to; raises as they do.
-
-        Args:
-            answer_s: how long each voter has for its answer, of what changes nothing.
-        """
+    async def _run(self, steps: Steps[T], token: bytes, timeout_s: float | None = None) -> T:
         try:
             step = next(steps)
             while True:
@@ -50,41 +54,41 @@ class AsyncClient:
                     step = steps.send(None)
                     continue
                 try:
-                    reply = await asyncio.wait_for(self._exchanged(step, token), answer_s)
+                    reply = await asyncio.wait_for(self._exchange(step, token), timeout_s)
                 except (ResponseLost, TimeoutError) as lost:
-                    self.silent.add(step.voter)
-                    step = steps.throw(lost if isinstance(lost, ResponseLost) else ResponseLost(HANGS))
+                    self.unresponsive.add(step.voter)
+                    step = steps.throw(lost if isinstance(lost, ResponseLost) else ResponseLost(_TIMED_OUT))
                 else:
-                    self.silent.discard(step.voter)
+                    self.unresponsive.discard(step.voter)
                     step = steps.send(reply)
         except StopIteration as end:
-            answer: Result = end.value
-            return answer
+            response: T = end.value
+            return response
 
-    async def _exchanged(self, offer: Request, token: bytes) -> Response | None:
-        """Send one request and return the whole answer; None if nobody is there."""
+    async def _exchange(self, request: Request, token: bytes) -> Response | None:
+        """Send one request; return None if the voter is unreachable."""
         bearer = {"Authorization": f"Bearer {token.decode('ascii')}", "Content-Type": "application/json"}
-        url, headers = offer.voter + offer.target, {**offer.headers, **bearer}
+        url, headers = request.voter + request.target, {**request.headers, **bearer}
         try:
-            async with self.http.request(offer.method, url, data=offer.body or None, headers=headers) as answer:
+            async with self.http.request(request.method, url, data=request.body or None, headers=headers) as response:
                 body = bytearray()
-                async for piece in answer.content.iter_any():
-                    body += piece
-                    if len(body) > MAX_ANSWER_BYTES:
-                        raise ResponseLost(f"the answer is longer than {MAX_ANSWER_BYTES} bytes")
+                async for chunk in response.content.iter_any():
+                    body += chunk
+                    if len(body) > MAX_RESPONSE_BYTES:
+                        raise ResponseLost(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
             return None
-        except TimeoutError as fault:
-            raise ResponseLost(HANGS) from fault
-        except (aiohttp.ClientError, OSError) as fault:
-            raise ResponseLost(f"no whole answer ({type(fault).__name__})") from fault
-        return Response(answer.status, {name.lower(): value for name, value in answer.headers.items()}, bytes(body))
+        except TimeoutError as error:
+            raise ResponseLost(_TIMED_OUT) from error
+        except (aiohttp.ClientError, OSError) as error:
+            raise ResponseLost(f"incomplete response ({type(error).__name__})") from error
+        return Response(response.status, {name.lower(): value for name, value in response.headers.items()}, bytes(body))
 
 
 @asynccontextmanager
 async def async_client(urls: Sequence[str], mono_s: Callable[[], float]) -> AsyncIterator[AsyncClient]:
-    """Yield the way to the voters at these addresses."""
-    limits = aiohttp.ClientTimeout(sock_connect=CONNECT_S, sock_read=ANSWER_S)
+    """Yield a client for the voters at `urls`, and close its HTTP session afterwards."""
+    limits = aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S)
     connector = aiohttp.TCPConnector(force_close=True, limit=0)
     async with aiohttp.ClientSession(connector=connector, timeout=limits) as http:
         yield AsyncClient(urls, http, mono_s)

@@ -12,7 +12,7 @@ from typing import Any, Final
 from urllib.parse import urlencode
 
 from fencepost.client.aio import AsyncClient
-from fencepost.client.failover import Result, change_steps, read_steps
+from fencepost.client.calls import Change, Read, Result
 from fencepost.errors import Failure, Forbidden, Unrecognised
 
 FRESH_S: Final = 0.9
@@ -121,16 +121,16 @@ class Account:
         """
         return await self._answered(path, Fetched(), json.dumps({**body, "dry_run": True}).encode())
 
-    async def change(self, path: str, body: Mapping[str, object], key: str, because: str) -> Result:
+    async def change(self, path: str, body: Mapping[str, object], key: str, because: str) -> Result[object]:
         """Ask for a change under a key; `because` goes into the trail, if it says something.
 
         Raises:
             Failure: certainly not done.
             Uncertain: it may be done now, later or never; a repeat with the same key is the same change.
         """
-        path += f"?{urlencode({'because': because})}" if because else ""
-        steps = change_steps(self.voters.in_turn, path, json.dumps(body).encode(), key, self.voters.mono_s)
-        return await self.voters.take(steps, self.token)
+        return await self.voters.change(
+            Change(path, object, body=json.dumps(body).encode()), self.token, key, because or None
+        )
 
     async def _heard(self, target: str, question: _Question) -> Fetched:
         asked_s = self.voters.mono_s()
@@ -146,9 +146,7 @@ class Account:
         """Ask; if there is no answer, return the one from before, and why there is no newer one."""
         asked_ms = self.wall_ms()
         try:
-            answer = await self.voters.take(
-                read_steps(self.voters.in_turn, "POST" if body else "GET", target, body), self.token, answer_s
-            )
+            answer = await self.voters.read(Read(target, object, body=body), self.token, answer_s)
         except Unrecognised:
             raise
         except Forbidden as fault:
@@ -156,7 +154,7 @@ class Account:
         except Failure as fault:
             return replace(before, trouble=str(fault))
         self._is_late = False
-        return Fetched(answer.content, asked_ms, next_page=answer.next_page, stale=answer.stale_index is not None)
+        return Fetched(answer.json, asked_ms, next_page=answer.next_page, stale=answer.stale_index is not None)
 
     def _forget(self, now_s: float) -> None:
         for target in [each for each, found in self._questions.items() if now_s - found.wanted_s > KEPT_S]:

@@ -5,7 +5,6 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final
 
-from fencepost.cli.status_text import serving_pool
 from fencepost.console.times import duration
 
 Row = Mapping[str, Any]
@@ -92,7 +91,7 @@ def untaken(pool: str, told: Row | None) -> str | None:
         told: what the owner hears of its workers. Without any there is more amiss than a pool, and None is returned too.
     """
     workers = (told or {}).get("workers") or ()
-    serving = serving_pool(pool, workers)
+    serving = [each for each in workers if each["pools"] is None or pool in each["pools"]]
     if not workers or any(not each["drained"] and not each["takes_nothing"] for each in serving):
         return None
     return f"no worker of pool {pool} takes work" if serving else f"no worker serves pool {pool}"

@@ -7,11 +7,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
-from fencepost.cli.change_text import replay_command
+from fencepost.client.decoding import decode
+from fencepost.client.formatting import replay_command
 from fencepost.console.account import Account
 from fencepost.console.actions import Action
 from fencepost.console.words import without_commands
 from fencepost.errors import Failure, Uncertain, Unrecognised
+from fencepost.models.changes import SkippedMeanwhile
 
 CONCURRENCY: Final = 20
 MAX_REASONS: Final = 3
@@ -86,7 +88,9 @@ async def _perform_one(act: Action, fields: Mapping[str, str], key: str, account
         return Outcome("not_done", "Not done.", without_commands(str(fault)))
     except Uncertain as fault:
         return Outcome("unknown", "Not known.", without_commands(str(fault)))
-    if why := act.undone(answer.content):
+    if why := act.undone(answer.json):
         return Outcome("not_done", "Not run.", why)
-    skipped = tuple({**each, "command": replay_command(each)} for each in answer.content.get("skipped", ()))
-    return Outcome("done", "Done.", act.told(answer.content), skipped)
+    skipped = tuple(
+        {**each, "command": replay_command(decode(each, SkippedMeanwhile))} for each in answer.json.get("skipped", ())
+    )
+    return Outcome("done", "Done.", act.told(answer.json), skipped)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 from urllib.parse import quote
 
-from fencepost.cli.output import printable
+from fencepost.client.formatting import printable
 from fencepost.console.context import PageContext
 from fencepost.errors import Failure
 

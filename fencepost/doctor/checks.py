@@ -8,7 +8,7 @@ from pathlib import Path
 from statistics import median
 from typing import Final, Literal
 
-from fencepost.cli.status_text import ENDS_SOON_DAYS
+from fencepost.client.health import CERTIFICATE_WARNING_DAYS
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
 from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.config.files import NodeConfig
@@ -302,7 +302,7 @@ def _descriptors(connections: int) -> Check:
 def _certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
     """Yield how long certificates last: a worker that runs renews its own long before the end."""
     for holder, days in certificates.items():
-        if days >= ENDS_SOON_DAYS:
+        if days >= CERTIFICATE_WARNING_DAYS:
             yield "certificates", "good", f"the certificate of {holder} lasts {days:,} days"
         else:
             ends = f"ends in {days} days" if days > 0 else "has ended, or ends today"

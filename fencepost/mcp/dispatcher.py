@@ -8,11 +8,15 @@ from typing import Any, Final
 import msgspec
 
 from fencepost.cli.parser import Parser
-from fencepost.cli.run_text import attest_command, is_attestable
+from fencepost.cli.run_text import attest_command
+from fencepost.client.calls import Result as ApiResult
+from fencepost.client.calls import UnexpectedResponse
+from fencepost.client.records import is_attestable
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.mcp.paging import REST, Result, ResultPager
 from fencepost.mcp.tools import ATTESTING, PROPOSE, Tool
 from fencepost.mcp.untrusted import mark_untrusted
+from fencepost.models.runs import ShowForm
 from fencepost.process.line_commands import LineCommands
 from fencepost.process.line_splitter import Line
 
@@ -70,13 +74,12 @@ class Dispatcher:
             shown = self._carried_out("show", {"run": arguments["run"]})
             return self._long_answers.fitting(_proposal(shown, arguments["attempt"], self._attests_with))
         credential = {"config": str(self._recovery)} if tool is ATTESTING else {}
-        return self._long_answers.fitting(self._carried_out(tool.command, {**arguments, **credential}))
+        return self._long_answers.fitting(_marked(self._carried_out(tool.command, {**arguments, **credential})))
 
     def _carried_out(self, command: str, arguments: Mapping[str, Any]) -> Result:
         line = json.dumps({**arguments, "command": command}).encode()
         answer = msgspec.to_builtins(self._lines.carry_out(Line(1, line), accept_aliases=False))
-        result = {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
-        return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem") if name in result}
+        return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
 
 
 def _check_arguments(schema: Mapping[str, Any], arguments: Mapping[str, Any]) -> str | None:
@@ -93,22 +96,31 @@ def _refused(detail: str) -> Result:
     return {"certainty": "not_done", "problem": {"detail": detail}}
 
 
-def _proposal(shown: Result, n: object, attests_with: str | None) -> Result:
-    """Return what a person needs to attest an attempt of a run that `show` answered with."""
+def _proposal(shown: Result, n: object, recovery_hint: str | None) -> Result:
+    """Turn the result of `show` into the evidence and the command for attesting attempt `n`."""
     if shown["certainty"] != "done":
-        return shown
-    run = shown["answer"]
-    attempt = next((each for each in run["attempts"] if str(each["n"]) == str(n)), None)
+        return _marked(shown)
+    try:
+        run = ApiResult(shown["answer"], ShowForm).value
+    except UnexpectedResponse as error:
+        return _refused(str(error))
+    attempt = next((each for each in run.attempts if str(each.n) == str(n)), None)
     if attempt is None:
-        return _refused(f"run {run['run_id']} has no attempt {n}")
+        return _refused(f"run {run.run_id} has no attempt {n}")
     if not is_attestable(attempt):
-        return _refused(f"attempt {n} of run {run['run_id']} is {attempt['state']}: there is nothing to attest")
-    command = attest_command(run["run_id"], attempt["n"], attempt["row_revision"], attests_with).strip()
-    names = ("namespace", "schedule", "scheduled_for", "run_id", "state", "unknown_because")
-    proposal = {
-        "for_a_person": MAKE_SURE,
-        "command": command,
-        **{name: run[name] for name in names},
-        "attempt": attempt,
+        return _refused(f"attempt {n} of run {run.run_id} is {attempt.state}: there is nothing to attest")
+    evidence = {
+        "namespace": run.namespace,
+        "schedule": run.schedule,
+        "scheduled_for": run.scheduled_for,
+        "run_id": run.run_id,
+        "state": run.state,
+        "unknown_because": run.unknown_because,
+        "attempt": json.loads(msgspec.json.encode(attempt)),
     }
-    return {**shown, "answer": proposal}
+    command = attest_command(run.run_id, attempt.n, attempt.row_revision, recovery_hint).strip()
+    return {**shown, "answer": {"for_a_person": MAKE_SURE, "command": command, **mark_untrusted(evidence)}}
+
+
+def _marked(result: Result) -> Result:
+    return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem") if name in result}

@@ -49,7 +49,7 @@ class AttemptInFull(AttemptForm, frozen=True, kw_only=True):
     reason: str | None
     unresolved: bool
     released: bool
-    superseded: bool
+    superseded: bool = False
     claimed_at: str
     admitted_at: str | None
     tail: str
@@ -174,7 +174,7 @@ class UnknownForm(Struct, frozen=True, kw_only=True):
     attempt: int
     state: str
     released: bool
-    superseded: bool
+    superseded: bool = False
     worker: str | None
     incarnation: str | None
     since: str | None

@@ -6,28 +6,30 @@ from contextlib import suppress
 from datetime import datetime
 from pathlib import Path
 from secrets import SystemRandom
-from typing import Any, Final
+from typing import Final, TypeVar
 
-import msgspec
-
-from fencepost.cli.output import cell, format_duration
+from fencepost.cli.output import cell
 from fencepost.cli.shell import schedule_name
+from fencepost.client import api
+from fencepost.client.calls import Change, Result
+from fencepost.client.formatting import format_duration
+from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, last_attempt
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, Mistake, Uncertain, Unfitting
-from fencepost.models.requests import ApplyBody
+from fencepost.models.requests import ApplyBody, DisableBody, EnableBody
+from fencepost.models.runs import RangeForm, RunForm
 from fencepost.runner.ids import instant_text, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
 
 MOST_LINES: Final = 5
 """Of what a run wrote; `fencepost logs` has all of it."""
-MOST_RUNS: Final = "200"
+MOST_RUNS: Final = 200
 BEGUN: Final = "+"
 """Marks a name in the memory that an apply under way may have taken up."""
 
-_UNDER_WAY: Final = frozenset({"Pending", "Active", "Cancelling"})
 
-Row = Mapping[str, Any]
+T = TypeVar("T")
 
 
 def load_followed(file: Path) -> ApplyBody:
@@ -71,7 +73,7 @@ class ScheduleFollower:
     def is_there(self) -> bool:
         """Return whether the cluster can decide."""
         try:
-            return self._client.read("/v1/status").content["owner"] is not None
+            return self._client.read(api.status()).value.owner is not None
         except Failure:
             return False
 
@@ -99,29 +101,25 @@ class ScheduleFollower:
         before, begun = self._remembered()
         self._remember(before, begun | names)  # whatever ends this process next, what leaves the file is disabled
         try:
-            done = self._change("/v1/apply", body)
+            done = self._change(api.apply(body))
         except Failure:  # others may have applied the same names
             self._remember(before, begun)
             raise
-        on_record = {
-            f"{row['namespace']}/{row['name']}": bool(row["enabled"])
-            for path in ("/v1/schedules", "/v1/notify")
-            for row in self._client.read_all(path).content
-        }
+        schedules, rules = self._client.read_all(api.schedules()), self._client.read_all(api.notification_rules())
+        on_record = {f"{row.namespace}/{row.name}": row.enabled for row in schedules.value}
+        on_record |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
         off, on = moves(names, before, begun, on_record)
-        for name in off:
-            self._change("/v1/disable", schedule_name(name))
-        for name in on:
-            self._change("/v1/enable", schedule_name(name))
+        for name in map(schedule_name, off):
+            self._change(api.disable(DisableBody(name.namespace, name.name)))
+        for name in map(schedule_name, on):
+            self._change(api.enable(EnableBody(name.namespace, name.name)))
         self._remember(names)
         changed = [
-            f"{row['namespace']}/{row['name']} {row['outcome']}"
-            for row in done["schedules"]
-            if row["outcome"] != "unchanged"
+            f"{row.namespace}/{row.name} {row.outcome}" for row in done.value.schedules if row.outcome != "unchanged"
         ]
         told = [*changed, *(f"{name} enabled" for name in on), *(f"{name} disabled: it left the file" for name in off)]
         self._say(f"{self._file}: {', '.join(map(cell, told)) or 'nothing new'}")
-        for warning in done.get("warnings", ()):
+        for warning in done.value.warnings or ():
             self._say(cell(warning))
 
     def _remembered(self) -> tuple[set[str], set[str]]:
@@ -147,63 +145,59 @@ class ScheduleFollower:
         """Return a line for each command that still runs, and will when its worker has ended."""
         with suppress(Failure):
             return [
-                f"{row['namespace']}/{row['schedule']} goes on by itself, and the next start takes it up again;"
-                f" its run is {row['run_id']}"
-                for row in self._active()
-                if not row.get("endpoint")
+                f"{row.namespace}/{row.schedule} goes on by itself, and the next start takes it up again;"
+                f" its run is {row.run_id}"
+                for row in self._client.read(api.runs(state="Active", limit=MOST_RUNS)).value
+                if isinstance(row, RunForm) and not row.endpoint
             ]
         return []
 
-    def _active(self) -> Any:  # noqa: ANN401  # whatever JSON can hold
-        return self._client.read("/v1/runs", {"state": "Active", "limit": MOST_RUNS}).content
-
-    def _change(self, path: str, body: object) -> Any:  # noqa: ANN401  # whatever JSON can hold
-        return self._client.change(path, msgspec.json.encode(body), uuid7(self._now_ms(), SystemRandom())).content
+    def _change(self, call: Change[T]) -> Result[T]:
+        return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
     def tell_runs(self) -> None:
         """Tell of each run that has ended since the last look, and of those that nobody can tell the end of."""
         with suppress(Failure):  # the next look tells
-            rows = self._client.read("/v1/runs", {"since": self._since, "limit": MOST_RUNS}).content
-            events = self._client.read("/v1/events", {"limit": MOST_RUNS}).content
-            moved = {row["run_id"] for row in events if row["run_id"] is not None and row["at"] >= self._heard}
-            earlier = sorted(moved - {row["run_id"] for row in rows})  # caught up, backfilled, or going on since then
+            rows = self._client.read(api.runs(since=self._since, limit=MOST_RUNS)).value
+            events = self._client.read(api.events(limit=MOST_RUNS)).value
+            moved = {row.run_id for row in events if row.run_id is not None and row.at >= self._heard}
+            earlier = sorted(moved - {row.run_id for row in rows})  # caught up, backfilled, or going on since then
             for row in [*map(self._run, earlier), *reversed(rows)]:
-                key = f"{row['run_id'] or row['schedule_id'] + row['scheduled_for']} {row['state']}"
-                if row["state"] not in _UNDER_WAY and key not in self._told:
+                key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
+                if row.state not in IN_PROGRESS and key not in self._told:
                     self._told.add(key)
                     self._say("\n".join([line_of(row), *self._output(row)]))
-            self._heard = max([self._heard, *(row["at"] for row in events)])
+            self._heard = max([self._heard, *(row.at for row in events)])
 
     def tell_calls(self) -> None:
         """Tell of each schedule whose call no program can make, once as long as that is so."""
         with suppress(Failure):
-            uncalled = self._client.read("/v1/status").content["uncalled"] or ()
-            says = {f"{each['name']} cannot run: {each['says']}" for each in uncalled}
+            uncalled = self._client.read(api.status()).value.uncalled or ()
+            says = {f"{each.name} cannot run: {each.says}" for each in uncalled}
             for line in sorted(says - self._uncalled):
                 self._say(cell(line))
             self._uncalled = says
 
-    def _run(self, run_id: str) -> Row:
-        row: Row = self._client.read(f"/v1/runs/{run_id}").content
-        return row
+    def _run(self, run_id: str) -> AnyRun:
+        return self._client.read(api.run(run_id)).value
 
-    def _output(self, row: Row) -> Iterator[str]:
+    def _output(self, row: AnyRun) -> Iterator[str]:
         """Yield the first lines that a run's command wrote; else what is known of its failure."""
-        if not row["attempts"]:
+        if isinstance(row, RangeForm) or not row.attempts:
             return
         wrote = False
-        for stream in () if row.get("endpoint") else ("out", "err"):
+        for stream in () if row.endpoint else ("out", "err"):
             with suppress(Failure):
-                piece = self._client.read(f"/v1/runs/{row['run_id']}/output", {"stream": stream}).content
-                lines = b64decode(piece["data"]).decode(errors="replace").splitlines()
+                piece = self._client.read(api.output(row.run_id, stream=stream)).value
+                lines = b64decode(piece.data).decode(errors="replace").splitlines()
                 wrote = wrote or bool(lines)
                 yield from (f"          {cell(line)}" for line in lines[:MOST_LINES])
                 if len(lines) > MOST_LINES:
-                    yield f"          … `fencepost logs {row['run_id']}` has all of it"
-        if not wrote and row["state"] != "Succeeded":
+                    yield f"          … `fencepost logs {row.run_id}` has all of it"
+        if not wrote and row.state != "Succeeded":
             with suppress(Failure):
-                last = self._client.read(f"/v1/runs/{row['run_id']}").content["attempts"][-1]
-                yield from (f"          {cell(line)}" for line in last["tail"].splitlines()[-MOST_LINES:])
+                last = self._client.read(api.run(row.run_id)).value.attempts[-1]
+                yield from (f"          {cell(line)}" for line in last.tail.splitlines()[-MOST_LINES:])
 
 
 def moves(
@@ -224,18 +218,17 @@ def moves(
     return off, on
 
 
-def line_of(row: Row) -> str:
+def line_of(row: AnyRun) -> str:
     """Return a run that has ended as one line, with this machine's time of day."""
-    last = row["attempts"][-1] if row["attempts"] else {}
-    at = last.get("ended_at") or row["scheduled_for"] or row["triggered_at"]
+    last = last_attempt(row)
+    at = (last and last.ended_at) or first_due(row)
     clock = datetime.fromisoformat(at).astimezone().strftime("%H:%M:%S")
-    what = [f"{row['namespace']}/{row['schedule']}", row["state"]]
-    if last.get("started_at") and last.get("ended_at"):
-        began, ended = (datetime.fromisoformat(last[key]) for key in ("started_at", "ended_at"))
-        what.append(f"in {format_duration(max(0.0, (ended - began).total_seconds()))}")
+    what = [f"{row.namespace}/{row.schedule}", row.state]
+    if (seconds := duration_s(last)) is not None:
+        what.append(f"in {format_duration(seconds)}")
     # A timeout's exit code is that of a signal, which reads as if the kernel had sent it.
-    if last.get("exit_code") and row["reason"] != "timeout":
-        what.append(f"exit code {last['exit_code']}")
-    elif row["reason"]:
-        what.append(f"({row['reason']})")
+    if last and last.exit_code and row.reason != "timeout":
+        what.append(f"exit code {last.exit_code}")
+    elif row.reason:
+        what.append(f"({row.reason})")
     return f"{clock}  {cell(' '.join(what))}"

@@ -45,13 +45,15 @@ def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network
         first.put("schedules.toml", schedules.encode())
         for line in lines:
             if line == "fencepost status":
-                wait_for("the first election", lambda: "decides. 3 of 3 voters" in first.says("fencepost status"))
+                wait_for(
+                    "the first election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status")
+                )
             first.run(line)
         first.run("fencepost backup --into /var/backups/fencepost")
         known = succeeded(first)
         wait_for("runs that the backup does not know", lambda: succeeded(first) > known)
         restore(first)
-        wait_for("an election", lambda: "decides. 3 of 3 voters" in first.says("fencepost status"))
+        wait_for("an election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status"))
         assert json.loads(first.says("fencepost status --json"))["generation"] == 2
         decides = first.says("fencepost status").partition(" ")[0]
         before = succeeded(first)

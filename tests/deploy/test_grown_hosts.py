@@ -44,10 +44,10 @@ def test_up_on_one_host_becomes_three(package: Path, network: Namespaces, tmp_pa
         first.run("systemctl stop up")
         for line in block.splitlines():
             first.run(line.removeprefix("$ ").replace("fencepost up schedules.toml", start))
-        wait_for("the first election", lambda: "decides. 3 of 3 voters" in first.says("fencepost status"))
+        wait_for("the first election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status"))
         before = first.says("fencepost runs --limit 1000").count("Succeeded")
         assert before > 0
         wait_for("more runs", lambda: first.says("fencepost runs --limit 1000").count("Succeeded") > before)
         first.cut_power()
         second = hosts["node2"]
-        wait_for("the others to decide", lambda: "decides. 2 of 3 voters" in second.says("fencepost status"))
+        wait_for("the others to decide", lambda: "2/3. Voter failures tolerated: 0" in second.says("fencepost status"))

@@ -12,7 +12,10 @@ from urllib.parse import unquote
 import pytest
 
 from fencepost.main import main
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, closed_url, hangs_up, operator, problem
+from fencepost.models.changes import PreviewForm, Triggered
+from fencepost.models.runs import EventForm, ShowForm, UnknownForm
+from tests.rigs.responses import complete
+from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, closed_url, hangs_up, operator, problem, responds
 
 SCHEDULES = '[[schedule]]\nnamespace = "demo"\nname = "close"\nevery = "2s"\ncommand.argv = ["true"]\n'
 ATTEST = ["attest", "r1", "2", "--attester", "Ada", "--statement", "the host is gone", "--evidence", "ticket 7"]
@@ -125,11 +128,11 @@ def test_a_lost_attestation_is_repeated_as_the_same_request(tmp_path: Path, caps
 
 
 def test_an_attempt_that_is_not_there_is_not_attested(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, {"attempts": []}), answers(200, ["x"])) as voter:
+    with ScriptedVoter(responds(ShowForm, {"attempts": []}), answers(200, ["x"])) as voter:
         assert main([*ATTEST, "--config", operator(tmp_path, voter.url)]) == 1
         assert "has no attempt 2" in capsys.readouterr().err
         assert main([*ATTEST, "--config", operator(tmp_path, voter.url)]) == 1
-        assert "not in the form" in capsys.readouterr().err
+        assert "unexpected response format" in capsys.readouterr().err
     assert len(voter.heard) == 2
 
 
@@ -139,7 +142,7 @@ def test_an_attempt_that_is_not_there_is_not_attested(tmp_path: Path, capsys: py
 def test_a_dry_run_says_by_its_exit_code_whether_anything_would_change(
     tmp_path: Path, found: dict[str, list[str]], code: int
 ) -> None:
-    with ScriptedVoter(answers(200, PREVIEW | found)) as voter:
+    with ScriptedVoter(responds(PreviewForm, PREVIEW | found)) as voter:
         assert (
             main(["apply", "-f", schedules(tmp_path), "--dry-run", "--config", operator(tmp_path, voter.url)]) == code
         )
@@ -157,7 +160,7 @@ def test_a_bad_schedule_file_is_never_sent(tmp_path: Path, capsys: pytest.Captur
 
 
 def test_reads_as_json_and_as_tables(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    event = dict.fromkeys(["revision", "at", "actor", "run_id", "attempt", "op", "from", "to", "why"], "é")
+    event = complete(EventForm, {"why": "é", "added_later": [1]})
     with ScriptedVoter(answers(200, [event]), answers(200, [event])) as voter:
         config = operator(tmp_path, voter.url)
         assert main(["events", "--json", "--run", "r1", "--config", config]) == 0
@@ -230,7 +233,7 @@ def test_an_answer_of_another_form_ends_in_one_line(
     with ScriptedVoter(*[answers(200, content)] * 2) as voter:
         assert main(["status", "--config", operator(tmp_path, voter.url)]) == 1
         assert main(["show", "r1", "--config", operator(tmp_path, voter.url)]) == 1
-    assert capsys.readouterr().err.count("not in the form") == 2
+    assert capsys.readouterr().err.count("unexpected response format") == 2
 
 
 def test_a_run_id_from_a_person_stays_inside_the_path(tmp_path: Path) -> None:
@@ -283,19 +286,19 @@ def test_who_may_not_see_a_schedule_whole_is_told_what_tells_of_it(
 ) -> None:
     with ScriptedVoter(problem(403, "not_done", "it needs: operator.")) as voter:
         assert main(["show", "ops/beat", "--config", operator(tmp_path, voter.url)]) == 1
-    assert "`fencepost schedules`, `next`, `why` and `runs` tell of a schedule" in capsys.readouterr().err
+    assert "`fencepost schedules`, `next`, `why` and `runs` show a schedule" in capsys.readouterr().err
 
 
 def test_a_definition_is_shown_with_a_word_of_its_latest_run_for_people_alone(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     whole = answers(200, {"schedules": [{"namespace": "ops", "name": "beat", "every_s": 60}]})
-    latest = answers(200, {"run_id": "r1", "namespace": "ops", "schedule": "beat", "state": "Failed"})
+    latest = responds(ShowForm, {"run_id": "r1", "namespace": "ops", "schedule": "beat", "state": "Failed"})
     words = ["show", "ops/beat", "--config"]
     with ScriptedVoter(whole, latest, whole, problem(404, "not_done"), whole) as voter:
         config = operator(tmp_path, voter.url)
         assert main([*words, config]) == 0
-        assert capsys.readouterr().err == "fencepost: latest run: Failed; `fencepost show r1` has the rest\n"
+        assert capsys.readouterr().err == "fencepost: latest run: Failed; see `fencepost show r1`\n"
         assert main([*words, config]) == 0
         assert capsys.readouterr().err == "", "it never ran"
         assert main([*words, config, "--json"]) == 0
@@ -315,11 +318,11 @@ def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monke
     [
         (["status"], 2, "no configuration: give --config"),
         (["status", "--config", "none.toml"], 2, "none.toml: cannot be read"),
-        (["trigger", "demo", "--config", "operator.toml"], 2, '"demo" is no schedule: NAMESPACE/NAME'),
-        (["trigger", "demo/a/b", "--config", "operator.toml"], 2, '"demo/a/b" is no schedule'),
-        (["runs", "--schedule", "Demo/a", "--config", "operator.toml"], 2, '"Demo/a" is no schedule'),
-        (["cancel", "r1", "--key", "again", "--config", "operator.toml"], 2, '--key "again" is not a key'),
-        (["cancel", "r1", "--config", "operator.toml"], 1, "no voter can be connected to"),
+        (["trigger", "demo", "--config", "operator.toml"], 2, 'invalid schedule name "demo"'),
+        (["trigger", "demo/a/b", "--config", "operator.toml"], 2, 'invalid schedule name "demo/a/b"'),
+        (["runs", "--schedule", "Demo/a", "--config", "operator.toml"], 2, 'invalid schedule name "Demo/a"'),
+        (["cancel", "r1", "--key", "again", "--config", "operator.toml"], 2, '--key "again" is invalid'),
+        (["cancel", "r1", "--config", "operator.toml"], 1, "cannot connect to any voter"),
         (["runner", "--config", "none.toml"], 2, "none.toml: cannot be read"),
         (["worker", "--config", "operator.toml"], 2, 'operator.toml:1: unknown key "management_urls"'),
         (["apply", "-f", "none.toml", "--config", "operator.toml"], 2, "none.toml: cannot be read"),
@@ -332,7 +335,7 @@ def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monke
             2,
             "no\N{REPLACEMENT CHARACTER}\N{REPLACEMENT CHARACTER}ne.toml: cannot",
         ),
-        (["trigger", "demo/\udcff", "--config", "operator.toml"], 2, "is no schedule"),
+        (["trigger", "demo/\udcff", "--config", "operator.toml"], 2, "invalid schedule name"),
         (["next", "* * * * *", "--tz", "\udcff"], 2, "timezone"),
         (["next", "\udcff * * * *"], 2, "cron"),
     ],
@@ -396,7 +399,7 @@ def test_wrong_usage_ends_with_2_and_one_line(words: list[str], capsys: pytest.C
     assert main(words) == 2
     err = capsys.readouterr().err
     assert err.startswith("fencepost: ")
-    assert "--help` shows what is right" in err
+    assert "--help`)" in err
     assert (err.count("\n"), err[:-1].isprintable()) == (1, True)
 
 
@@ -418,18 +421,18 @@ def test_init_then_a_client_that_finds_nobody(tmp_path: Path, capsys: pytest.Cap
 
 def test_a_trigger_that_overlap_skipped_is_not_called_done(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     skipped = {"run_id": "r7", "state": "Skipped", "reason": "overlap", "again": False}
-    with ScriptedVoter(answers(200, skipped)) as voter:
+    with ScriptedVoter(responds(Triggered, skipped)) as voter:
         assert main(["trigger", "demo/close", "--config", operator(tmp_path, voter.url)]) == 1
     said = capsys.readouterr()
-    assert said.out == "on record, not launched\nrun_id: r7\nstate: Skipped\nreason: overlap\n"
-    assert said.err.startswith("fencepost: not launched: run r7 is on record as Skipped (overlap: ")
+    assert said.out == "recorded, not launched\nrun_id: r7\nstate: Skipped\nreason: overlap\n"
+    assert said.err.startswith("fencepost: not launched: run r7 was recorded as Skipped (overlap: ")
     assert said.err.count("\n") == 1
 
 
 def test_a_stale_dry_run_says_so(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, PREVIEW, Fencepost_Stale="41")) as voter:
+    with ScriptedVoter(responds(PreviewForm, PREVIEW, Fencepost_Stale="41")) as voter:
         assert main(["apply", "-f", schedules(tmp_path), "--dry-run", "--config", operator(tmp_path, voter.url)]) == 0
-    assert "stale: no owner was reached" in capsys.readouterr().err
+    assert "stale: no owner is reachable" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("words", [[], ["--dry-run"]])
@@ -527,7 +530,7 @@ def test_the_command_that_attests_names_its_configuration_from_any_folder(
     row = {"namespace": "a", "schedule": "b", "run_id": "r1", "attempt": 1, "state": "Unknown", "released": False}
     row |= {"since": None, "worker": "w1", "incarnation": "i1", "row_revision": 7, "why": "gone"}
     monkeypatch.chdir(home)
-    with ScriptedVoter(answers(200, [row]), answers(200, [row])) as voter:
+    with ScriptedVoter(responds(list[UnknownForm], [row]), responds(list[UnknownForm], [row])) as voter:
         config = Path(operator(home, voter.url)).name
         assert main(["unknown", "--config", config]) == 0
         assert "--config DIR/recovery.toml" in capsys.readouterr().out

@@ -67,7 +67,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         cluster.kill(*cluster.voters[1:])
         wait_for("the last voter to know", lambda: is_alone(cluster.json("status")))
         alone = cluster.told("backup", "--into", str(tmp_path / "alone"))
-        assert (alone.returncode, "knows of no leader" in alone.stderr) == (0, True)
+        assert (alone.returncode, "has no leader" in alone.stderr) == (0, True)
         before = {each.name: each.read_bytes() for each in (cluster.dir / "data" / "node2").iterdir()}
         for name, code, why in (("node1", 1, "another process is using this directory"), ("node2", 0, "")):
             data_dir = cluster.dir / "data" / name
@@ -76,7 +76,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         assert {each.name: each.read_bytes() for each in (cluster.dir / "data" / "node2").iterdir()} == before
         listed = cluster.told("backup", "verify", str(made), *map(str, (tmp_path / "alone").iterdir()))
         assert listed.returncode == 0, listed.stderr
-        assert listed.stdout.count("is whole.") == len([made, alone, dead])
+        assert listed.stdout.count("is intact.") == len([made, alone, dead])
         assert "s3cret" not in listed.stdout + alone.stdout + done.stdout + "".join(
             cluster.log(name).read_text() for name in cluster.voters
         )
@@ -101,7 +101,7 @@ def test_a_new_disk_that_nobody_has_accepted_gives_no_empty_backup_and_no_empty_
         listed = cluster.told("schedules")
         assert (listed.returncode, "ops/backup" in listed.stdout) == (0, True), listed.stdout + listed.stderr
         taken = cluster.told("backup", "--into", str(tmp_path / "backups"))
-        assert (taken.returncode, "all that node2 had" in taken.stdout) == (0, True), taken.stdout + taken.stderr
+        assert (taken.returncode, "backup of node2" in taken.stdout) == (0, True), taken.stdout + taken.stderr
         cluster.kill("node2")
         for words in (["schedules"], ["runs"], ["unknown"], ["backup", "--into", str(tmp_path / "backups")]):
             done = cluster.told(*words)

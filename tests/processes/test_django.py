@@ -1,6 +1,5 @@
 """A Django project on PostgreSQL, under `manage.py fencepost_worker` and the documented gunicorn configuration."""
 
-import json
 import os
 import re
 import signal
@@ -14,8 +13,10 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from bench.postgres import Postgres
+from fencepost.client import api
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.files import load_client
+from fencepost.models.requests import ManualBody
 from tests.rigs.processes import ENVIRON, HANG_S, ROOT, fresh_key, running_cluster, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(300)]
@@ -141,8 +142,7 @@ def project(cluster, database, *argv):
 def run_tasks(cluster, names):
     client = http_client(load_client(cluster.dir / "operator.toml"), RetryPolicy(time.monotonic, time.sleep))
     for name in names:
-        body = json.dumps({"namespace": "shop", "name": name, "overlap": "allow"})
-        client.change("/v1/trigger", body.encode(), fresh_key())
+        client.change(api.trigger(ManualBody("shop", name, "allow")), fresh_key())
     wait_for(
         "the runs to finish", lambda: not any(cluster.json("runs", "--state", each) for each in ("Pending", "Active"))
     )

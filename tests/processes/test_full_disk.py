@@ -140,7 +140,7 @@ def test_on_a_disk_that_is_nearly_full_an_operator_can_still_stop_and_delete(
             assert "nearly full" in refused.stderr
             assert cluster.call("disable", "test/tick").returncode == 0
             assert cluster.call("delete", "test/tock").returncode == 0
-            assert "- Nearly full: the disk of node1: nothing new begins." in cluster.call("status").stdout
+            assert "- Disk nearly full: node1. No new runs start" in cluster.call("status").stdout
         wait_for("it to be ready again", lambda: is_ready(cluster, "node1"))
         assert cluster.call("enable", "test/tick").returncode == 0
         before = launches(tmp_path, "tick").total()

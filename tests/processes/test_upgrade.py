@@ -242,7 +242,7 @@ def test_rollback_before_the_last_voter(tmp_path):
         cluster.restart("worker", ROOT)
         cluster.restart("node3", cluster.old, from_snapshot=True)  # sent by a new leader
         assert cluster.versions() == (1, [1, 2, 2])
-        assert "An upgrade is under way" in cluster.told("status").stdout
+        assert "Upgrade in progress" in cluster.told("status").stdout
         use_existing_features(cluster, "new-owner")
 
         (tmp_path / "put.toml").write_text(NEW_FEATURE)
@@ -286,7 +286,7 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path):
             (["logs", run["run_id"]], "hello world"),
             (["events"], "trigger"),
             (["next", "test/hello"], "02-29"),
-            (["why", "test/hello"], "nothing is planned"),
+            (["why", "test/hello"], "no occurrences"),
             (["unknown"], "test/lost"),
             (["show", unknown["run_id"]], "fencepost attest"),
             (["backup", "--into", "backups"], ".backup"),

@@ -55,7 +55,7 @@ class MemoryVoters(AsyncClient):
     hanging: set[str] = field(default_factory=set)
     heard: list[Request] = field(default_factory=list)
 
-    async def _exchanged(self, offer: Request, token: bytes) -> Response | None:
+    async def _exchange(self, offer: Request, token: bytes) -> Response | None:
         if offer.voter in self.away:
             return None
         self.heard.append(offer)

@@ -10,6 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Self
 
+from tests.rigs.responses import complete
+
 Act = Callable[[socket.socket], None]
 
 
@@ -60,6 +62,11 @@ def closed_url() -> str:
 
 def answers(status: int, content: Any, **headers: str) -> Act:
     return raw(status, json.dumps(content).encode(), **headers)
+
+
+def responds(model, partial, **headers):
+    """Succeed with a response of type `model` that has the given fields."""
+    return answers(200, complete(model, partial), **headers)
 
 
 def problem(status: int, certainty: str | None, detail: str = "as scripted", **headers: str) -> Act:

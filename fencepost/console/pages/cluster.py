@@ -5,10 +5,12 @@ from collections.abc import Mapping
 from datetime import timedelta
 from typing import Final
 
-from fencepost.cli.status_text import of_cluster
+from fencepost.client.decoding import decode
+from fencepost.client.problems import cluster_problems
 from fencepost.console.context import PageContext
 from fencepost.console.members import bears, voter_rows, worker_rows
 from fencepost.console.times import parse_time
+from fencepost.models.cluster import StatusForm
 
 ROWS: Final = 100
 """More workers are shown to who asks for them."""
@@ -36,7 +38,8 @@ async def cluster(asked: PageContext) -> Mapping[str, object]:
         "more": len(lines) - len(shown),
         "well": sum(each.well for each in lines),
         "troubles": [
-            each.removeprefix("- ") for each in of_cluster({**told, **(workers.content or {}), "frozen": None})
+            each.message
+            for each in cluster_problems(decode({**told, **(workers.content or {}), "frozen": None}, StatusForm))
         ],
         "clock": clock,
         "backup_old": told["backup"] is None or asked.now - parse_time(told["backup"]) > BACKUP_OLD,

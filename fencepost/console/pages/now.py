@@ -5,7 +5,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Final
 
-from fencepost.cli.status_text import of_cluster, untold
+from fencepost.client.decoding import decode
+from fencepost.client.problems import cluster_problems, job_problems
 from fencepost.console import fence
 from fencepost.console.account import Fetched
 from fencepost.console.causes import count_intentional, group_by_cause, run_time
@@ -14,6 +15,7 @@ from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.headline import findings
 from fencepost.console.members import untaken, worker_rows
 from fencepost.console.run_rows import run_rows
+from fencepost.models.cluster import StatusForm
 
 HOURS: Final = 12
 SPANS_AN_HOUR: Final = 6
@@ -62,7 +64,9 @@ async def _needs(asked: PageContext) -> dict[str, object]:
     stalled = await _stalled(asked, (status.content or {}).get("waiting_pools", ()), workers)
     # A band tells of a freeze on every page, and of the pools there is more to say.
     told = {**(status.content or {}), **(workers.content or {}), "frozen": None, "waiting_pools": ()}
-    needs = [each.removeprefix("- ") for each in (*of_cluster(told), *untold(told))] if status.content else []
+    view = status.content and decode(told, StatusForm)
+    needs = [each.message for each in cluster_problems(view)] if view else []
+    needs += [each.message for each in job_problems(view) if each.code == "notification"] if view else []
     amiss = [*(f"Runs wait, and {why}." for why in stalled), *needs]
     members = None
     if workers.content is not None:

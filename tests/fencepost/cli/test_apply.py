@@ -9,7 +9,9 @@ import pytest
 
 from fencepost import main as command_line
 from fencepost.main import main
-from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, hangs_up, operator, problem
+from fencepost.models.changes import PreviewForm
+from fencepost.models.schedules import ScheduleForm
+from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, hangs_up, operator, problem, responds
 
 ONE = '[[schedule]]\nnamespace = "{}"\nname = "{}"\nevery = "1m"\ncommand.argv = ["true"]\n'
 APPLIED = answers(200, {"schedules": []})
@@ -18,7 +20,9 @@ APPLIED = answers(200, {"schedules": []})
 def there(*names: str) -> tuple[Act, Act]:
     """Return what the cluster has: schedules, and no rules."""
     pairs = (name.split("/") for name in names)
-    return answers(200, [{"namespace": namespace, "name": name} for namespace, name in pairs]), answers(200, [])
+    return responds(list[ScheduleForm], [{"namespace": namespace, "name": name} for namespace, name in pairs]), answers(
+        200, []
+    )
 
 
 @pytest.fixture
@@ -45,7 +49,7 @@ def test_only_what_the_set_leaves_out_of_its_own_namespaces_ends(
         ("/v1/delete", {"namespace": "media", "name": "older"}),
         ("/v1/delete", {"namespace": "ops", "name": "old"}),
     ]
-    assert capsys.readouterr().out.endswith("ended: media/older\nended: ops/old\n")
+    assert capsys.readouterr().out.endswith("deleted: media/older\ndeleted: ops/old\n")
 
 
 def test_a_rule_that_only_sends_through_another_namespace_ends_nothing_there(tmp_path: Path, words: list[str]) -> None:
@@ -63,20 +67,20 @@ def test_nothing_is_changed_before_somebody_said_yes(
     with ScriptedVoter(*there("ops/old"), *there("ops/old"), *there("ops/a"), APPLIED) as voter:
         words += ["--config", operator(tmp_path, voter.url)]
         assert main(words) == 2
-        assert "this would end ops/old; add --yes" in capsys.readouterr().err
+        assert "this would delete ops/old; add --yes" in capsys.readouterr().err
         monkeypatch.setattr(command_line, "_is_terminal", lambda: True)
         monkeypatch.setattr(command_line, "_ask", lambda question: asked.append(question) or False)
         assert main(words) == 1
         assert posted(voter) == []
-        assert main(words) == 0, "where nothing would end nobody is asked"
-    assert [question.split("\n")[0] for question in asked] == ["would end ops/old"]
+        assert main(words) == 0, "where nothing would delete nobody is asked"
+    assert [question.split("\n")[0] for question in asked] == ["would delete ops/old"]
 
 
 def test_a_dry_run_names_what_would_end(tmp_path: Path, words: list[str], capsys: pytest.CaptureFixture[str]) -> None:
     nothing = {"creates": [], "changes": [], "unchanged": ["ops/a", "media/b"], "pools": []}
-    with ScriptedVoter(*there("ops/old"), answers(200, nothing)) as voter:
+    with ScriptedVoter(*there("ops/old"), responds(PreviewForm, nothing)) as voter:
         assert main([*words, "--dry-run", "--config", operator(tmp_path, voter.url)]) == 10
-    assert "would end ops/old\n" in capsys.readouterr().out
+    assert "would delete ops/old\n" in capsys.readouterr().out
 
 
 def test_one_that_another_one_needs_ends_after_it_and_what_stays_is_named(
@@ -87,8 +91,8 @@ def test_one_that_another_one_needs_ends_after_it_and_what_stays_is_named(
     with ScriptedVoter(*has, APPLIED, needed, ended, needed, ended, needed, needed) as voter:
         assert main([*words, "--yes", "--config", operator(tmp_path, voter.url)]) == 1
     said = capsys.readouterr()
-    assert said.out.endswith("ended: ops/y\nended: ops/x\n")
-    assert "applied, but ops/z has not ended: it is needed" in said.err
+    assert said.out.endswith("deleted: ops/y\ndeleted: ops/x\n")
+    assert "applied, but ops/z was not deleted: it is needed" in said.err
 
 
 def test_a_lost_answer_is_not_known_and_the_same_command_goes_on(
@@ -97,7 +101,7 @@ def test_a_lost_answer_is_not_known_and_the_same_command_goes_on(
     with ScriptedVoter(*there("ops/old"), APPLIED, hangs_up) as voter:
         assert main([*words, "--yes", "--config", operator(tmp_path, voter.url)]) == 3
     said = capsys.readouterr().err
-    assert "applied, but whether ops/old has ended is not known" in said
+    assert "applied, but the deletion of ops/old is unconfirmed" in said
     assert f"repeat with --key {voter.heard[2].headers['idempotency-key']}" in said, "the key of the apply"
 
 

@@ -11,7 +11,10 @@ import pytest
 from fencepost.cli import run_text
 from fencepost.cli.output import plain
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator
+from fencepost.models.changes import IncarnationAttested
+from fencepost.models.runs import ShowForm, UnknownForm
+from tests.rigs.responses import build, complete
+from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, responds
 
 WORDS = ["--attester", "Ada", "--statement", "the host burnt", "--evidence", "ticket 7"]
 WHOLE = ["attest", "--worker", "w1", "--incarnation", "a4", *WORDS]
@@ -30,9 +33,10 @@ def row(run_id: str, revision: int, **changes: Any) -> dict[str, Any]:
         "incarnation": "a4",
         "since": "2026-01-01T00:00:00Z",
         "why": "its worker was out of contact",
+        "reason": "worker_out_of_contact",
         "row_revision": revision,
     }
-    return values | changes
+    return complete(UnknownForm, values | changes)
 
 
 LISTED = [row("r1", 12), row("r2", 13, state="Cancelling")]
@@ -71,7 +75,9 @@ ONE = ["attest", "r1", "1", *WORDS]
 def test_a_person_at_a_terminal_reads_the_row_before_they_attest_it(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with ScriptedVoter(answers(200, SHOWN), answers(200, SHOWN), answers(200, {"state": "Quiesced"})) as voter:
+    with ScriptedVoter(
+        responds(ShowForm, SHOWN), responds(ShowForm, SHOWN), answers(200, {"state": "Quiesced"})
+    ) as voter:
         config = operator(tmp_path, voter.url)
         at_a_terminal("\n")
         assert main([*ONE, "--config", config]) == 1
@@ -86,7 +92,9 @@ def test_a_person_at_a_terminal_reads_the_row_before_they_attest_it(
 
 def test_a_script_without_a_revision_is_warned_and_binds_the_current_one(tmp_path, capsys):
     refusal = answers(409, {"detail": "Refused: it may be alive", "certainty": "not_done"})
-    with ScriptedVoter(answers(200, SHOWN), refusal, answers(200, LISTED), answers(200, DONE)) as voter:
+    with ScriptedVoter(
+        responds(ShowForm, SHOWN), refusal, answers(200, LISTED), responds(IncarnationAttested, DONE)
+    ) as voter:
         config = operator(tmp_path, voter.url)
         assert main([*ONE, "--config", config]) == 1
         assert "is deprecated; use --row-revision 12" in capsys.readouterr().err
@@ -100,7 +108,7 @@ def test_a_script_without_a_revision_is_warned_and_binds_the_current_one(tmp_pat
 def test_a_script_needs_an_explicit_revision_to_override_evidence(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with ScriptedVoter(answers(200, SHOWN), answers(200, LISTED)) as voter:
+    with ScriptedVoter(responds(ShowForm, SHOWN), answers(200, LISTED)) as voter:
         config = operator(tmp_path, voter.url)
         assert main([*ONE, "--config", config, "--despite-evidence", "x"]) == 2
         assert "alive now: 17687" in (said := capsys.readouterr().err)
@@ -114,7 +122,7 @@ def test_what_is_read_is_said_and_exactly_that_is_attested(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     at_a_terminal("yes\n")
-    with ScriptedVoter(answers(200, LISTED), answers(200, DONE)) as voter:
+    with ScriptedVoter(answers(200, LISTED), responds(IncarnationAttested, DONE)) as voter:
         assert main([*WHOLE, "--config", operator(tmp_path, voter.url)]) == 0
     assert voter.heard[0].line == "GET /v1/unknown?worker=w1&incarnation=a4&limit=1000 HTTP/1.1"
     assert voter.heard[1].line == "POST /v1/attest/incarnation HTTP/1.1"
@@ -132,7 +140,7 @@ def test_what_is_read_is_said_and_exactly_that_is_attested(
     assert capsys.readouterr().out.splitlines() == [
         "attempt 1 of run r1 (demo/close), Unknown since 2026-01-01T00:00:00Z",
         "attempt 1 of run r2 (demo/close), Cancelling since 2026-01-01T00:00:00Z",
-        "Did you make sure that nothing of it is alive? [y/N]",
+        "Have you verified that this work has stopped? [y/N]",
         "attesting attempt 1 of run r1 (demo/close), Unknown since 2026-01-01T00:00:00Z",
         "attesting attempt 1 of run r2 (demo/close), Cancelling since 2026-01-01T00:00:00Z",
         "done",
@@ -147,7 +155,7 @@ def test_a_lost_reply_is_repeated_as_the_same_request(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     at_a_terminal("y\n")
-    with ScriptedVoter(answers(200, LISTED), hangs_up, answers(200, DONE)) as voter:
+    with ScriptedVoter(answers(200, LISTED), hangs_up, responds(IncarnationAttested, DONE)) as voter:
         config = operator(tmp_path, voter.url)
         assert main([*WHOLE, "--config", config]) == 3
         options = capsys.readouterr().err.strip().rpartition("repeat with ")[2].split()
@@ -160,9 +168,9 @@ def test_a_lost_reply_is_repeated_as_the_same_request(
 def test_where_nothing_can_be_attested_nothing_is_sent(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with ScriptedVoter(answers(200, []), answers(200, [{"x": 1}])) as voter:
         assert main([*WHOLE, "--config", operator(tmp_path, voter.url)]) == 1
-        assert 'nothing of incarnation "a4" of worker "w1" can be attested' in capsys.readouterr().err
+        assert 'incarnation "a4" of worker "w1" has no attempts' in capsys.readouterr().err
         assert main([*WHOLE, "--config", operator(tmp_path, voter.url)]) == 1
-        assert "not in the form" in capsys.readouterr().err
+        assert "unexpected response format" in capsys.readouterr().err
     assert len(voter.heard) == 2
 
 
@@ -188,18 +196,22 @@ def test_one_attempt_or_one_incarnation_is_named_and_not_both(
 ) -> None:
     assert main([*words, "--config", operator(tmp_path, "http://127.0.0.1:9")]) == 2
     err = capsys.readouterr().err
-    assert "--help` shows what is right" in err
+    assert "--help`)" in err
     assert err.count("\n") == 1
 
 
 def test_unknown_has_one_command_for_all_that_a_lost_process_life_left() -> None:
     def commands(*rows: dict[str, Any]) -> list[str]:
-        return [line.split(" --config")[0] for line in plain(run_text.unknown(rows)).split("\n") if " attest " in line]
+        return [
+            line.split(" --config")[0]
+            for line in plain(run_text.unknown(build(list[UnknownForm], rows))).split("\n")
+            if "fencepost attest " in line
+        ]
 
     other = row("r3", 14, worker="w2")
     lost = ["  fencepost attest --worker w1 --incarnation a4", "  fencepost attest r3 1 --row-revision 14"]
     assert commands(*LISTED, other) == lost
-    lives = [row(f"r{n}", n, why="its worker cannot tell what became of it") for n in (1, 2)]
+    lives = [row(f"r{n}", n, reason="cannot_tell") for n in (1, 2)]
     assert commands(*lives) == [f"  fencepost attest r{n} 1 --row-revision {n}" for n in (1, 2)]
 
 
@@ -211,7 +223,7 @@ def test_unknown_lists_whose_since_when_and_why(tmp_path: Path, capsys: pytest.C
         assert "demo/close  r1   1  Unknown     2026-01-01T00:00:00Z  w1      a4           12" in out
         assert "its worker was out of contact" in out
         assert main(["unknown", "--config", config]) == 0
-        assert "Nothing is uncertain." in capsys.readouterr().out
+        assert "No unconfirmed attempts." in capsys.readouterr().out
         assert main(["unknown", "--json", "--config", config]) == 0
         assert json.loads(capsys.readouterr().out) == LISTED
-    assert voter.heard[0].line == "GET /v1/unknown?limit=1000&worker=w1 HTTP/1.1"
+    assert voter.heard[0].line == "GET /v1/unknown?worker=w1&limit=1000 HTTP/1.1"

@@ -66,7 +66,7 @@ def test_a_backup_is_written_checked_told_of_and_listed_without_a_secret(
         code, out, err = told("backup", "--into", str(into), "--config", operator(tmp_path, voter.url), capsys=capsys)
     (path,) = taken(into)
     assert (code, err) == (0, "")
-    assert out.startswith(f"{path}: all that node1 had on record at 20")
+    assert out.startswith(f"{path}: verified backup of node1 as of 20")
     assert [heard.line for heard in voter.heard] == ["GET /v1/backup HTTP/1.1", "POST /v1/backup HTTP/1.1"]
     assert json.loads(voter.heard[1].body) == {"voter": "node1", "applied_index": 40}
     assert (into.stat().st_mode & 0o777, path.stat().st_mode & 0o777) == (0o700, 0o600)
@@ -78,7 +78,7 @@ def test_a_backup_is_written_checked_told_of_and_listed_without_a_secret(
     assert found["now"] == "2026-01-01T00:00:00Z"
     code, out, _ = told("backup", "verify", str(path), capsys=capsys)
     assert code == 0
-    assert "is whole." in out
+    assert "is intact." in out
     assert "demo" in out
 
 
@@ -102,13 +102,13 @@ def test_it_holds_everything_that_the_voter_had(tmp_path: Path, capsys: pytest.C
     [
         ([problem(503, "not_done", "node1 gives no copy")], "node1 gives no copy"),
         ([problem(403, "not_done", "Only operators")], "Only operators"),
-        ([hangs_up], "no whole answer"),
-        ([sends(b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\nSQLite")], "no whole answer"),
-        ([gives(tables(), Repr_Digest="sha-256=:no:")], "changed on its way"),
-        ([gives(b"no database" + SECRET.encode())], "damaged"),
+        ([hangs_up], "incomplete response"),
+        ([sends(b"HTTP/1.1 200 OK\r\nContent-Length: 9999\r\n\r\nSQLite")], "incomplete response"),
+        ([gives(tables(), Repr_Digest="sha-256=:no:")], "failed its checksum"),
+        ([gives(b"no database" + SECRET.encode())], "corrupt"),
         ([gives(tables("UPDATE cluster_applied SET format = 99"))], "another version"),
         ([gives(tables("UPDATE schedules SET name = CAST(x'733363726574ff' AS TEXT) WHERE name = 'tick'"))], "UTF-8"),
-        ([], "no voter can be connected to"),
+        ([], "cannot connect to any voter"),
     ],
     ids=["no copy", "forbidden", "silence", "cut off", "altered", "no database", "version", "rotten text", "nobody"],
 )
@@ -178,8 +178,8 @@ def test_a_disk_without_room_for_it_is_left_alone(
 @pytest.mark.parametrize(
     ("second", "said"),
     [
-        (problem(403, "not_done", "Only operators"), "may not know of it"),
-        (hangs_up, "may not know of it"),
+        (problem(403, "not_done", "Only operators"), "may not show it"),
+        (hangs_up, "may not show it"),
     ],
 )
 def test_a_backup_of_which_nobody_can_be_told_is_a_backup(
@@ -208,7 +208,7 @@ def test_one_of_a_voter_without_a_leader_says_so_and_is_no_news_to_anybody(
         code, _, err = told(*words, capsys=capsys)
     assert (code, len(taken(tmp_path / "new")), len(voter.heard)) == (0, 2, 1)
     assert better.exists()
-    assert "knows of no leader" in err
+    assert "has no leader" in err
 
 
 class Worked(Checkpoint):
@@ -226,12 +226,12 @@ def test_a_stopped_voters_backup_is_no_newer_than_its_newest_change(
     CheckpointStore(old / "checkpoint.db", identity(), Worked(identity().cluster_id)).close()
     code, out, _ = told("backup", "--from", str(old), "--into", str(into), "--config", config, capsys=capsys)
     (path,) = taken(into)
-    assert (code, "on record at 2026-01-01T00:00:00Z" in out) == (0, True)
+    assert (code, "as of 2026-01-01T00:00:00Z" in out) == (0, True)
     assert path.name.endswith("-20260101T000000.000Z.backup"), "so that the newest name is the newest backup"
     (old / "checkpoint.db").unlink()
     CheckpointStore(old / "checkpoint.db", identity(), Checkpoint(identity().cluster_id)).close()
     code, _, err = told("backup", "--from", str(old), "--into", str(into), "--config", config, capsys=capsys)
-    assert (code, "never had anything on record" in err) == (1, True)
+    assert (code, "has no data" in err) == (1, True)
     assert taken(into) == [path]
 
 
@@ -247,7 +247,7 @@ def test_a_stopped_voter_whose_rows_have_changed_on_its_disk_is_read_with_a_warn
     better, config = older_one(into), operator(tmp_path, "http://127.0.0.1:1")
     words = ("backup", "--from", str(data_dir), "--into", str(into), "--keep", "1", "--config", config)
     code, _, err = told(*words, capsys=capsys)
-    assert (code, "only if there is no other one" in err) == (0, True)
+    assert (code, "last resort" in err) == (0, True)
     assert better.exists()
 
 
@@ -264,8 +264,8 @@ def test_a_stopped_voters_folder_is_read_and_what_speaks_against_it_is_said(
     before = {each: each.read_bytes() for each in data_dir.iterdir()}
     config = operator(tmp_path, "http://127.0.0.1:1")
     code, out, err = told(*("backup", "--from", str(data_dir), "--into", str(into), "--config", config), capsys=capsys)
-    assert (code, len(taken(into)), "all that node1 had" in out) == (0, 1, True)
-    assert ("only if there is no other one" in err and str(doubt) in err) is (doubt is not None)
+    assert (code, len(taken(into)), "backup of node1" in out) == (0, 1, True)
+    assert ("last resort" in err and str(doubt) in err) is (doubt is not None)
     assert {each: each.read_bytes() for each in data_dir.iterdir()} == before
     code, _, err = told("backup", "--from", str(into), "--into", str(into), "--config", config, capsys=capsys)
     assert (code, "not a voter's data directory" in err) == (1, True)
@@ -283,8 +283,8 @@ def test_what_is_no_whole_backup_is_named_and_the_others_are_listed(
     code, out, err = told(
         *("backup", "verify", str(rotten), str(good), str(tmp_path / "none"), str(empty)), capsys=capsys
     )
-    assert (code, f"{good} is whole." in out) == (1, True)
-    for path, why in ((rotten, "changed"), (tmp_path / "none", "No such file"), (empty, "cut off")):
+    assert (code, f"{good} is intact." in out) == (1, True)
+    for path, why in ((rotten, "corrupt"), (tmp_path / "none", "No such file"), (empty, "truncated")):
         assert any(str(path) in line and why in line for line in err.splitlines()), err
 
 

@@ -6,11 +6,14 @@ from typing import Any
 
 import pytest
 
-from fencepost.cli import schedule_text
+from fencepost.cli import change_text, schedule_text
 from fencepost.cli.next import is_schedule
 from fencepost.cli.output import plain
 from fencepost.main import main
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, hangs_up, operator
+from fencepost.models.changes import Backfilled, BackfillForm, PreviewForm
+from fencepost.models.schedules import ScheduleForm
+from tests.rigs.responses import build
+from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, hangs_up, operator, responds
 
 NAME = {"namespace": "demo", "name": "close"}
 SPAN = ["--from", "2026-01-01", "--to", "2026-01-02T12:00:00+02:00"]
@@ -57,7 +60,7 @@ def test_what_a_backfill_did_and_would_do_is_one_line_an_instant(
     ]
     told = {"dry_run": True, "creates": ["2026-01-01T00:00:00Z"], "left": left}
     done = {"schedule_id": "s1", "runs": ["r1"], "left": left, "again": False}
-    with ScriptedVoter(answers(200, told), answers(200, told), answers(200, done)) as voter:
+    with ScriptedVoter(answers(200, told), answers(200, told), responds(Backfilled, done)) as voter:
         words = ["backfill", "demo/close", *SPAN, "--config", operator(tmp_path, voter.url)]
         assert main([*words, "--dry-run"]) == 0
         assert capsys.readouterr().out.split("\n") == [
@@ -85,7 +88,7 @@ def test_next_of_a_schedule_asks_a_voter(tmp_path: Path, capsys: pytest.CaptureF
         assert said.out.split("\n")[0].split() == ["AT", "LOCAL", "RULE"]
         assert (
             said.err
-            == "fencepost: that is all: its trigger, its end or max_runs leaves no more; `fencepost show demo/close` has them\n"
+            == "fencepost: no more occurrences; see the trigger, end and max_runs in `fencepost show demo/close`\n"
         )
         assert main(["next", "demo/close", "-n", "20", "--after", "2026-01-01", "--explain", *config]) == 0
         head, first, second, _ = capsys.readouterr().out.split("\n")
@@ -97,7 +100,7 @@ def test_next_of_a_schedule_asks_a_voter(tmp_path: Path, capsys: pytest.CaptureF
         assert json.loads(said.out) == []
         assert (
             said.err
-            == "fencepost: none is left: its trigger, its end or max_runs leaves no more; `fencepost show demo/close` has them\n"
+            == "fencepost: no more occurrences; see the trigger, end and max_runs in `fencepost show demo/close`\n"
         )
     assert [heard.line for heard in voter.heard[:2]] == [
         "GET /v1/next?namespace=demo&name=close&n=5 HTTP/1.1",
@@ -127,17 +130,20 @@ def test_why_asks_a_voter_about_a_span(tmp_path: Path, capsys: pytest.CaptureFix
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["next", "demo/close", "--tz", "UTC"], '--tz goes with a cron expression; schedule "demo/close" has its own'),
-        (["next", "demo/close", "--exclude", "sun"], "--exclude goes with a cron expression"),
-        (["next", "demo/close", "--dst-gap", "skip"], "--dst-gap goes with a cron expression"),
-        (["next", "demo/close", "-n", "1001"], "-n 1001 is too many of a schedule; 1 to 1000 is right"),
-        (["next", "Demo/close"], '"Demo/close" is no schedule'),
+        (
+            ["next", "demo/close", "--tz", "UTC"],
+            '--tz applies only to a cron expression; schedule "demo/close" has its own',
+        ),
+        (["next", "demo/close", "--exclude", "sun"], "--exclude applies only to a cron expression"),
+        (["next", "demo/close", "--dst-gap", "skip"], "--dst-gap applies only to a cron expression"),
+        (["next", "demo/close", "-n", "1001"], "-n 1001 is too large"),
+        (["next", "Demo/close"], 'invalid schedule name "Demo/close"'),
         (["next", "demo/close", "--after", "soon"], '--after "soon" is not a valid timestamp'),
         (["backfill", "demo/close", "--from", "soon", "--to", "2026-01-01"], '--from "soon" is not a valid timestamp'),
         (["backfill", "demo/close", "--from", "2026-01-01", "--to", "soon"], '--to "soon" is not a valid timestamp'),
         (["backfill", "demo/close", "--from", "2026-01-01"], "required: --to"),
-        (["trigger", "demo/close", "--overlap", "skip"], '"skip" is no '),
-        (["clock", "set"], '"set" is no command'),
+        (["trigger", "demo/close", "--overlap", "skip"], 'invalid overlap "skip"'),
+        (["clock", "set"], 'invalid command "set"'),
     ],
 )
 def test_wrong_usage_is_one_line_and_asks_nobody(
@@ -166,19 +172,26 @@ def test_a_list_of_schedules_shows_every_kind_of_trigger() -> None:
     }
     row = named | {"pool": "default", "next": None, "last": None, "blocked": None, "troubled_by": None}
     union = row | {"triggers": [{"cron": "0 9 * * *"}, {"every_s": 60}, {"at": ["2026-01-01T00:00:00Z"] * 3}]}
-    text = plain(schedule_text.schedules([union, row | {"at": ["2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"]}]))
+    text = plain(
+        schedule_text.schedules(
+            build(list[ScheduleForm], [union, row | {"at": ["2026-01-01T00:00:00Z", "2026-01-02T00:00:00Z"]}])
+        )
+    )
     assert "0 9 * * *, or every 1m, or at 2026-01-01T00:00:00Z and 2 more" in text
     assert "at 2026-01-01T00:00:00Z and 1 more" in text
-    assert schedule_text.preview(
-        {
-            "creates": [],
-            "changes": ["a/b"],
-            "differences": {"a/b": ["overlap", "jitter"]},
-            "unchanged": [],
-            "pools": [],
-        }
+    assert change_text.apply_preview(
+        build(
+            PreviewForm,
+            {
+                "creates": [],
+                "changes": ["a/b"],
+                "differences": {"a/b": ["overlap", "jitter"]},
+                "unchanged": [],
+                "pools": [],
+            },
+        )
     ) == ["would change a/b: overlap, jitter"]
-    assert schedule_text.backfill({"creates": [], "left": []}) == [
+    assert change_text.backfill_preview(build(BackfillForm, {"creates": [], "left": []})) == [
         "no run would be created",
-        "nothing is planned in that time",
+        "no occurrences in this range",
     ]

@@ -11,7 +11,8 @@ from pathlib import Path
 import pytest
 
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, answers, operator
+from fencepost.models.schedules import ScheduleForm
+from tests.rigs.scripted_voter import ScriptedVoter, operator, responds
 
 SCHEDULE = {
     "namespace": "ops",
@@ -58,7 +59,7 @@ def test_bash_completes_commands_options_choices_and_names_of_schedules(tmp_path
     assert in_bash(script, "fencepost runs", "--st") == {"--state"}
     assert "Succeeded" in in_bash(script, "fencepost runs --state", "")
     rows = [SCHEDULE | {"name": "backup"}, SCHEDULE | {"name": "ping"}]
-    with ScriptedVoter(answers(200, rows), answers(200, rows)) as voter:
+    with ScriptedVoter(responds(list[ScheduleForm], rows), responds(list[ScheduleForm], rows)) as voter:
         config = operator(tmp_path, voter.url)
         assert in_bash(script, "fencepost trigger", "ops/p", FENCEPOST_CONFIG=config) == {"ops/ping"}
         assert in_bash(script, "fencepost trigger", "", FENCEPOST_CONFIG=config) == {"ops/backup", "ops/ping"}

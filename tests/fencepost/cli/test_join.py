@@ -6,11 +6,12 @@ from secrets import token_hex
 from fencepost.cli.join import redeem_invitation
 from fencepost.client.sync import RetryPolicy
 from fencepost.config.invitation import Invitation
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, hangs_up
+from fencepost.models.changes import Joined
+from tests.rigs.scripted_voter import KEY, ScriptedVoter, hangs_up, responds
 
 
 def test_a_host_joins_although_the_first_voter_takes_requests_and_does_not_answer(tmp_path: Path) -> None:
-    with ScriptedVoter(*[hangs_up] * 3) as hangs, ScriptedVoter(answers(200, {})) as well:
+    with ScriptedVoter(*[hangs_up] * 3) as hangs, ScriptedVoter(responds(Joined, {})) as well:
         urls = [hangs.url, well.url]
         invitation = Invitation(
             name="vera", role="viewer", secret="s" * 64, admission_urls=urls, management_urls=urls, pools=None, ca=None

@@ -8,8 +8,9 @@ import pytest
 from fencepost_webhooks import verify
 
 from fencepost import main as command_line
+from fencepost.client.api import RunOrRange
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, answers, operator
+from tests.rigs.scripted_voter import ScriptedVoter, answers, operator, responds
 
 KEY = "a1" * 32
 
@@ -43,11 +44,11 @@ def test_what_is_new_is_copied_once_and_verifies(
     looks(monkeypatch, 2)
     skipped = run("r0") | {"run_id": None}
     script = [
-        answers(200, [skipped, run("r1")]),
-        answers(200, [run("r3", "backup"), run("r2"), skipped, run("r1")]),
+        responds(list[RunOrRange], [skipped, run("r1")]),
+        responds(list[RunOrRange], [run("r3", "backup"), run("r2"), skipped, run("r1")]),
         definition(webhook={"kind": "webhook", "endpoint": "ledger", "body": '{"a": "ž"}'}),
         definition(command={"argv": ["true"]}),
-        answers(200, [run("r3", "backup"), run("r2")]),
+        responds(list[RunOrRange], [run("r3", "backup"), run("r2")]),
     ]
     with ScriptedVoter(*script) as voter, ScriptedVoter(answers(503, "busy")) as mine:
         words = ["webhook", "listen", "--forward-to", f"{mine.url}/hook?", "--schedule", "billing/close"]
@@ -65,10 +66,10 @@ def test_what_is_new_is_copied_once_and_verifies(
 def test_a_program_that_does_not_answer_is_no_reason_to_end_and_a_wrong_url_is(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    for url, code, words in (("http://127.0.0.1:1/", 130, "no answer"), ("localhost:8000", 2, "--forward-to")):
+    for url, code, words in (("http://127.0.0.1:1/", 130, "no response"), ("localhost:8000", 2, "--forward-to")):
         looks(monkeypatch, 1)
         webhook = definition(webhook={"endpoint": "ledger"})
-        with ScriptedVoter(answers(200, []), answers(200, [run("r1")]), webhook) as voter:
+        with ScriptedVoter(answers(200, []), responds(list[RunOrRange], [run("r1")]), webhook) as voter:
             config = operator(tmp_path, voter.url)
             assert main(["webhook", "listen", "--forward-to", url, "--config", config]) == code
         assert words in "".join(capsys.readouterr())

@@ -9,8 +9,11 @@ from typing import Any
 import pytest
 
 from fencepost import main as command_line
+from fencepost.client.api import RunOrRange
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem
+from fencepost.models.changes import Triggered
+from fencepost.models.runs import ShowForm
+from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem, responds
 
 
 def piece(data: bytes, offset: int = 0, *, may_grow: bool = False, attempt: int = 2) -> object:
@@ -97,7 +100,7 @@ REFUSED: dict[str, Any] = {
 def test_an_empty_output_says_why(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], attempt: dict[str, object], says: str
 ) -> None:
-    with ScriptedVoter(piece(b""), piece(b""), answers(200, {"attempts": [attempt]})) as voter:
+    with ScriptedVoter(piece(b""), piece(b""), responds(ShowForm, {"attempts": [attempt]})) as voter:
         assert main(["logs", "r1", "--config", operator(tmp_path, voter.url)]) == 0
     assert capsys.readouterr() == ("", f"fencepost: attempt 2 {says}\n")
 
@@ -121,15 +124,17 @@ def test_waiting_shows_both_streams_where_they_were_written_to_or_why_there_is_n
     err: str,
 ) -> None:
     monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
-    run = answers(200, {"state": state, "attempts": [{"n": 2, "permit": 7, "tail": "", "exit_code": None, **attempt}]})
+    run = responds(
+        ShowForm, {"state": state, "attempts": [{"n": 2, "permit": 7, "tail": "", "exit_code": None, **attempt}]}
+    )
     first = [piece(each) for each in written]
     ends = [piece(b"", len(each)) for each in written if each]
-    with ScriptedVoter(answers(200, {"run_id": "r1"}), run, *first, *ends, run) as voter:
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), run, *first, *ends, run) as voter:
         done = main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)])
     said = capsys.readouterr()
     assert done == (0 if state == "Succeeded" else 1)
     assert said.out == out, "a pipe gets what the command wrote, and nothing else"
-    assert said.err == f"done\nrun_id: r1\n{err}fencepost: {state}; `fencepost show r1` has the rest\n"
+    assert said.err == f"done\nrun_id: r1\n{err}fencepost: {state}; see `fencepost show r1`\n"
 
 
 def test_waiting_for_a_rerun_shows_its_new_attempt_alone_and_believes_no_voter_that_may_be_behind(
@@ -140,20 +145,20 @@ def test_waiting_for_a_rerun_shows_its_new_attempt_alone_and_believes_no_voter_t
     before = {"state": "Failed", "attempts": [first]}
     after = {"state": "Succeeded", "attempts": [first, {**first, "n": 2, "exit_code": 0}]}
     script = (
-        answers(200, before),
-        answers(200, {"run_id": "r1", "state": "Pending"}),
-        answers(200, before, Fencepost_Stale="27"),
-        answers(200, after),
+        responds(ShowForm, before),
+        responds(Triggered, {"run_id": "r1", "state": "Pending"}),
+        responds(ShowForm, before, Fencepost_Stale="27"),
+        responds(ShowForm, after),
         piece(b"well\n"),
         piece(b""),
         piece(b"", 5),
-        answers(200, after),
+        responds(ShowForm, after),
     )
     with ScriptedVoter(*script) as voter:
         assert main(["rerun", "r1", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
     said = capsys.readouterr()
     assert said.out == "well\n"
-    assert said.err == "done\nrun_id: r1\nstate: Pending\nfencepost: Succeeded; `fencepost show r1` has the rest\n"
+    assert said.err == "done\nrun_id: r1\nstate: Pending\nfencepost: Succeeded; see `fencepost show r1`\n"
     assert voter.heard[4].line.split()[1].endswith("attempt=2")
 
 
@@ -162,8 +167,8 @@ def test_a_run_that_began_is_waited_for_though_no_voter_has_heard_of_it_yet(
 ) -> None:
     monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
     behind = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
-    ended = answers(200, {"state": "Succeeded", "attempts": []})
-    with ScriptedVoter(answers(200, {"run_id": "r1"}), behind, behind, ended) as voter:
+    ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), behind, behind, ended) as voter:
         assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
     assert "no run" not in capsys.readouterr().err
 
@@ -173,9 +178,9 @@ def test_what_is_written_while_no_owner_is_reached_is_shown_once_one_is(
 ) -> None:
     monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
     attempt = {"n": 1, "permit": 7, "tail": "two", "exit_code": 1}
-    active, failed = (answers(200, {"state": state, "attempts": [attempt]}) for state in ("Active", "Failed"))
+    active, failed = (responds(ShowForm, {"state": state, "attempts": [attempt]}) for state in ("Active", "Failed"))
     script = (
-        answers(200, {"run_id": "r1"}),
+        responds(Triggered, {"run_id": "r1"}),
         active,
         piece(b"one\n", may_grow=True),
         piece(b"", may_grow=True),
@@ -190,7 +195,7 @@ def test_what_is_written_while_no_owner_is_reached_is_shown_once_one_is(
         assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 1
     assert capsys.readouterr() == (
         "one\ntwo\n",
-        "done\nrun_id: r1\nfencepost: Failed, exit code 1; `fencepost show r1` has the rest\n",
+        "done\nrun_id: r1\nfencepost: Failed, exit code 1; see `fencepost show r1`\n",
     )
 
 
@@ -200,14 +205,14 @@ def test_who_waits_is_told_once_that_no_owner_is_reached_and_when_one_is(
     slept_s: list[float] = []
     clock = SimpleNamespace(sleep=slept_s.append, monotonic=lambda: 0.0, time_ns=lambda: int(sum(slept_s) * 1e9))
     monkeypatch.setattr(command_line, "time", clock)
-    alone = answers(200, {"state": "Pending", "attempts": []}, Fencepost_Stale="27")
-    ended = answers(200, {"state": "Succeeded", "attempts": []})
-    with ScriptedVoter(answers(200, {"run_id": "r1"}), *[alone] * 20, ended) as voter:
+    alone = responds(ShowForm, {"state": "Pending", "attempts": []}, Fencepost_Stale="27")
+    ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), *[alone] * 20, ended) as voter:
         assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().err.splitlines()[2:] == [
-        "fencepost: no owner is reached, and this goes on trying; `fencepost status` says which voters are away",
-        "fencepost: an owner is reached again",
-        "fencepost: Succeeded; `fencepost show r1` has the rest",
+        "fencepost: no owner is reachable; still trying (see `fencepost status`)",
+        "fencepost: reconnected to the owner",
+        "fencepost: Succeeded; see `fencepost show r1`",
     ]
 
 
@@ -223,10 +228,10 @@ def test_a_run_is_waited_for_while_no_voter_can_be_reached(
         connect(connection)
 
     monkeypatch.setattr(HTTPConnection, "connect", connects)
-    ended = answers(200, {"state": "Succeeded", "attempts": []})
-    with ScriptedVoter(answers(200, {"run_id": "r1"}), hangs_up, ended) as voter:
+    ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), hangs_up, ended) as voter:
         assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
-    assert capsys.readouterr().err.endswith("fencepost: Succeeded; `fencepost show r1` has the rest\n")
+    assert capsys.readouterr().err.endswith("fencepost: Succeeded; see `fencepost show r1`\n")
 
 
 def test_who_waits_no_longer_is_told_that_the_run_goes_on(
@@ -236,15 +241,15 @@ def test_who_waits_no_longer_is_told_that_the_run_goes_on(
         raise KeyboardInterrupt
 
     monkeypatch.setattr(command_line.time, "sleep", interrupted)
-    waits = answers(200, {"state": "Pending", "attempts": []})
-    with ScriptedVoter(answers(200, {"run_id": "r1"}), waits) as voter:
+    waits = responds(ShowForm, {"state": "Pending", "attempts": []})
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), waits) as voter:
         assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 130
-    assert "the run goes on; `fencepost cancel r1` stops it" in capsys.readouterr().err
+    assert "`fencepost cancel r1`" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     ("asked", "ends"),
-    [(("trigger", "ops/disk"), "Skipped"), (("notify", "test", "ops/on-call"), "Skipped without a try")],
+    [(("trigger", "ops/disk"), "Skipped"), (("notify", "test", "ops/on-call"), "Skipped without an attempt")],
 )
 def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
     tmp_path: Path,
@@ -255,14 +260,14 @@ def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
 ) -> None:
     monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
     words = ["its turn", "a worker", "a worker", "a worker", None]
-    looks = [answers(200, {"state": "Pending", "attempts": [], "waits_for": each}) for each in words]
-    ended = answers(200, {"state": "Skipped", "attempts": []})
-    with ScriptedVoter(answers(200, {"run_id": "r1", "state": "Pending"}), *looks, ended) as voter:
+    looks = [responds(ShowForm, {"state": "Pending", "attempts": [], "waits_for": each}) for each in words]
+    ended = responds(ShowForm, {"state": "Skipped", "attempts": []})
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1", "state": "Pending"}), *looks, ended) as voter:
         assert main([*asked, "--wait", "--config", operator(tmp_path, voter.url)]) == 1
     said = capsys.readouterr().err
     assert [line for line in said.splitlines() if line.startswith("fencepost: ")] == [
-        "fencepost: it waits for a worker",
-        f"fencepost: {ends}; `fencepost show r1` has the rest",
+        "fencepost: waiting for a worker",
+        f"fencepost: {ends}; see `fencepost show r1`",
     ]
 
 
@@ -274,17 +279,17 @@ def test_who_waits_is_told_once_how_each_try_of_a_webhook_failed(
     refused = {**of_try, "n": 1, "http_status": None, "tail": "hooks.example: no network that is allowed\n"}
     broke = {**of_try, "n": 2, "http_status": 500, "tail": "<h1>\noops"}
     waits = [({"attempts": [refused]}, "03:00"), ({"attempts": [refused, broke]}, "03:05")]
-    looks = [answers(200, {"state": "Pending", **run, "waits_for": f"the instant {at}"}) for run, at in waits]
-    ended = answers(200, {"state": "Cancelled", "attempts": [refused, broke]})
+    looks = [responds(ShowForm, {"state": "Pending", **run, "waits_for": f"the instant {at}"}) for run, at in waits]
+    ended = responds(ShowForm, {"state": "Cancelled", "attempts": [refused, broke]})
     no_output = problem(404, None)
     script = (looks[0], no_output, looks[0], looks[0], looks[1], no_output, looks[1], looks[1], looks[0], looks[0])
-    with ScriptedVoter(answers(200, {"run_id": "r1"}), *script, ended) as voter:
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), *script, ended) as voter:
         assert main(["trigger", "ops/hook", "--wait", "--config", operator(tmp_path, voter.url)]) == 1
     assert capsys.readouterr().err.splitlines()[2:-3] == [
         "fencepost: attempt 1 Failed; hooks.example: no network that is allowed",
-        "fencepost: it waits for the instant 03:00",
+        "fencepost: waiting for the instant 03:00",
         "fencepost: attempt 2 Failed: HTTP 500; <h1> oops",
-        "fencepost: it waits for the instant 03:05",
+        "fencepost: waiting for the instant 03:05",
     ]
 
 
@@ -293,7 +298,9 @@ def test_a_schedule_stands_for_its_newest_run_that_was_started(
 ) -> None:
     skipped, waits = {"run_id": None, "attempts": []}, {"run_id": "r3", "attempts": [{"permit": None}]}
     started = {"run_id": "r1", "attempts": [{"permit": 7}]}
-    with ScriptedVoter(answers(200, [skipped, waits, started]), piece(b"hello\n"), piece(b"", 6), piece(b"")) as voter:
+    with ScriptedVoter(
+        responds(list[RunOrRange], [skipped, waits, started]), piece(b"hello\n"), piece(b"", 6), piece(b"")
+    ) as voter:
         assert main(["logs", "ops/backup", "--config", operator(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().out == "hello\n"
     assert "/v1/runs/r1/output" in voter.heard[1].line
@@ -327,7 +334,7 @@ def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
         for each in ([], [under_way], [{**under_way, "ended_at": "x", **attempt}])
     ]
     with ScriptedVoter(
-        answers(200, {"run_id": "r1", "state": "Pending"}), *(answers(200, run) for run in runs)
+        responds(Triggered, {"run_id": "r1", "state": "Pending"}), *(responds(ShowForm, run) for run in runs)
     ) as voter:
         assert main(["notify", "test", "ops/on-call", "--wait", "--config", operator(tmp_path, voter.url)]) == code
     assert capsys.readouterr().err == f"fencepost: {says}\n"
@@ -336,6 +343,6 @@ def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
 def test_a_notification_test_shows_the_warnings_of_a_successful_attempt(tmp_path, capsys):
     attempt = {"n": 1, "state": "Succeeded", "ended_at": "2026-01-01T00:00:00Z", "tail": "", "evidence": "killed 2"}
     run = {"run_id": "r1", "state": "Succeeded", "attempts": [attempt]}
-    with ScriptedVoter(answers(200, {"run_id": "r1", "state": "Pending"}), answers(200, run)) as voter:
+    with ScriptedVoter(responds(Triggered, {"run_id": "r1", "state": "Pending"}), responds(ShowForm, run)) as voter:
         assert main(["notify", "test", "ops/on-call", "--wait", "--config", operator(tmp_path, voter.url)]) == 0
     assert capsys.readouterr().err == "fencepost: attempt 1 Succeeded\nfencepost: killed 2\n"

@@ -2,21 +2,22 @@ import pytest
 
 from fencepost.cli.next import explain_occurrences, next_occurrences, parse_time_ms, parse_timing
 from fencepost.errors import Mistake
+from fencepost.models.schedules import PlannedForm
 
 AFTER = parse_time_ms("2026-03-28T00:00:00Z", "--after")
 
 
 def test_instants_with_their_local_time_and_the_rule_that_applied() -> None:
     assert next_occurrences(parse_timing("30 2 * * *", "Europe/Berlin"), AFTER, 3) == [
-        {"at": "2026-03-28T01:30:00Z", "local": "2026-03-28T02:30:00+01:00", "rule": None},
-        {"at": "2026-03-29T01:00:00Z", "local": "2026-03-29T03:00:00+02:00", "rule": "gap"},
-        {"at": "2026-03-30T00:30:00Z", "local": "2026-03-30T02:30:00+02:00", "rule": None},
+        PlannedForm("2026-03-28T01:30:00Z", "2026-03-28T02:30:00+01:00", None),
+        PlannedForm("2026-03-29T01:00:00Z", "2026-03-29T03:00:00+02:00", "gap"),
+        PlannedForm("2026-03-30T00:30:00Z", "2026-03-30T02:30:00+02:00", None),
     ]
 
 
 def test_the_instant_asked_after_is_not_among_them() -> None:
-    assert next_occurrences(parse_timing("0 0 * * *", "UTC"), AFTER, 1)[0]["at"] == "2026-03-29T00:00:00Z"
-    assert next_occurrences(parse_timing("0 0 * * *", "UTC"), AFTER - 1, 1)[0]["at"] == "2026-03-28T00:00:00Z"
+    assert next_occurrences(parse_timing("0 0 * * *", "UTC"), AFTER, 1)[0].at == "2026-03-29T00:00:00Z"
+    assert next_occurrences(parse_timing("0 0 * * *", "UTC"), AFTER - 1, 1)[0].at == "2026-03-28T00:00:00Z"
 
 
 @pytest.mark.parametrize(
@@ -59,7 +60,7 @@ def test_no_instant(text: str) -> None:
 
 def test_what_is_skipped_is_explained_and_otherwise_left_out() -> None:
     when = parse_timing("30 2 * * *", "Europe/Berlin", dst_gap="skip", exclude=["2026-03-31"])
-    told = [(row["at"], row["rule"], row["skipped"], row["because"]) for row in explain_occurrences(when, AFTER, 4)]
+    told = [(row.at, row.rule, row.skipped, row.because) for row in explain_occurrences(when, AFTER, 4)]
     assert told == [
         ("2026-03-28T01:30:00Z", None, None, None),
         (
@@ -71,7 +72,7 @@ def test_what_is_skipped_is_explained_and_otherwise_left_out() -> None:
         ("2026-03-30T00:30:00Z", None, None, None),
         ("2026-03-31T00:30:00Z", "excluded", "excluded", "excluded from 2026-03-31 00:00 until 2026-04-01 00:00"),
     ]
-    assert [row["at"] for row in next_occurrences(when, AFTER, 3)] == [
+    assert [row.at for row in next_occurrences(when, AFTER, 3)] == [
         "2026-03-28T01:30:00Z",
         "2026-03-30T00:30:00Z",
         "2026-04-01T00:30:00Z",
@@ -80,7 +81,7 @@ def test_what_is_skipped_is_explained_and_otherwise_left_out() -> None:
 
 def test_which_pass_of_a_repeated_reading_is_told() -> None:
     when = parse_timing("30 2 25 10 *", "Europe/Berlin", dst_fold="both")
-    assert [row["because"] for row in explain_occurrences(when, AFTER, 2)] == [
+    assert [row.because for row in explain_occurrences(when, AFTER, 2)] == [
         "the clock shows 2026-10-25 02:30 twice; this is the first time",
         "the clock shows 2026-10-25 02:30 twice; this is the second time",
     ]
@@ -95,4 +96,4 @@ def test_a_schedule_of_which_nothing_runs_is_a_mistake_that_explain_shows() -> N
     when = parse_timing("0 23 * * *", "UTC", exclude=["mon-sun 22:00-06:00"])
     with pytest.raises(Mistake, match="nothing would run"):
         next_occurrences(when, AFTER, 1)
-    assert [row["skipped"] for row in explain_occurrences(when, AFTER, 2)] == ["excluded", "excluded"]
+    assert [row.skipped for row in explain_occurrences(when, AFTER, 2)] == ["excluded", "excluded"]

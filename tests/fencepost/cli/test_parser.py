@@ -82,26 +82,26 @@ def test_help_is_an_answer_and_ends_no_process(line: str) -> None:
 @pytest.mark.parametrize(
     ("line", "why"),
     [
-        (b"stauts", '"stauts" is no command; did you mean "status"?'),
+        (b"stauts", 'invalid command "stauts"; did you mean "status"?'),
         (b"cancel", "required: RUN"),
-        (b"cancel r1 r2", '"r2" is one argument too many'),
-        (b"cancel r1 --force yes", '"--force" is no option of cancel'),
+        (b"cancel r1 r2", 'unexpected argument "r2"'),
+        (b"cancel r1 --force yes", 'unknown option "--force" for cancel'),
         (b"cancel r1 --key", "--key: expected one argument"),
         (b"cancel r1 --key --config x", "--key: expected one argument"),
         (b"cancel r1 --key=--", "--key: expected one argument"),
         (b"cancel r1 --key a --key b", "--key: given twice"),
-        (b"status --key 1", '"--key" is no option of status'),
+        (b"status --key 1", 'unknown option "--key" for status'),
         (b"enable demo/tick --catch-up=no", "ignored explicit argument 'no'"),
         (b"show 'r1", "quote is not closed"),
         (b"show r1\\", "quote is not closed"),
         (b"show \xff", "not UTF-8"),
         (b"show r\x001", "control characters"),
         ("show \u202er1".encode(), "cannot be seen"),
-        (b"attest r1 one", "a number from 1 to"),
-        (b"attest r1 " + b"1" * 40, "a number from 1 to"),
-        ("attest r1 \u0662".encode(), "a number from 1 to"),
+        (b"attest r1 one", "an integer from 1 to"),
+        (b"attest r1 " + b"1" * 40, "an integer from 1 to"),
+        ("attest r1 \u0662".encode(), "an integer from 1 to"),
         (b"show " + b"r" * MAX_PLAIN_BYTES, "write it as JSON"),
-        (b'"" x', '"" is no command'),
+        (b'"" x', 'invalid command ""'),
         (b"{", "not one JSON object"),
         (b'{"command": "status"} {"command": "status"}', "not one JSON object"),
         (b'{"command": ' + b"[" * 5000 + b"}", "not one JSON object"),
@@ -109,13 +109,13 @@ def test_help_is_an_answer_and_ends_no_process(line: str) -> None:
         (b'{"command": 1}', 'no member "command"'),
         (b'{"command": "cancel"}', "required: RUN"),
         (b'{"command": "cancel r1"}', "names the command alone"),
-        (b'{"command": "cancel", "run": {}}', "run: one line of plain text"),
-        (b'{"command": "cancel", "run": "a\\nb"}', "run: one line of plain text"),
-        (b'{"command": "cancel", "run": "r1", "force": true}', '"force" is no argument'),
+        (b'{"command": "cancel", "run": {}}', "run: expected one line of plain text"),
+        (b'{"command": "cancel", "run": "a\\nb"}', "run: expected one line of plain text"),
+        (b'{"command": "cancel", "run": "r1", "force": true}', 'unknown argument "force"'),
         (b'{"command": "cancel", "run": "r1", "key": true}', "--key: expected one argument"),
-        (b'{"command": "attest", "run": "r1", "attempt": 1e30}', "attempt: one line of plain text"),
-        (b'{"command": "attest", "run": "r1", "attempt": -1}', "a number from 1 to"),
-        (b'{"command": "status", "config": "x\\u0000"}', "config: one line of plain text"),
+        (b'{"command": "attest", "run": "r1", "attempt": 1e30}', "attempt: expected one line of plain text"),
+        (b'{"command": "attest", "run": "r1", "attempt": -1}', "an integer from 1 to"),
+        (b'{"command": "status", "config": "x\\u0000"}', "config: expected one line of plain text"),
     ],
 )
 def test_what_cannot_be_meant_is_refused_in_words(line: bytes, why: str) -> None:
@@ -156,11 +156,11 @@ def test_a_value_is_the_same_in_both_forms_whatever_it_looks_like(value: str) ->
 @pytest.mark.parametrize(
     ("line", "told"),
     [
-        ("rusn", '"rusn" is no command; did you mean "runs"?'),
-        ("clock acept", '"acept" is no command; did you mean "accept"?'),
-        ("runs --sicne=18h", '"--sicne=18h" is no option of runs; did you mean "--since"?'),
-        ("runs --state Failde", '"Failde" is no state; did you mean "Failed"?'),
-        ("cancel r1 r2", '"r2" is one argument too many'),
+        ("rusn", 'invalid command "rusn"; did you mean "runs"?'),
+        ("clock acept", 'invalid command "acept"; did you mean "accept"?'),
+        ("runs --sicne=18h", 'unknown option "--sicne=18h" for runs; did you mean "--since"?'),
+        ("runs --state Failde", 'invalid state "Failde"; did you mean "Failed"?'),
+        ("cancel r1 r2", 'unexpected argument "r2"'),
     ],
 )
 def test_a_slip_is_answered_with_what_was_meant(line: str, told: str) -> None:
@@ -174,5 +174,5 @@ def test_the_version_is_an_answer() -> None:
 
 @pytest.mark.parametrize(("word", "meant"), SYNONYMS.items())
 def test_a_word_that_other_programs_have_leads_to_ours(word: str, meant: str) -> None:
-    with pytest.raises(Mistake, match=f'"{word}" is no command; did you mean "{meant}"'):
+    with pytest.raises(Mistake, match=f'invalid command "{word}"; did you mean "{meant}"'):
         parser().parse_words([word])

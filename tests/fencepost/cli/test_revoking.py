@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from fencepost.main import main
-from tests.rigs.scripted_voter import ScriptedVoter, answers, operator
+from fencepost.models.changes import Revoked
+from tests.rigs.scripted_voter import ScriptedVoter, answers, operator, responds
 
 NOTHING_OPEN = answers(200, [])
 
@@ -30,18 +31,18 @@ def test_a_person_is_asked_of_each_one_and_of_those_that_came_through_them(
     at_a_terminal: Callable[[str], None], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     ends = (revoked("boss", "back2", "web3"), revoked("back2", "back3"))
-    with ScriptedVoter(NOTHING_OPEN, answers(200, ends[0]), NOTHING_OPEN, answers(200, ends[1])) as voter:
+    with ScriptedVoter(NOTHING_OPEN, responds(Revoked, ends[0]), NOTHING_OPEN, responds(Revoked, ends[1])) as voter:
         at_a_terminal("y\nn\nn\n")
         assert main(["credential", "revoke", "boss", "--config", operator(tmp_path, voter.url)]) == 0
     sent = [json.loads(each.body)["name"] for each in voter.heard if each.line.startswith("POST")]
     assert sent == ["boss", "back2"]
     said = capsys.readouterr().err
-    assert "back3 came in through back2, and goes on; `fencepost credential revoke back3` ends it" in said
-    assert "web3 came in through boss, and goes on; `fencepost credential revoke web3` ends it" in said
+    assert "back3 was invited by back2 and remains valid" in said
+    assert "`fencepost credential revoke web3`" in said
 
 
 def test_a_script_is_told_and_ends_nobody_else(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, revoked("boss", "back2"))) as voter:
+    with ScriptedVoter(responds(Revoked, revoked("boss", "back2"))) as voter:
         assert main(["credential", "revoke", "boss", "--yes", "--config", operator(tmp_path, voter.url)]) == 0
     assert len(voter.heard) == 1
-    assert "`fencepost credential revoke back2` ends it" in capsys.readouterr().err
+    assert "`fencepost credential revoke back2`" in capsys.readouterr().err

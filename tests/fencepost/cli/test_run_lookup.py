@@ -8,7 +8,8 @@ import pytest
 
 from fencepost import main as command_line
 from fencepost.main import main
-from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, operator, problem
+from fencepost.models.runs import ShowForm
+from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, operator, problem, responds
 
 RUN_ID = "01a281d5-c440-8111-92d6-d7e144518eb0"
 RUN = {"run_id": RUN_ID, "namespace": "ops", "schedule": "long", "state": "Active"}
@@ -35,7 +36,7 @@ def at_a_terminal(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
 def test_the_last_digits_become_the_whole_id_before_anything_changes(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], words: list[str], path: str
 ) -> None:
-    with ScriptedVoter(answers(200, RUN), answers(200, {"run_id": RUN_ID})) as voter:
+    with ScriptedVoter(responds(ShowForm, RUN), answers(200, {"run_id": RUN_ID})) as voter:
         assert main([*words, "44518eb0", "--config", operator(tmp_path, voter.url)]) == 0
     assert [each.line.split()[1] for each in voter.heard] == ["/v1/runs/44518eb0", path]
     assert json.loads(voter.heard[1].body)["run_id"] == RUN_ID
@@ -55,10 +56,10 @@ def test_nothing_changes_if_several_are_meant(
 def test_the_latest_run_is_only_changed_once_a_person_has_seen_which_one_it_is(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with ScriptedVoter(*[answers(200, RUN)] * 4) as voter:
+    with ScriptedVoter(*[responds(ShowForm, RUN)] * 4) as voter:
         words = ["cancel", "ops/long", "--config", operator(tmp_path, voter.url)]
         assert main(words) == 2
-        assert f"the latest is run {RUN_ID} of ops/long, Active; name it by its id" in capsys.readouterr().err
+        assert f"the latest is run {RUN_ID} of ops/long, Active; use its ID" in capsys.readouterr().err
         at_a_terminal(monkeypatch, "\n")
         assert main(words) == 1
         at_a_terminal(monkeypatch, "y\n")
@@ -70,9 +71,9 @@ def test_the_latest_run_is_only_changed_once_a_person_has_seen_which_one_it_is(
 def test_one_voters_own_checkpoint_does_not_say_which_run_is_changed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with ScriptedVoter(answers(200, RUN, Fencepost_Stale="40")) as voter:
+    with ScriptedVoter(responds(ShowForm, RUN, Fencepost_Stale="40")) as voter:
         assert main(["cancel", "44518eb0", "--config", operator(tmp_path, voter.url)]) == 1
-    assert "name 44518eb0 by its whole id" in capsys.readouterr().err
+    assert "full run ID" in capsys.readouterr().err
 
 
 def test_a_repeated_change_is_about_the_run_that_it_was_about(
@@ -82,10 +83,10 @@ def test_a_repeated_change_is_about_the_run_that_it_was_about(
         config = ["--config", operator(tmp_path, voter.url)]
         assert main(["cancel", "44518eb0", "--key", KEY, *config]) == 2
     assert voter.heard == []
-    assert "name it by its whole id" in capsys.readouterr().err
+    assert "full run ID" in capsys.readouterr().err
 
 
 def test_reads_take_short_ids_too(tmp_path: Path) -> None:
-    with ScriptedVoter(answers(200, RUN), answers(200, [])) as voter:
+    with ScriptedVoter(responds(ShowForm, RUN), answers(200, [])) as voter:
         assert main(["events", "--run", "44518eb0", "--config", operator(tmp_path, voter.url)]) == 0
     assert voter.heard[1].line == f"GET /v1/events?limit=50&run_id={RUN_ID} HTTP/1.1"

@@ -113,7 +113,7 @@ def test_status_names_an_endpoint_that_is_off_while_deliveries_wait_for_it() -> 
     assert "for endpoint" not in screen(owner, ["status"]), "one try failed, and the next one may not"
     for at in ("17T04:00:00", "17T05:00:00"):
         night.ran("media/thumbnails", at, 1, succeeded=False, reason="http", exit_code=None, http_status=410)
-    said = "- 3 deliveries wait for endpoint media/cdn: it answered 410 to two runs, and nothing more is sent to it;"
+    said = "- 3 deliveries waiting for endpoint media/cdn: it answered 410 to two runs, and nothing more is sent to it;"
     assert f"{said} `fencepost endpoint enable media/cdn` goes on.\n" in screen(owner, ["status"])
 
 
@@ -127,7 +127,7 @@ def test_before_anything_was_applied() -> None:
 def test_a_follower_and_a_voter_without_an_owner() -> None:
     owner, follower = voters(a_bad_night().db)
     assert screen(follower, ["status"], 80).split("\n\n")[0] == screen(owner, ["status"], 80).split("\n\n")[0].replace(
-        "linked to node1", "linked to node2"
+        "connected to node1", "connected to node2"
     ), "whoever is asked says first what needs a human"
     owner.owner.owned_by = follower.owner.owned_by = None
     held("status-without-an-owner", shown(follower, "status"))
@@ -144,7 +144,7 @@ def test_whichever_voter_is_asked_a_command_shows_the_same() -> None:
 def test_top_and_how_old_it_is_while_no_voter_answers() -> None:
     owner, _ = voters(a_bad_night().db)
     picture = top.fetch_snapshot(client(owner), NOW_MS, None)
-    trouble = "no voter can be connected to at http://127.0.0.1:7301; is one running, and is this its machine?"
+    trouble = "cannot connect to any voter at http://127.0.0.1:7301"
     pages = {
         "at first": top.screen(None, None, NOW_MS, 3),
         "nobody there": top.screen(None, trouble, NOW_MS, 3),

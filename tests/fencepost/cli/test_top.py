@@ -12,7 +12,8 @@ from pathlib import Path
 import pytest
 
 from fencepost.main import main
-from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, closed_url, operator
+from fencepost.models.cluster import StatusForm
+from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, closed_url, operator, responds
 
 STATUS = {
     "node": "node1",
@@ -60,12 +61,12 @@ class Watched:
 
 
 def picture() -> tuple[Act, ...]:
-    return answers(200, STATUS), answers(200, []), answers(200, []), answers(200, [])
+    return responds(StatusForm, STATUS), answers(200, []), answers(200, []), answers(200, [])
 
 
 def test_q_ends_it_though_nobody_is_there(tmp_path: Path) -> None:
     top = Watched(operator(tmp_path, closed_url()))
-    top.wait_for("no voter can be connected to")
+    top.wait_for("cannot connect to any voter")
     os.write(top.ours, b"q")
     assert top.ends() == 0
 
@@ -73,14 +74,14 @@ def test_q_ends_it_though_nobody_is_there(tmp_path: Path) -> None:
 def test_the_last_picture_stays_and_says_how_old_it_is_once_the_voter_is_away(tmp_path: Path) -> None:
     with ScriptedVoter(*picture()) as voter:
         top = Watched(operator(tmp_path, voter.url))
-        top.wait_for("node1 decides")
-        top.wait_for("This is how it was")
+        top.wait_for("Owner: node1")
+        top.wait_for("Last updated")
         top.said = ""
-        top.wait_for("node1 decides")
+        top.wait_for("Owner: node1")
         top.process.send_signal(signal.SIGINT)
         assert top.ends() == 0
 
 
 def test_it_is_for_a_terminal(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["top", "--config", operator(tmp_path, closed_url())]) == 2
-    assert "`fencepost status` tells a program" in capsys.readouterr().err
+    assert "`fencepost status`" in capsys.readouterr().err

@@ -3,10 +3,13 @@ import threading
 from collections.abc import Callable, Iterator
 
 import pytest
+from msgspec import Raw
 
+from fencepost.client import api
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.files import ClientConfig
 from fencepost.errors import Failure, Uncertain, Unrecognised
+from fencepost.models.requests import CancelBody
 from tests.rigs.scripted_voter import (
     Act,
     ScriptedVoter,
@@ -21,6 +24,7 @@ from tests.rigs.scripted_voter import (
 
 KEY = "01890a5d-ac96-774b-bcce-b302099a8057"
 TOKEN = b"a-token-that-must-stay-unseen"
+CANCEL = api.cancel(CancelBody("r1"))
 BODY = b'{"run_id":"r1"}'
 
 HALF_AN_ANSWER = sends(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{")
@@ -51,8 +55,8 @@ def client(*urls: str, time: Time | None = None) -> Client:
 
 def test_a_change_carries_key_bearer_and_body_as_they_are() -> None:
     with ScriptedVoter(answers(200, {"run_id": "r1"})) as voter:
-        answer = client(voter.url).change("/v1/cancel", BODY, KEY)
-    assert answer.content == {"run_id": "r1"}
+        answer = client(voter.url).change(CANCEL, KEY)
+    assert answer.json == {"run_id": "r1"}
     (heard,) = voter.heard
     assert heard.line == "POST /v1/cancel HTTP/1.1"
     assert heard.headers["idempotency-key"] == KEY
@@ -63,16 +67,14 @@ def test_a_change_carries_key_bearer_and_body_as_they_are() -> None:
 def test_a_refused_connection_leads_to_the_next_address() -> None:
     with ScriptedVoter(answers(200, {}), answers(200, [])) as voter:
         both = client(closed_url(), voter.url)
-        both.change("/v1/cancel", BODY, KEY)
-        both.read("/v1/runs")
+        both.change(CANCEL, KEY)
+        both.read(api.runs())
     assert [heard.line for heard in voter.heard] == ["POST /v1/cancel HTTP/1.1", "GET /v1/runs HTTP/1.1"]
 
 
 def test_where_no_address_can_be_connected_to_a_change_was_certainly_not_done() -> None:
-    with pytest.raises(
-        Failure, match=r"no voter can be connected to .* All disks lost\? docs/how-to/disaster-recovery\.md"
-    ):
-        client(closed_url(), closed_url()).change("/v1/cancel", BODY, KEY)
+    with pytest.raises(Failure, match=r"cannot connect to any voter .* docs/how-to/disaster-recovery\.md"):
+        client(closed_url(), closed_url()).change(CANCEL, KEY)
 
 
 @pytest.mark.parametrize(
@@ -92,7 +94,7 @@ def test_where_no_address_can_be_connected_to_a_change_was_certainly_not_done() 
 )
 def test_a_change_that_was_sent_and_not_answered_is_uncertain_and_goes_nowhere_else(act: Act) -> None:
     with ScriptedVoter(act) as first, ScriptedVoter(answers(200, {})) as second, pytest.raises(Uncertain) as caught:
-        client(first.url, second.url).change("/v1/cancel", BODY, KEY)
+        client(first.url, second.url).change(CANCEL, KEY)
     assert caught.value.key == KEY
     assert len(first.heard) == 1
     assert second.heard == []
@@ -112,9 +114,9 @@ def test_a_change_that_was_sent_and_not_answered_is_uncertain_and_goes_nowhere_e
 )
 def test_a_read_that_got_no_answer_is_asked_of_the_next_address(act: Act) -> None:
     with ScriptedVoter(act) as first, ScriptedVoter(answers(200, ["row"])) as second:
-        answer = client(first.url, second.url).read("/v1/runs", {"schedule": "demo/close", "limit": "5"})
-    assert answer.content == ["row"]
-    assert second.heard[0].line == "GET /v1/runs?schedule=demo%2Fclose&limit=5 HTTP/1.1"
+        answer = client(first.url, second.url).read(api.runs(schedule="demo/close", limit=5))
+    assert answer.json == ["row"]
+    assert second.heard[0].line == "GET /v1/runs?limit=5&schedule=demo%2Fclose HTTP/1.1"
 
 
 BEHIND = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
@@ -122,26 +124,26 @@ BEHIND = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
 
 def test_what_a_voter_that_is_behind_does_not_know_is_asked_of_the_next_address() -> None:
     with ScriptedVoter(BEHIND) as first, ScriptedVoter(answers(200, {"run_id": "r1"})) as second:
-        assert client(first.url, second.url).read("/v1/runs/r1").content == {"run_id": "r1"}
+        assert client(first.url, second.url).read(api.run("r1")).json == {"run_id": "r1"}
 
 
 def test_what_the_owner_does_not_know_is_asked_of_nobody_else() -> None:
     with ScriptedVoter(problem(404, None)) as owner, ScriptedVoter() as second, pytest.raises(Failure, match="404"):
-        client(owner.url, second.url).read("/v1/runs/r1")
+        client(owner.url, second.url).read(api.run("r1"))
     assert second.heard == []
 
 
 def test_a_read_that_nobody_answers_fails_with_the_last_trouble() -> None:
-    with ScriptedVoter(hangs_up) as voter, pytest.raises(Failure, match="no whole answer"):
-        client(voter.url, closed_url()).read("/v1/runs")
+    with ScriptedVoter(hangs_up) as voter, pytest.raises(Failure, match="incomplete response"):
+        client(voter.url, closed_url()).read(api.runs())
 
 
 def test_while_no_owner_serves_a_change_is_repeated_with_the_same_key_and_body() -> None:
     time = Time()
     script = [problem(503, "not_done"), problem(429, "not_done"), answers(200, {"state": "Cancelling"})]
     with ScriptedVoter(*script) as voter:
-        answer = client(voter.url, time=time).change("/v1/cancel", BODY, KEY)
-    assert answer.content == {"state": "Cancelling"}
+        answer = client(voter.url, time=time).change(CANCEL, KEY)
+    assert answer.json == {"state": "Cancelling"}
     assert {(heard.headers["idempotency-key"], heard.body) for heard in voter.heard} == {(KEY, BODY)}
     assert time.pauses == [0.3, 0.3]
 
@@ -149,7 +151,7 @@ def test_while_no_owner_serves_a_change_is_repeated_with_the_same_key_and_body()
 def test_a_voter_without_an_owner_leads_to_the_next_one_at_once() -> None:
     time = Time()
     with ScriptedVoter(problem(503, "not_done")) as first, ScriptedVoter(answers(200, {})) as second:
-        client(first.url, second.url, time=time).change("/v1/cancel", BODY, KEY)
+        client(first.url, second.url, time=time).change(CANCEL, KEY)
     assert len(second.heard) == 1
     assert time.pauses == []
 
@@ -159,20 +161,20 @@ def test_patience_ends_and_the_voter_says_how_long_to_wait(status: int) -> None:
     time = Time()
     script = [problem(status, "not_done", Retry_After="4")] * 9
     with ScriptedVoter(*script) as voter, pytest.raises(Failure, match=rf"not done: as scripted \(HTTP {status}"):
-        client(voter.url, time=time).change("/v1/cancel", BODY, KEY)
+        client(voter.url, time=time).change(CANCEL, KEY)
     assert time.pauses == [4.0, 4.0]
 
 
 def test_a_change_that_became_uncertain_on_a_repeat_is_uncertain() -> None:
     with ScriptedVoter(problem(503, "not_done"), hangs_up) as voter, pytest.raises(Uncertain):
-        client(voter.url).change("/v1/cancel", BODY, KEY)
+        client(voter.url).change(CANCEL, KEY)
 
 
 @pytest.mark.parametrize("status", [400, 403, 404, 409, 413, 422])
 def test_a_refusal_is_final_and_says_why(status: int) -> None:
     act = problem(status, "not_done", "run r1 is Succeeded\n\x1b[2J")
     with ScriptedVoter(act, act) as first, ScriptedVoter() as second:
-        for ask in (lambda c: c.change("/v1/cancel", BODY, KEY), lambda c: c.read("/v1/runs")):
+        for ask in (lambda c: c.change(CANCEL, KEY), lambda c: c.read(api.runs())):
             with pytest.raises(Failure) as caught:
                 ask(client(first.url, second.url))
             assert str(caught.value) == f"run r1 is Succeeded  [2J (HTTP {status} from {first.url})"
@@ -181,8 +183,8 @@ def test_a_refusal_is_final_and_says_why(status: int) -> None:
 def test_whoever_has_a_credential_that_ended_is_told_so() -> None:
     act = problem(401, "not_done", "This listener answers only requests with a bearer.")
     with ScriptedVoter(act, act) as voter:
-        for ask in (lambda c: c.change("/v1/cancel", BODY, KEY), lambda c: c.read("/v1/runs")):
-            with pytest.raises(Unrecognised, match=r"^this credential is not valid, or has ended; ask whoever gave it"):
+        for ask in (lambda c: c.change(CANCEL, KEY), lambda c: c.read(api.runs())):
+            with pytest.raises(Unrecognised, match=r"^the credential is invalid"):
                 ask(client(voter.url))
 
 
@@ -190,24 +192,24 @@ def test_a_voter_that_has_not_heard_of_a_fresh_credential_sends_nobody_away() ->
     knows = answers(200, {"a": 1})
     with ScriptedVoter(*[problem(401, "not_done")] * 2) as first, ScriptedVoter(knows, knows) as second:
         both = client(first.url, second.url)
-        assert both.change("/v1/cancel", BODY, KEY).content == both.read("/v1/runs").content == {"a": 1}
+        assert both.change(CANCEL, KEY).json == both.read(api.runs()).json == {"a": 1}
 
 
 def test_a_rehearsal_changes_nothing_and_so_is_asked_again() -> None:
     with ScriptedVoter(hangs_up) as first, ScriptedVoter(answers(200, {"creates": []})) as second:
-        assert client(first.url, second.url).rehearse("/v1/apply", BODY, KEY).content == {"creates": []}
+        assert client(first.url, second.url).read(api.preview_apply(Raw(BODY)), KEY).json == {"creates": []}
     assert second.heard[0].line == "POST /v1/apply?dry_run=true HTTP/1.1"
 
 
 def test_a_stale_answer_says_so() -> None:
     with ScriptedVoter(answers(200, [], Fencepost_Stale="41")) as voter:
-        assert client(voter.url).read("/v1/runs").stale_index == "41"
+        assert client(voter.url).read(api.runs()).stale_index == "41"
 
 
 def test_an_answer_without_end_is_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("fencepost.client.sync.MAX_RESPONSE_BYTES", 10)
     with ScriptedVoter(answers(200, ["x" * 20])) as voter, pytest.raises(Failure, match="longer than 10 bytes"):
-        client(voter.url).read("/v1/runs")
+        client(voter.url).read(api.runs())
 
 
 def test_an_answer_that_never_comes_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -215,7 +217,7 @@ def test_an_answer_that_never_comes_is_given_up(monkeypatch: pytest.MonkeyPatch)
     given_up = threading.Event()
     with ScriptedVoter(lambda _: _until(given_up)) as voter:
         with pytest.raises(Uncertain, match="TimeoutError"):
-            client(voter.url).change("/v1/cancel", BODY, KEY)
+            client(voter.url).change(CANCEL, KEY)
         given_up.set()
 
 
@@ -237,15 +239,15 @@ def test_ctrl_c_after_a_change_was_sent_leaves_it_uncertain() -> None:
 
     with ScriptedVoter(interrupts) as voter:
         with pytest.raises(Uncertain, match="interrupted"):
-            client(voter.url).change("/v1/cancel", BODY, KEY)
+            client(voter.url).change(CANCEL, KEY)
         gone.set()
 
 
 def test_the_token_is_in_no_error_and_no_repr() -> None:
     seen: list[str] = [repr(client(closed_url()))]
     calls: list[Callable[[Client], object]] = [
-        lambda c: c.change("/v1/cancel", BODY, KEY),
-        lambda c: c.read("/v1/runs"),
+        lambda c: c.change(CANCEL, KEY),
+        lambda c: c.read(api.runs()),
     ]
     for act in (hangs_up, problem(401, "not_done"), NOT_HTTP):
         for call in calls:

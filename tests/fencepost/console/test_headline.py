@@ -146,7 +146,7 @@ async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkey
         hurry(monkeypatch)
         async with asyncio.timeout(30):
             assert (await verdict(site))[1].startswith("No voter answers since 03:12:40")
-            assert "takes requests and does not answer; its process may hang" in await site.get("runs")
+            assert "the voter may be hung" in await site.get("runs")
 
 
 async def test_one_voter_that_hangs_keeps_no_page_from_the_others(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,8 +10,13 @@ import pytest
 from fencepost.client.failover import Response
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.files import load_client
+from fencepost.models.changes import Applied
+from fencepost.models.cluster import StatusForm
+from fencepost.models.runs import EventForm, RunForm, ShowForm
+from fencepost.models.schedules import ScheduleForm
 from fencepost.process.schedule_follower import ScheduleFollower, line_of, moves
-from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem
+from tests.rigs.responses import build, complete
+from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem, responds
 
 SCHEDULE = '[[schedule]]\nnamespace = "a"\nname = "one"\nevery = "1h"\ncommand = { argv = ["true"] }\n'
 
@@ -48,7 +53,9 @@ class Voter:
             answer = [{"namespace": name[0], "name": name[1], "enabled": is_on} for name, is_on in named]
         if target == self.dies_at:
             raise Killed
-        return Response(200, {}, json.dumps({"schedules": []} if asked else answer).encode())
+        return Response(
+            200, {}, json.dumps(complete(Applied, {}) if asked else complete(list[ScheduleForm], answer)).encode()
+        )
 
 
 def test_what_left_the_file_is_disabled_once() -> None:
@@ -78,13 +85,13 @@ def test_what_came_back_is_enabled_and_what_a_person_disabled_is_left_alone() ->
 def test_a_failure_says_what_it_was(reason: str, exit_code: int | None, says: str) -> None:
     row = {"namespace": "a", "schedule": "one", "state": "Failed", "reason": reason, "triggered_at": None}
     row |= {"scheduled_for": "2026-01-01T00:00:00Z", "attempts": [{"exit_code": exit_code}]}
-    assert line_of(row).endswith(f"  a/one {says}")
+    assert line_of(build(RunForm, row)).endswith(f"  a/one {says}")
 
 
 def test_what_no_program_can_be_called_for_is_told_once_and_again_after_it_was_well(tmp_path: Path) -> None:
     said: list[str] = []
     missing = [{"name": "a/one", "says": "no worker has the task close"}]
-    script = [answers(200, {"uncalled": each}) for each in (None, missing, missing, [], missing)]
+    script = [responds(StatusForm, {"uncalled": each}) for each in (None, missing, missing, [], missing)]
     with ScriptedVoter(*script) as voter:
         client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
@@ -106,8 +113,18 @@ def test_a_run_of_an_earlier_instant_is_told_of_once_it_has_ended(tmp_path: Path
         "reason": None,
     }
     run |= {"attempts": [], "scheduled_for": "1969-12-31T23:00:00Z", "triggered_at": None}
-    none, events = answers(200, []), answers(200, [event])
-    script = [none, events, problem(503, "not_done"), none, events, answers(200, run), none, events, answers(200, run)]
+    none, events = answers(200, []), responds(list[EventForm], [event])
+    script = [
+        none,
+        events,
+        problem(503, "not_done"),
+        none,
+        events,
+        responds(ShowForm, run),
+        none,
+        events,
+        responds(ShowForm, run),
+    ]
     with ScriptedVoter(*script) as voter:
         client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
@@ -154,7 +171,7 @@ def test_a_refused_apply_makes_nothing_the_files_own(tmp_path: Path) -> None:
 def test_a_file_that_the_voter_could_not_take_is_offered_again(tmp_path: Path) -> None:
     file, said = tmp_path / "schedules.toml", list[str]()
     file.write_text(SCHEDULE)
-    created = answers(200, {"schedules": [{"namespace": "a", "name": "one", "outcome": "created"}]})
+    created = responds(Applied, {"schedules": [{"namespace": "a", "name": "one", "outcome": "created"}]})
     no_owner = problem(503, "not_done", "no owner")
     with ScriptedVoter(no_owner, no_owner, hangs_up, created, answers(200, []), answers(200, [])) as voter:
         client = http_client(

@@ -129,7 +129,7 @@ async def test_what_goes_elsewhere_is_one_json_object_a_line_with_the_text_in_it
     ends = FakeEnds(b'status\n{"command": "status"}\n')
     await shell(ends).run()
     plain, as_json = answers(ends)
-    assert "node1 decides" in plain["text"]
+    assert "Owner: node1" in plain["text"]
     assert plain["answer"]["node"] == as_json["answer"]["node"] == "node1"
     assert "text" not in as_json
 
@@ -243,7 +243,7 @@ async def test_an_owner_of_another_version_is_shown_as_it_answers() -> None:
     ends = FakeEnds(b'runs\nruns --json\n{"command": "runs"}\n', is_terminal=True)
     await shell(ends, voter).run()
     plain, shown, as_json = ends.written
-    assert b"--json shows it" in plain
+    assert b"unexpected response format" in plain
     assert json.loads(shown) == json.loads(as_json)["answer"] == [{"other": "form"}]
 
 

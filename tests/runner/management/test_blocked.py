@@ -6,6 +6,8 @@ import pytest
 
 from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
+from fencepost.client.decoding import decode
+from fencepost.models.schedules import ExplainedForm, ScheduleForm
 from fencepost.runner.checkpoint.ops import LoseOp
 from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, permitted
 from tests.rigs.management import NOW_MS, Voter, decoded
@@ -56,12 +58,12 @@ async def test_a_run_whose_end_nobody_can_confirm_blocks_its_schedule_and_next_p
         },
         None,
     )
-    assert plain(schedule_text.schedules([row])).endswith(f"\n\ndemo/tick: {says}")
+    assert plain(schedule_text.schedules(decode([row], list[ScheduleForm]))).endswith(f"\n\ndemo/tick: {says}")
     for query in ({}, {"explain": "true"}):
         assert [(each["skipped"], each["because"]) for each in await upcoming(owner, **query)] == [
             ("blocked", says)
         ] * 2
-    assert "yes" not in plain(schedule_text.planned(await upcoming(owner)))
+    assert "yes" not in plain(schedule_text.planned(decode(await upcoming(owner), list[ExplainedForm])))
 
 
 async def test_a_stop_that_stays_unconfirmed_blocks_too() -> None:
@@ -91,7 +93,9 @@ async def test_next_promises_no_run_of_a_disabled_schedule_nor_of_a_frozen_clust
     assert [(each["skipped"], each["because"]) for each in await upcoming(owner)] == [("frozen", waits)] * 2
     says = "the cluster was frozen at 2026-01-01T00:00:00Z by olga; resume with `fencepost unfreeze`"
     rows = decoded(await owner.ask("GET", "/v1/schedules"))
-    assert plain(schedule_text.schedules(rows)).endswith(f"\n\nNothing runs: {says}"), "said once for all"
+    assert plain(schedule_text.schedules(decode(rows, list[ScheduleForm]))).endswith(
+        f"\n\nNo new runs start: {says}"
+    ), "said once for all"
     await change(owner, "/v1/disable", NAME, 3)
     says = "disabled; resume it with `fencepost enable demo/tick`"
     assert [(each["skipped"], each["because"]) for each in await upcoming(owner)] == [("disabled", says)] * 2

@@ -6,6 +6,8 @@ import pytest
 
 from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
+from fencepost.client.decoding import decode
+from fencepost.models.schedules import ScheduleForm
 from fencepost.runner.checkpoint.ops import LoseOp, Materialise, Prune, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
@@ -168,7 +170,7 @@ async def test_what_keeps_the_other_from_running_keeps_this_one_too() -> None:
     listed = {row["name"]: row for row in rows}
     says = "it runs after demo/tick: disabled; resume it with `fencepost enable demo/tick`"
     assert (listed["mail"]["after"], listed["mail"]["blocked"]["says"]) == ("report", says)
-    text = plain(schedule_text.schedules(rows))
+    text = plain(schedule_text.schedules(decode(rows, list[ScheduleForm])))
     assert f"demo/mail: {says}" in text
     assert "demo/mail    after report" in text
 

@@ -6,6 +6,8 @@ import pytest
 
 from fencepost.cli import change_text
 from fencepost.cli.output import plain
+from fencepost.client.calls import Result
+from fencepost.models.changes import Backfilled
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.versions import version_of
 from fencepost.runner.checkpoint.tables import queries
@@ -25,7 +27,7 @@ def site():
 async def test_skipped_occurrences_run_once_in_any_order_of_backfills(site):
     await site.apply(HOURLY | {"exclude": ["thu 07:00-08:00"]})
     site.finish(site.block(8))
-    text = plain(change_text.outcome(await site.backfill(1, 8))).splitlines()
+    text = plain(change_text.outcome(Result(await site.backfill(1, 8), Backfilled))).splitlines()
     assert (text[0], text[-1]) == ("no run was created", "6 occurrences skipped; add --include-skipped to run them")
     await site.apply(HOURLY | FIXED)
     await site.backfill(4, 4, include_skipped=True)

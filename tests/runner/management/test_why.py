@@ -6,6 +6,8 @@ import pytest
 
 from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
+from fencepost.client.decoding import decode
+from fencepost.models.schedules import ScheduleForm, WhyForm
 from fencepost.runner.checkpoint.ops import LoseOp, Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
@@ -64,8 +66,8 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
     )
     assert excluded["says"] == "excluded from 2026-01-01 04:00 until 2026-01-01 05:00"
     assert planned["says"] == f"skipped if a run is in the way: it {waits}"
-    text = plain(schedule_text.why(rows)).split("\n")
-    assert text[0].split() == ["AT", "UNTIL", "TIMES", "WHAT", "WHY"]
+    text = plain(schedule_text.why(decode(rows, list[WhyForm]))).split("\n")
+    assert text[0].split() == ["AT", "UNTIL", "TIMES", "OUTCOME", "WHY"]
     assert text[3].split()[:4] == ["2026-01-01T02:00:00Z", "2026-01-01T03:00:00Z", "2", "overlap"]
     await change(owner, "/v1/cancel", {"run_id": run_id}, 2)
     cancelled = f"was cancelled; see `fencepost show {run_id}`"
@@ -145,7 +147,7 @@ async def test_a_frequent_schedule_that_is_new_tells_of_the_time_before_it_once(
     frequent = {key: value for key, value in HOURLY.items() if key != "cron"} | trigger
     await change(owner, "/v1/apply", {"schedules": [frequent]}, 1)
     reply = await owner.ask("GET", "/v1/why", **NAME, to="2026-01-01T00:00:00Z")
-    _, row = plain(schedule_text.why(decoded(reply))).strip().split("\n")
+    _, row = plain(schedule_text.why(decode(decoded(reply), list[WhyForm]))).strip().split("\n")
     _, until, times, what, _ = row.split(maxsplit=4)
     assert (until, times, what) == ("2026-01-01T00:00:00Z", "1000", "before_definition")
     assert "`" not in row, "another scheduler may have run it"
@@ -234,7 +236,7 @@ async def test_a_schedule_in_shadow_says_so_wherever_one_looks() -> None:
     assert comes["says"].startswith("in shadow mode")
     (listed,) = decoded(await owner.ask("GET", "/v1/schedules"))
     assert (listed["shadow"], listed["blocked"]["why"]) == (True, "shadow")
-    assert plain(schedule_text.schedules([listed])).split()[-1] == "shadow"
+    assert plain(schedule_text.schedules(decode([listed], list[ScheduleForm]))).split()[-1] == "shadow"
     (following,) = decoded(await owner.ask("GET", "/v1/next", **NAME, n="1"))
     assert (following["at"], following["skipped"]) == ("2026-01-01T03:00:00Z", "shadow")
     (skip,) = decoded(await owner.ask("GET", "/v1/runs"))

@@ -1,0 +1,124 @@
+"""Cluster health, computed from a status response. The CLI, console and doctor share these rules."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from enum import Enum
+from math import inf
+from typing import Final
+
+from msgspec.structs import asdict, replace
+
+from fencepost.models.cluster import StatusForm, WorkerForm, WorkersForm
+
+CERTIFICATE_WARNING_DAYS: Final = 60
+
+
+@dataclass(frozen=True, slots=True)
+class Quorum:
+    """Voter counts.
+
+    Attributes:
+        available: voters that are known to be able to vote and replicate.
+        unconfirmed: other voters that may be able to.
+    """
+
+    total: int
+    available: int
+    unconfirmed: int = 0
+
+    @property
+    def required(self) -> int:
+        """The size of a majority."""
+        return self.total // 2 + 1
+
+    @property
+    def is_lost(self) -> bool:
+        """Whether a majority is definitely unavailable."""
+        return self.available + self.unconfirmed < self.required
+
+    @property
+    def failures_tolerated(self) -> int:
+        """How many more voters can fail without losing the majority; a lower bound if any is unconfirmed."""
+        return max(0, self.available - self.required)
+
+
+class WorkerState(Enum):
+    """Whether a worker accepts work. The values are display labels."""
+
+    READY = "Ready"
+    DRAINED = "Drained"
+    OUT_OF_CONTACT = "Out of contact"
+    NO_CAPACITY = "No capacity"
+    NOT_SEEN = "Not seen"
+
+
+def can_vote(*, connected: bool, suffrage: str | None, disk_full: bool) -> bool:
+    """Return whether a voter counts toward the quorum."""
+    return connected and suffrage == "voter" and not disk_full
+
+
+def quorum(status: StatusForm) -> Quorum:
+    """Count the voters as the responding voter sees them.
+
+    Only the leader learns that a peer's disk is full. A follower sees it as low, so such a peer is unconfirmed.
+    """
+    voting = [
+        voter
+        for voter in status.voters
+        if can_vote(connected=voter.connected, suffrage=voter.suffrage, disk_full=voter.disk_full)
+    ]
+    low = sum(voter.disk_low for voter in voting if voter.name not in {status.node, status.owner})
+    unconfirmed = 0 if status.node == status.owner else low
+    return Quorum(len(status.voters), len(voting) - unconfirmed, unconfirmed)
+
+
+def disks_block_work(status: StatusForm) -> bool:
+    """Return whether fewer than a majority of voters have the disk space for new work."""
+    return sum(not voter.disk_low for voter in status.voters) < quorum(status).required
+
+
+def with_workers(status: StatusForm, workers: WorkersForm | None) -> StatusForm:
+    """Add the fields that only the owner knows to any voter's status."""
+    return status if workers is None else replace(status, **asdict(workers))
+
+
+def is_out_of_contact(worker: WorkerForm, status: StatusForm) -> bool:
+    """Return whether a worker has exceeded `contact_s`, after which the owner treats its attempts as lost."""
+    return worker.last_contact_s >= status.timing.get("contact_s", inf)
+
+
+def worker_state(worker: WorkerForm, status: StatusForm) -> WorkerState:
+    """Classify a worker. Drained comes first, because a drained worker may be stopped on purpose."""
+    if worker.drained:
+        return WorkerState.DRAINED
+    if is_out_of_contact(worker, status):
+        return WorkerState.OUT_OF_CONTACT
+    return WorkerState.NO_CAPACITY if worker.takes_nothing else WorkerState.READY
+
+
+def workers_by_credential(status: StatusForm) -> dict[str, list[WorkerForm]]:
+    """Group the workers; instances that share a credential are named `CREDENTIAL/INSTANCE`."""
+    groups: dict[str, list[WorkerForm]] = {}
+    for worker in status.workers or ():
+        groups.setdefault(worker.name.partition("/")[0], []).append(worker)
+    return groups
+
+
+def unseen_workers(status: StatusForm) -> list[str]:
+    """Return the workers that have a valid credential and have not contacted the current owner."""
+    return [name for name in status.unheard or () if name not in (status.refused or ())]
+
+
+def pool_workers(pool: str, status: StatusForm) -> Sequence[WorkerForm]:
+    """Return the workers that serve a pool, in any state."""
+    return [worker for worker in status.workers or () if worker.pools is None or pool in worker.pools]
+
+
+def pool_problem(pool: str, status: StatusForm | None) -> str | None:
+    """Explain why no worker accepts a pool's runs; None if one does, or if no workers are known at all."""
+    if status is None or not status.workers:
+        return None
+    workers = pool_workers(pool, status)
+    if any(worker_state(worker, status) is WorkerState.READY for worker in workers):
+        return None
+    return f"no worker in pool {pool} is ready" if workers else f"no worker serves pool {pool}"

@@ -1,0 +1,176 @@
+"""Problems that need an operator, each with its fix. `status`, `top` and the console show the same list."""
+
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from fencepost.client import health
+from fencepost.client.formatting import format_duration, plural
+from fencepost.client.health import WorkerState
+from fencepost.models.cluster import StatusForm
+
+MAX_LISTED: Final = 5
+
+
+class HealthProblem(NamedTuple):
+    """A problem's code, for filtering, and its message, with commands in backticks."""
+
+    code: str
+    message: str
+
+
+def cluster_problems(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield the problems of voters, certificates, clocks and workers."""
+    if frozen := status.frozen:
+        reason = f" ({frozen.because})" if frozen.because else ""
+        yield HealthProblem(
+            "frozen",
+            f"Frozen since {frozen.since} by {frozen.by}{reason}: no new runs start. Resume with `fencepost unfreeze`.",
+        )
+    if status.trouble:
+        yield HealthProblem("not_ready", f"{status.node} is not ready: {status.trouble}")
+    for check in (_rejected_disks, _unreachable_voters, _certificates, _clocks, _disk_space, _workers, _pools, _tasks):
+        yield from check(status)
+
+
+def job_problems(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield the problems of runs, schedules, endpoints and notifications."""
+    if status.unresolved:
+        yield HealthProblem(
+            "unresolved", f"{plural(status.unresolved, 'run')} with an unknown outcome. See `fencepost unknown`."
+        )
+    if status.troubled:
+        names = abbreviate([f"{schedule.name} ({schedule.by})" for schedule in status.troubled])
+        yield HealthProblem("unhealthy_schedules", f"Unhealthy schedules: {names}. See `fencepost schedules`.")
+    for endpoint in status.held_up[:MAX_LISTED]:
+        waiting = plural(endpoint.waiting, "delivery", "deliveries")
+        yield HealthProblem("endpoint", f"{waiting} waiting for endpoint {endpoint.name}: {endpoint.says}.")
+    if more := status.held_up[MAX_LISTED:]:
+        yield HealthProblem("endpoint", f"{plural(len(more), 'more endpoint')} affected. See `fencepost endpoints`.")
+    for rule in status.untold:
+        yield HealthProblem("notification", f"Notification delivery unconfirmed: {rule}")
+
+
+def abbreviate(names: Sequence[str]) -> str:
+    """Join the first few names and count the rest."""
+    return ", ".join(names[:MAX_LISTED]) + (f" and {len(names) - MAX_LISTED} more" if len(names) > MAX_LISTED else "")
+
+
+def describe_tolerance(quorum: health.Quorum) -> str:
+    """State how many more voters may fail, without a final period."""
+    caveat = ", assuming that low disks are full" if quorum.unconfirmed else ""
+    return f"Voter failures tolerated: {quorum.failures_tolerated}{caveat}"
+
+
+def _rejected_disks(status: StatusForm) -> Iterator[HealthProblem]:
+    names = ", ".join(voter.name for voter in status.voters if voter.suffrage == "not_accepted")
+    if names and status.owner is None and status.generation > 1:
+        yield HealthProblem(
+            "mixed_restores",
+            f"{names}: from a different restore than {status.node}. Keep the data directories of one restore and copy"
+            " each to its host; see docs/how-to/disaster-recovery.md.",
+        )
+    elif names:
+        yield HealthProblem(
+            "disk_not_accepted", f"Replacement disk not yet accepted: {names}. See docs/how-to/replace-a-voter.md."
+        )
+
+
+def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
+    names = ", ".join(voter.name for voter in status.voters if not voter.connected)
+    if not names:
+        return
+    quorum, impact = health.quorum(status), ""
+    if status.owner is None:
+        impact = f" An election needs {quorum.required} of {quorum.total} voters, and a new cluster needs all."
+    elif quorum.is_lost:
+        impact = f" {status.node} cannot reach a majority."
+    elif not quorum.failures_tolerated:
+        impact = " One more failure can stop all scheduling."
+    fix = "Restart the runner or fix the network. If a disk or host is lost, see docs/how-to/replace-a-voter.md."
+    yield HealthProblem("voter_unreachable", f"Voter unreachable: {names}.{impact} {fix}")
+
+
+def _certificates(status: StatusForm) -> Iterator[HealthProblem]:
+    for holder, days in status.certificates.items():
+        if days >= health.CERTIFICATE_WARNING_DAYS:
+            continue
+        expiry = f"expires in {plural(days, 'day')}" if days > 0 else "has expired or expires today"
+        if holder == "authority":
+            message = f"The CA certificate {expiry}, and all others with it. See docs/how-to/tls.md to replace it."
+        else:
+            message = f"The certificate of {holder} {expiry}. Check the log of {status.node} for renewal errors."
+        yield HealthProblem("certificate", message)
+
+
+def _clocks(status: StatusForm) -> Iterator[HealthProblem]:
+    if status.clock == "clock_stepped":
+        yield HealthProblem(
+            status.clock,
+            "The clocks jumped (clock_stepped): scheduling is paused. Compare `date -u` on the voters with a trusted"
+            " clock and fix any that is wrong. If they are correct, run `fencepost clock accept`; it cannot be undone.",
+        )
+    elif status.clock == "clock_behind":
+        yield HealthProblem(
+            status.clock,
+            f"The clocks are behind the recorded time (clock_behind): scheduling is paused until {status.now}."
+            " Fix any that is wrong. If they are correct, use `fencepost trigger` for urgent jobs.",
+        )
+
+
+def _disk_space(status: StatusForm) -> Iterator[HealthProblem]:
+    if full := ", ".join(voter.name for voter in status.voters if voter.disk_full):
+        yield HealthProblem(
+            "disk_full", f"Disk full: {full}. A voter cannot lead, vote or replicate until you free space."
+        )
+    if low := ", ".join(voter.name for voter in status.voters if voter.disk_low and not voter.disk_full):
+        impact = " No new runs start; delete, disable, cancel and attest still work."
+        yield HealthProblem("disk_low", f"Disk nearly full: {low}.{impact if health.disks_block_work(status) else ''}")
+
+
+def _workers(status: StatusForm) -> Iterator[HealthProblem]:
+    if status.workers == []:
+        yield HealthProblem("no_workers", f"No workers are connected, so no job can run.{_unseen_hint(status)}")
+    lost = [
+        f"{name} ({format_duration(min(worker.last_contact_s for worker in instances))})"
+        for name, instances in health.workers_by_credential(status).items()
+        if all(health.worker_state(worker, status) is WorkerState.OUT_OF_CONTACT for worker in instances)
+    ]
+    if lost:
+        fix = "Restart the worker" + ("; its report may resolve Unknown runs" if status.unresolved else "")
+        yield HealthProblem(
+            "worker_out_of_contact",
+            f"Out of contact: {abbreviate(lost)}. {fix}. If its host is lost, see docs/recovery.md.",
+        )
+    for name, reason in (status.refused or {}).items():
+        yield HealthProblem("worker_refused", f"{name} is refused: {reason}.")
+    for worker in status.workers or ():
+        if health.worker_state(worker, status) is WorkerState.NO_CAPACITY:
+            yield HealthProblem(
+                "worker_no_capacity", f"{worker.name} is idle but accepts no work. Check its log and disk space."
+            )
+
+
+def _pools(status: StatusForm) -> Iterator[HealthProblem]:
+    for pool in status.waiting_pools:
+        if (problem := health.pool_problem(pool, status)) is None:
+            continue
+        workers, fix = health.pool_workers(pool, status), ""
+        drained = [worker.name for worker in workers if worker.drained and not health.is_out_of_contact(worker, status)]
+        if not workers:
+            fix = f" Add one with `fencepost worker add NAME --pools {pool}`.{_unseen_hint(status)}"
+        elif drained:
+            fix = f" Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."
+        yield HealthProblem("pool_stalled", f"Runs are waiting, but {problem}.{fix}")
+
+
+def _tasks(status: StatusForm) -> Iterator[HealthProblem]:
+    schedules = status.uncalled or []
+    for schedule in schedules[:MAX_LISTED]:
+        yield HealthProblem("no_task", f"{schedule.name} cannot run: {schedule.says}.")
+    if more := schedules[MAX_LISTED:]:
+        yield HealthProblem("no_task", f"{plural(len(more), 'more schedule')} cannot run. See `fencepost schedules`.")
+
+
+def _unseen_hint(status: StatusForm) -> str:
+    names = health.unseen_workers(status)
+    return f" Not seen: {abbreviate(names)}; start any that should be running." if names else ""

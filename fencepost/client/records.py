@@ -1,0 +1,64 @@
+"""Values derived from the runs and attempts in responses."""
+
+from datetime import datetime
+from typing import Final, TypeAlias
+
+from fencepost.models.runs import AttemptForm, AttemptInFull, RangeForm, RunForm, ShowForm
+
+AnyRun: TypeAlias = RunForm | ShowForm | RangeForm
+
+IN_PROGRESS: Final = frozenset({"Pending", "Active", "Cancelling"})
+
+
+def schedule_of(run: AnyRun) -> str:
+    """Return the schedule's `NAMESPACE/NAME`."""
+    return f"{run.namespace}/{run.schedule}"
+
+
+def is_manual(run: AnyRun) -> bool:
+    """Return whether the run was triggered rather than scheduled."""
+    return run.scheduled_for is None
+
+
+def first_due(run: AnyRun) -> str:
+    """Return the scheduled or trigger time; for a skipped range, that of its first occurrence."""
+    return run.scheduled_for if isinstance(run, RangeForm) else run.scheduled_for or run.triggered_at or ""
+
+
+def last_due(run: AnyRun) -> str:
+    """Return the scheduled or trigger time; for a skipped range, that of its last occurrence."""
+    return run.scheduled_until if isinstance(run, RangeForm) else first_due(run)
+
+
+def occurrence_count(run: AnyRun) -> int:
+    """Return the size of a skipped range, or 1 for a run."""
+    return run.count if isinstance(run, RangeForm) else 1
+
+
+def blocking_run(run: AnyRun) -> str | None:
+    """Return the ID of the run that caused a range to be skipped."""
+    return run.blocked_by if isinstance(run, RangeForm) else None
+
+
+def last_attempt(run: AnyRun) -> AttemptForm | None:
+    """Return None if the run was never claimed."""
+    return run.attempts[-1] if run.attempts else None
+
+
+def permitted_attempts(run: AnyRun) -> list[int]:
+    """Return the numbers of the attempts that received a permit, and so may have output."""
+    return [attempt.n for attempt in run.attempts if attempt.permit is not None]
+
+
+def duration_s(attempt: AttemptForm | None) -> float | None:
+    """Return how long an attempt ran; None unless both its start and its finish are recorded."""
+    if attempt is None or not attempt.started_at or not attempt.ended_at:
+        return None
+    return max(
+        0.0, (datetime.fromisoformat(attempt.ended_at) - datetime.fromisoformat(attempt.started_at)).total_seconds()
+    )
+
+
+def is_attestable(attempt: AttemptInFull) -> bool:
+    """Return whether an attempt is Unknown, or Cancelling with a stop that its worker cannot confirm."""
+    return attempt.state == "Unknown" or (attempt.state == "Cancelling" and attempt.unresolved)

@@ -1,0 +1,110 @@
+import pytest
+
+from fencepost.client import health
+from fencepost.client.problems import cluster_problems, job_problems
+from fencepost.models.cluster import StatusForm
+from tests.rigs.responses import build
+
+DOWN = {"connected": False, "suffrage": None}
+CATCHING_UP = {"suffrage": "catching_up"}
+REJECTED = {"suffrage": "not_accepted"}
+LOW = {"disk_low": True}
+FULL = LOW | {"disk_full": True}
+SILENT = {"name": "w1", "last_contact_s": 30.0}
+DRAINED = {"name": "w1", "drained": "2026-01-01T00:00:00Z"}
+
+
+def status(total=3, faults=(), **fields):
+    """Return node1's status as the owner; `faults` apply to the last voters."""
+    states = [{}] * (total - len(faults)) + list(faults)
+    voters = [{"name": f"node{n}", "connected": True, "suffrage": "voter"} | each for n, each in enumerate(states, 1)]
+    return build(
+        StatusForm, {"node": "node1", "owner": "node1", "voters": voters, "timing": {"contact_s": 30}} | fields
+    )
+
+
+def problems(view):
+    return [*cluster_problems(view), *job_problems(view)]
+
+
+@pytest.mark.parametrize(
+    ("total", "faults", "tolerated", "lost"),
+    [
+        (1, [], 0, False),
+        (3, [], 1, False),
+        (3, [LOW], 1, False),
+        (3, [FULL], 0, False),
+        (3, [REJECTED], 0, False),
+        (3, [DOWN, FULL], 0, True),
+        (5, [], 2, False),
+        (5, [DOWN], 1, False),
+        (5, [DOWN, CATCHING_UP], 0, False),
+        (5, [DOWN, FULL], 0, False),
+    ],
+)
+def test_failures_tolerated(total, faults, tolerated, lost):
+    quorum = health.quorum(status(total, faults))
+    assert (quorum.failures_tolerated, quorum.is_lost) == (tolerated, lost)
+
+
+def test_a_follower_assumes_that_a_low_disk_of_a_peer_may_be_full():
+    assert health.quorum(status(3, [LOW], node="node2")).failures_tolerated == 0
+    assert health.quorum(status(3, [LOW], node="node3")).failures_tolerated == 1, "it knows its own disk"
+    assert not health.quorum(status(5, [LOW] * 3, node="node2")).is_lost
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [
+        {},
+        {"certificates": {"authority": 60}},
+        {"workers": [SILENT | {"last_contact_s": 29.9}], "waiting_pools": ["gpu"]},
+        {"workers": [SILENT | DRAINED | {"takes_nothing": True}], "unheard": ["temp"]},
+        {"workers": [SILENT | {"name": "web/1"}, {"name": "web/2"}]},
+        {"workers": [DRAINED, {"name": "w2", "pools": ["gpu"]}], "waiting_pools": ["gpu"]},
+    ],
+)
+def test_healthy_states(fields):
+    assert problems(status(**fields)) == []
+
+
+@pytest.mark.parametrize(
+    ("fields", "codes", "detail"),
+    [
+        ({"frozen": {"by": "olga", "because": "migration"}}, "frozen", "olga (migration)"),
+        ({"trouble": "disk full"}, "not_ready", "disk full"),
+        ({"faults": [DOWN]}, "voter_unreachable", "One more failure"),
+        ({"faults": [DOWN, DOWN]}, "voter_unreachable", "majority"),
+        ({"faults": [DOWN, DOWN], "owner": None}, "voter_unreachable", "2 of 3"),
+        ({"faults": [REJECTED] * 2, "owner": None, "generation": 2}, "mixed_restores", "node2, node3"),
+        ({"faults": [REJECTED] * 2, "owner": None, "generation": 1}, "disk_not_accepted", "node2, node3"),
+        ({"faults": [FULL]}, "disk_full", "node3"),
+        ({"faults": [LOW, LOW]}, "disk_low", "No new runs"),
+        ({"certificates": {"authority": 59}}, "certificate", "59 days"),
+        ({"certificates": {"node1": -1}}, "certificate", "expired"),
+        ({"clock": "clock_stepped"}, "clock_stepped", "`fencepost clock accept`"),
+        ({"clock": "clock_behind", "now": "2036-12-23T10:00:00Z"}, "clock_behind", "until 2036-12-23T10:00:00Z"),
+        ({"workers": [], "unheard": ["w2"]}, "no_workers", "w2"),
+        ({"refused": {"w2": "wrong generation"}}, "worker_refused", "wrong generation"),
+        ({"workers": [SILENT | {"name": "web/1"}], "unresolved": 1}, "worker_out_of_contact unresolved", "web (30 s)"),
+        ({"workers": [SILENT], "waiting_pools": ["gpu"]}, "worker_out_of_contact pool_stalled", "pool gpu"),
+        ({"workers": [{"takes_nothing": True}], "waiting_pools": ["gpu"]}, "worker_no_capacity pool_stalled", "gpu"),
+        ({"workers": [DRAINED], "waiting_pools": ["gpu"]}, "pool_stalled", "`fencepost undrain w1`"),
+        ({"workers": [{"pools": ["default"]}], "waiting_pools": ["gpu"]}, "pool_stalled", "--pools gpu"),
+        ({"uncalled": [{}] * 7}, "no_task " * 6, "2 more"),
+        ({"troubled": [{"name": "a/b", "by": "failed"}] * 7}, "unhealthy_schedules", "a/b (failed) and 2 more"),
+        ({"untold": ["ops/on-call"]}, "notification", "ops/on-call"),
+    ],
+)
+def test_problems(fields, codes, detail):
+    found = problems(status(**fields))
+    assert [problem.code for problem in found] == codes.split()
+    assert any(detail in problem.message for problem in found)
+
+
+def test_one_low_disk_of_three_does_not_block_work():
+    assert not health.disks_block_work(status(3, [LOW]))
+
+
+def test_a_refused_worker_is_not_also_reported_as_unseen():
+    assert health.unseen_workers(status(unheard=["w1", "w2"], refused={"w2": "wrong generation"})) == ["w1"]
