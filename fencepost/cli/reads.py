@@ -34,7 +34,9 @@ def add_reads(commands: Commands) -> None:
     runs.add_argument(
         "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
     )
-    description = "earliest scheduled time: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
+    description = (
+        "earliest scheduled time: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
+    )
     runs.add_argument("--since", metavar="DURATION|ISO", help=description)
     runs.add_argument(
         "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
@@ -81,7 +83,9 @@ def _add_why(commands: Commands) -> None:
     description = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
     why = add_read(commands, "why", description, _why)
     why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
-    description = "start of the range: a duration ago (18h, 7d) or a timestamp (UTC unless it has an offset)"
+    description = (
+        "start of the range: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
+    )
     default = "default: the last 1,000 occurrences in the day before --to"
     why.add_argument("--from", dest="first", metavar="DURATION|ISO", help=f"{description}; {default}")
     why.add_argument("--to", dest="last", metavar="ISO", help="end of the range (default: now)")

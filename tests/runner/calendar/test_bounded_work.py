@@ -87,7 +87,7 @@ def test_what_the_clock_always_jumps_over_is_given_up_after_48_years(
     """The last Sunday of March has no 02:xx in Berlin, and a wildcard job is not made up for: it never comes."""
     stretches: list[int] = []
 
-    def cut(zone: ZoneInfo, from_s: int) -> tuple[instants.Stretch, ...]:
+    def cut(zone: ZoneInfo, from_s: int) -> tuple[instants.OffsetPeriod, ...]:
         stretches.append(from_s)
         return original(zone, from_s)
 
