@@ -7,11 +7,10 @@ from typing import Final
 
 import msgspec
 
-from bench import postgres
-from bench.peers import packages
+from bench.peers import packages, postgres
 from bench.peers.packages import Missing
+from bench.peers.postgres import Postgres
 from bench.peers.procrastinate import Procrastinate, WorkerConfig
-from bench.postgres import Postgres
 from bench.support.jobs import RoundResult, Size, measure_round
 from bench.support.processes import ENVIRON, Failed
 from bench.support.table import table

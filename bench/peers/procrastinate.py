@@ -8,7 +8,7 @@ from typing import Final
 
 import msgspec
 
-from bench.postgres import Postgres
+from bench.peers.postgres import Postgres
 from bench.support.figures import MS
 from bench.support.jobs import Reading, Steady
 from bench.support.processes import Processes

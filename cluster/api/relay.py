@@ -10,7 +10,7 @@ import aiohttp
 from fencepost.cluster.http.aiohttp_server import redact_aiohttp_logs
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
-from fencepost.tls.faults import words_for
+from fencepost.tls.faults import describe_tls_error
 
 PATH: Final = "/cluster/relay"
 REFUSALS_PATH: Final = "/cluster/refusals"
@@ -99,7 +99,7 @@ class RelayClient:
             ) as response:
                 body = await _bounded_body(response, voter)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as error:
-            why = words_for(error) or type(error).__name__
+            why = describe_tls_error(error) or type(error).__name__
             raise Unreachable(f"cannot connect to {voter} ({why})") from None
         except (aiohttp.ClientError, TimeoutError, ConnectionError) as error:
             raise ReplyLost(f"the response from {voter} was lost ({type(error).__name__})") from None

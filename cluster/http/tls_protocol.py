@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Final
 
 from fencepost.cluster.http.aiohttp_server import GuardedConnection, GuardedServer
-from fencepost.tls.faults import words_for
+from fencepost.tls.faults import describe_tls_error
 
 HANDSHAKE_S: Final = 10
 GOODBYE_S: Final = 1.0
@@ -85,5 +85,5 @@ class _TlsProtocol(SSLProtocol):
             return
         if isinstance(fault, ConnectionResetError):
             self._note(self._address, "the client disconnected on receiving this host's certificate; see its log")
-        elif why := words_for(fault):
+        elif why := describe_tls_error(fault):
             self._note(self._address, why)

@@ -9,7 +9,7 @@ from typing import BinaryIO, Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync
-from fencepost.cluster.storage.page_sums import PageSums
+from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_reader
 
 OUTGOING: Final = "checkpoint.db.outgoing"
@@ -18,7 +18,7 @@ NAMELESS: Final = "checkpoint.db.copy"
 _BLOCK_BYTES: Final = 1 << 20
 
 
-class Unsound(Exception):
+class InvalidCopy(Exception):
     """A snapshot or backup image is invalid. The caller adds the file name to the message."""
 
 
@@ -72,7 +72,7 @@ def make_copy(source: Path, target: Path) -> Copy:
             copy.execute("PRAGMA synchronous = OFF")  # the copy is only sent and deleted
             live.backup(copy)
             copy.execute("PRAGMA journal_mode = DELETE")  # everything in one file
-        if not PageSums(source).matches_copy(target):
+        if not PageChecksums(source).matches_copy(target):
             raise CorruptDatabase("a copy failed checksum verification")
     return Copy(target, int(index), int(term), target.stat().st_size, _sha256(target))
 
@@ -95,19 +95,19 @@ def check_copy(copy: Copy, identity: Identity, supported_version: int) -> None:
         sqlite3.Error, OSError: it cannot be read or synced.
     """
     if copy.path.stat().st_size != copy.total or _sha256(copy.path) != copy.digest:
-        raise Unsound("its size or digest differs from the announced one")
+        raise InvalidCopy("its size or digest differs from the announced one")
     with closing(open_reader(copy.path)) as db:
         row = db.execute(
             "SELECT format, cluster_version, cluster_id, generation, applied_index, applied_term FROM cluster_applied"
         ).fetchone()
     if row is None or row[0] != checkpoint_db_schema.FORMAT:
-        raise Unsound("it was written by another version of Fencepost")
+        raise InvalidCopy("it was written by another version of Fencepost")
     if row[1] > supported_version:
-        raise Unsound(f"the cluster version is {row[1]}, but this release supports only {supported_version}")
+        raise InvalidCopy(f"the cluster version is {row[1]}, but this release supports only {supported_version}")
     if row[2:4] != (identity.cluster_id, identity.generation):
-        raise Unsound("it belongs to another cluster or restore generation")
+        raise InvalidCopy("it belongs to another cluster or restore generation")
     if row[4:] != (copy.index, copy.term):
-        raise Unsound(f"it ends at entry {row[4]}, expected {copy.index}")
+        raise InvalidCopy(f"it ends at entry {row[4]}, expected {copy.index}")
     fsync.sync_file(copy.path)
 
 

@@ -24,7 +24,7 @@ from typing import IO, Final
 import msgspec
 from msgspec import Raw, Struct
 
-from fencepost.cluster.snapshot.copy import Unsound
+from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.snapshot.unpacking import MAX_RECORD_BYTES, unpack_record
 from fencepost.cluster.storage import checkpoint_db_schema
 
@@ -104,7 +104,7 @@ def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int
         return _write(db, image, voter, taken_ms)
     except sqlite3.Error as error:  # its message may quote a row
         why = getattr(error, "sqlite_errorname", "invalid UTF-8 in a text value")
-        raise Unsound(f"the tables cannot be read: {why}") from None
+        raise InvalidCopy(f"the tables cannot be read: {why}") from None
 
 
 def _write(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) -> Origin:
@@ -114,11 +114,11 @@ def _write(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) 
             "SELECT format, cluster_id, generation, cluster_version, applied_index, applied_term, digest FROM cluster_applied"
         ).fetchone()
         if known != checkpoint_db_schema.FORMAT:
-            raise Unsound(
+            raise InvalidCopy(
                 "the tables were written by another version of Fencepost; use the version that the voter runs"
             )
         if state == checkpoint_db_schema.VOID:
-            raise Unsound("this voter is waiting for a snapshot from the leader; back up another voter")
+            raise InvalidCopy("this voter is waiting for a snapshot from the leader; back up another voter")
         origin = Origin(cluster_id, generation, version, index, term, voter, taken_ms)
         digest, counts = hashlib.sha256(), Counter[str]()
         for record in chain([origin], _records(db, counts)):
@@ -141,9 +141,9 @@ def read(image: IO[bytes]) -> Iterator[Record]:
     """
     written, record = _next_record(image)
     if not isinstance(record, Origin):
-        raise Unsound("the backup header is missing")
+        raise InvalidCopy("the backup header is missing")
     if record.format != FORMAT:
-        raise Unsound(f"format {record.format}, but this release supports {FORMAT}; use the version that wrote it")
+        raise InvalidCopy(f"format {record.format}, but this release supports {FORMAT}; use the version that wrote it")
     digest, counts, table, width = hashlib.sha256(), Counter[str](), "", 0
     while not isinstance(record, End):
         yield record
@@ -156,7 +156,7 @@ def read(image: IO[bytes]) -> Iterator[Record]:
             _check_rows(record, width)
             counts[table] += len(record)
     if record.sha256 != digest.digest() or record.rows != counts or image.read(1):
-        raise Unsound("records are missing, added or modified")
+        raise InvalidCopy("records are missing, added or modified")
     yield record
 
 
@@ -178,7 +178,7 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
             case Origin():
                 origin = record
             case Table(sql=sql) if not all(statement.startswith("CREATE ") for statement in sql):
-                raise Unsound("it contains SQL other than CREATE statements")
+                raise InvalidCopy("it contains SQL other than CREATE statements")
             case Table(name=name, columns=columns, sql=(create, *others)):
                 _create(db, create)
                 later += others
@@ -187,7 +187,7 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
                 try:
                     db.executemany(insert, record)
                 except OverflowError as error:
-                    raise Unsound("invalid record (an integer is out of range)") from error
+                    raise InvalidCopy("invalid record (an integer is out of range)") from error
             case _:
                 pass
     for statement in later:
@@ -237,27 +237,27 @@ def _next_record(image: IO[bytes]) -> tuple[bytes, Record]:
     """Read and verify the next record; return its raw bytes and decoded value."""
     head = image.read(_HEAD.size)
     if len(head) < _HEAD.size:
-        raise Unsound("the file is truncated")
+        raise InvalidCopy("the file is truncated")
     *marks, length = _HEAD.unpack(head)
     if (marks[0], marks[1], marks[3]) != (_ARRAY_2, _UINT_32, _BIN_32):
-        raise Unsound("invalid record header")
+        raise InvalidCopy("invalid record header")
     if length > MAX_RECORD_BYTES:
-        raise Unsound(f"invalid record header (larger than {MAX_RECORD_BYTES >> 20} MiB)")
+        raise InvalidCopy(f"invalid record header (larger than {MAX_RECORD_BYTES >> 20} MiB)")
     content = image.read(length)
     if len(content) < length:
-        raise Unsound("the file is truncated")
+        raise InvalidCopy("the file is truncated")
     if zlib.crc32(content) != marks[2]:
-        raise Unsound("the file is corrupt (checksum mismatch)")
+        raise InvalidCopy("the file is corrupt (checksum mismatch)")
     try:
         return head + content, msgspec.convert(unpack_record(content), Record, builtin_types=[bytes])
     except (ValueError, msgspec.ValidationError) as error:
         cause = "the file is malformed, or from another version of Fencepost"
-        raise Unsound(f"invalid record ({str(error)[:100]}); {cause}") from error
+        raise InvalidCopy(f"invalid record ({str(error)[:100]}); {cause}") from error
 
 
 def _check_rows(rows: Rows, width: int) -> None:
     if set(map(len, rows)) != {width} or not set(map(type, chain.from_iterable(rows))) <= _SQL_TYPES:
-        raise Unsound("invalid record (the table of these rows is missing or does not match)")
+        raise InvalidCopy("invalid record (the table of these rows is missing or does not match)")
 
 
 def _create(db: sqlite3.Connection, statement: str) -> None:

@@ -10,7 +10,7 @@ import structlog
 
 from fencepost.cluster.messages import Piece, PieceKept
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.snapshot.copy import INCOMING, Copy, Unsound, check_copy
+from fencepost.cluster.snapshot.copy import INCOMING, Copy, InvalidCopy, check_copy
 
 _log = structlog.get_logger("cluster.snapshot")
 
@@ -68,7 +68,7 @@ class SnapshotReceiver:
             return None
         try:
             self._check.result()
-        except (Unsound, sqlite3.Error, OSError) as error:
+        except (InvalidCopy, sqlite3.Error, OSError) as error:
             _log.warning("snapshot rejected", sender=self._sender, error=str(error))
             self.done()
             return None

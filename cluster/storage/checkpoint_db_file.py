@@ -13,7 +13,7 @@ from typing import Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
-from fencepost.cluster.storage.page_sums import PageSums
+from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import UNREADABLE, unusable
 
 CHANGED: Final = "checkpoint.db.changed"
@@ -28,7 +28,7 @@ class Verification:
         believed: there were no checksums, because the file is new or an operator removed them.
     """
 
-    sums: PageSums
+    sums: PageChecksums
     altered: bool
     believed: bool
 
@@ -44,7 +44,7 @@ def verify_file(path: Path, identity: Identity, connect: Callable[[], sqlite3.Co
     if not path.is_file():
         remove_wal(path)
     try:
-        sums = PageSums(path)
+        sums = PageChecksums(path)
         believed = not sums.path.exists()
         with closing(connect()) as db:
             if checkpoint_db_schema.tables_exist(db):

@@ -8,7 +8,7 @@ from fencepost.cluster.entry import INITIAL_INDEX, TABLES_INDEX
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.membership import configuration
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.storage.sqlite import UNREADABLE, unchanged, unusable
+from fencepost.cluster.storage.sqlite import UNREADABLE, open_unmodified, unusable
 
 FORMAT: Final = 9
 FILE_NAME: Final = "checkpoint.db"
@@ -86,7 +86,7 @@ def inspect(path: Path, identity: Identity) -> None:
     if not path.is_file():
         return
     try:
-        with unchanged(path) as db:
+        with open_unmodified(path) as db:
             if tables_exist(db):
                 read(path, db, identity)
     except UNREADABLE as error:

@@ -12,7 +12,7 @@ from fencepost.cluster.entry import INITIAL_INDEX, TABLES_INDEX
 from fencepost.cluster.errors import RESTORE, Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, raft_db_schema
-from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unchanged, unusable
+from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_unmodified, open_writer, unusable
 
 LOCK_NAME: Final = "lock"
 RETIRED_RAFT: Final = "raft.db.retired"  # in the old folder that `fencepost migrate` keeps
@@ -121,7 +121,7 @@ def read_identity(data_dir: Path) -> Identity:
     require_disk(data_dir)
     path = data_dir / raft_db_schema.FILE_NAME
     try:
-        with unchanged(path) as db:
+        with open_unmodified(path) as db:
             (found,) = db.execute("SELECT format FROM identity").fetchone() or (None,)
             if found == raft_db_schema.LEGACY_FORMAT:
                 raise Unfit(

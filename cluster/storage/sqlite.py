@@ -57,7 +57,7 @@ def open_reader(path: Path, *, any_thread: bool = False) -> sqlite3.Connection:
 
 
 @contextmanager
-def unchanged(path: Path) -> Iterator[sqlite3.Connection]:
+def open_unmodified(path: Path) -> Iterator[sqlite3.Connection]:
     """Open a database without modifying it or its directory. The caller holds the directory lock.
 
     After a clean shutdown there is no WAL. After a crash, an ordinary connection would create a WAL index file and

@@ -26,7 +26,7 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.client_certificates import certificate_subject
 from fencepost.cluster.ports import Identity, Link, Randomness
 from fencepost.cluster.transport.peer_link import BROKEN, PeerLink, Socket, close_reason, close_socket
-from fencepost.tls.faults import words_for
+from fencepost.tls.faults import describe_tls_error
 
 _PORTS: Final = {"http": 80, "https": 443}
 
@@ -250,7 +250,7 @@ class PeerLinks:
             hint = "; check that both use the same cluster credential" if error.status in {401, 403} else ""
             self._log_failure(peer, f"its listener returned HTTP {error.status}{hint}")
         except BROKEN as error:
-            self._log_failure(peer, words_for(error) or f"cannot connect ({type(error).__name__})")
+            self._log_failure(peer, describe_tls_error(error) or f"cannot connect ({type(error).__name__})")
         return linked
 
     async def _handshake_outgoing(self, socket: Socket, peer: str) -> PeerLink:

@@ -14,7 +14,7 @@ from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, high_water_mark, raft_db_schema
 from fencepost.cluster.storage.high_water_mark import HighWaterMark, MarkFile
 from fencepost.cluster.storage.rollback import was_rolled_back
-from fencepost.cluster.storage.sqlite import UNREADABLE, unchanged
+from fencepost.cluster.storage.sqlite import UNREADABLE, open_unmodified
 from fencepost.errors import Failure
 
 CHECKPOINT_FORMAT: Final = 5
@@ -48,7 +48,7 @@ class LegacyDisk:
 def open_legacy(path: Path) -> Iterator[sqlite3.Connection]:
     """Open a database read-only, including its WAL. Raises Failure if it or a value in it cannot be read."""
     try:
-        with unchanged(path) as db:
+        with open_unmodified(path) as db:
             yield db
     except (*UNREADABLE, msgspec.MsgspecError) as fault:
         raise Failure(f"{path}: cannot be read ({' '.join(str(fault).split())}); {REPAIR}") from fault

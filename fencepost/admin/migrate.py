@@ -41,7 +41,7 @@ from fencepost.cluster.storage.disk_identity import (
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
-from fencepost.cluster.storage.sqlite import unchanged
+from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
@@ -205,7 +205,7 @@ def _convert(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
             machine.create(db)
             keys: set[tuple[str, str]] = set()
             if base.path is not None:
-                with unchanged(base.path) as old:
+                with open_unmodified(base.path) as old:
                     convert_tables(old, db, digests)
                     keys.update(old.execute("SELECT principal, key FROM operations"))
             replay(db, machine, tail, digests, keys)

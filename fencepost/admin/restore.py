@@ -18,12 +18,12 @@ from fencepost.admin.requirements import require_sqlite
 from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
-from fencepost.cluster.snapshot.copy import Unsound
+from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.storage.checkpoint_db_schema import FILE_NAME as CHECKPOINT
 from fencepost.cluster.storage.disk_identity import FolderLock, Tables, read_identity
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
 from fencepost.cluster.storage.raft_db_schema import FILE_NAME as RAFT
-from fencepost.cluster.storage.sqlite import unchanged
+from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
@@ -197,7 +197,7 @@ def _begun(wish: Wish, node: NodeConfig, places: tuple[Path, ...], path: Path, n
             (schedules,) = db.execute("SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL").fetchone()
             begun = Begun(origin, declared, changed_ms, schedules, restore(db, declared))
             db.execute("COMMIT")
-    except Unsound as fault:
+    except InvalidCopy as fault:
         raise Failure(f"{wish.backup}: {fault}; nothing was restored, take another backup") from fault
     except sqlite3.Error as fault:
         raise Failure(f"{wish.backup}: its tables cannot be used ({fault}); use the version that wrote it") from fault
@@ -251,7 +251,7 @@ def _old_voters(origin: image.Origin, parents: set[Path], newest: Event | None) 
 
 def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -> tuple[int, bool]:
     """Return up to when a voter has worked, and whether it `knows`; 0 and no if its tables cannot be read."""
-    with suppress(Unfit, sqlite3.Error), unchanged(checkpoint) as db:
+    with suppress(Unfit, sqlite3.Error), open_unmodified(checkpoint) as db:
         head = queries.head(db)
         knows = head.restored_ms is not None and head.generation > origin.generation
         if newest is not None and not knows:

@@ -22,13 +22,13 @@ from fencepost.client import api
 from fencepost.client.failover import ResponseLost
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
-from fencepost.cluster.snapshot.copy import Unsound
+from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.storage import checkpoint_db_schema, raft_db_schema
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity, require_disk
 from fencepost.cluster.storage.disk_space import LOW_BYTES, free_bytes_of
 from fencepost.cluster.storage.fsync import sync_folder
-from fencepost.cluster.storage.page_sums import PageSums
-from fencepost.cluster.storage.sqlite import open_reader, unchanged
+from fencepost.cluster.storage.page_checksums import PageChecksums
+from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
 from fencepost.models.requests import BackupBody
 from fencepost.runner.ids import instant_text
@@ -51,7 +51,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
             if arguments.stopped is None
             else _back_up_stopped(folder, arguments.stopped, shell)
         )
-    except (Unsound, Unfit) as error:
+    except (InvalidCopy, Unfit) as error:
         raise Failure(f"no backup was written: {error}") from error
     except OSError as error:
         raise Failure(f"no backup was written: {folder}: {error.strerror or type(error).__name__}") from error
@@ -88,12 +88,12 @@ def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, 
     lock = FolderLock.take(data_dir)
     try:
         voter, tables = read_identity(data_dir).name, data_dir / checkpoint_db_schema.FILE_NAME
-        with unchanged(tables) as db:
+        with open_unmodified(tables) as db:
             path, origin = _write_backup(folder, db, voter, _newest_change_ms(db, shell.now_ms()))
         log, committed, doubt = data_dir / raft_db_schema.FILE_NAME, origin.applied_index + 1, None
-        with suppress(Unfit), unchanged(log) as db:
+        with suppress(Unfit), open_unmodified(log) as db:
             _, _, committed, _, doubt = raft_db_schema.read_raft_state(log, db)
-        if doubt is None and not PageSums(tables).agree():
+        if doubt is None and not PageChecksums(tables).matches_file():
             doubt = "page checksum mismatch"
     finally:
         lock.release()
@@ -109,7 +109,7 @@ def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
     with suppress(sqlite3.Error):  # `_write_backup` reports the damage
         (changed_ms,) = db.execute("SELECT now_ms FROM head").fetchone()
         if not changed_ms:
-            raise Unsound("this voter has no data; back up another voter")
+            raise InvalidCopy("this voter has no data; back up another voter")
         return min(int(changed_ms), now_ms)
     return now_ms
 
@@ -160,7 +160,7 @@ def _check_integrity(db: sqlite3.Connection) -> None:
     with suppress(sqlite3.Error):
         if db.execute("PRAGMA quick_check(1)").fetchone() == ("ok",):
             return
-    raise Unsound("this voter's database is corrupt; back up another voter and replace this one's disk")
+    raise InvalidCopy("this voter's database is corrupt; back up another voter and replace this one's disk")
 
 
 def _record_backup(shell: Shell, origin: image.Origin) -> None:
@@ -210,7 +210,7 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
                 found.append({"file": str(path), **summarize(file)})
         except (KeyError, ValueError, TypeError, OverflowError):
             errors.append(f"{path} is intact, but this version cannot list it; use the one that wrote it")
-        except Unsound as error:
+        except InvalidCopy as error:
             errors.append(f"{path} is unusable: {error}")
         except OSError as error:
             errors.append(f"{path} cannot be read: {error.strerror}")

@@ -178,10 +178,10 @@ def _connect(url: str, config: Settings, tls: ssl.SSLContext | None, sink: FileS
     try:
         connection.connect()
     except ssl.SSLError as error:
-        from fencepost.tls.faults import words_for  # noqa: PLC0415 - loads aiohttp, which is slow
+        from fencepost.tls.faults import describe_tls_error  # noqa: PLC0415 - loads aiohttp, which is slow
 
         connection.close()
-        raise Failure(f"{url}: {words_for(error)}") from error
+        raise Failure(f"{url}: {describe_tls_error(error)}") from error
     except OSError:
         connection.close()
         return None

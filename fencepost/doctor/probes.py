@@ -12,7 +12,7 @@ from typing import Any, Final
 from urllib.parse import urlsplit
 
 from fencepost.doctor.facts import Probe
-from fencepost.tls.faults import words_for
+from fencepost.tls.faults import describe_tls_error
 
 TIMEOUT_S: Final = 3.0
 MAX_RESPONSE_BYTES: Final = 1 << 20
@@ -55,10 +55,10 @@ def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLCon
     except TimeoutError:
         return Probe(how="silent")
     except ssl.SSLError as fault:
-        return Probe(how="broken", why=words_for(fault) or "")
+        return Probe(how="broken", why=describe_tls_error(fault) or "")
     except (OSError, http.client.HTTPException) as fault:
         unreachable = isinstance(fault, OSError) and fault.errno is not None and not isinstance(fault, ConnectionError)
-        why = words_for(fault) if parts.scheme == "https" else None
+        why = describe_tls_error(fault) if parts.scheme == "https" else None
         return Probe(how="silent" if unreachable else "broken", why=why or "")
     finally:
         connection.close()

@@ -33,7 +33,7 @@ _REASONS: Final[Mapping[str, str]] = MappingProxyType(
 )
 
 
-def words_for(fault: BaseException) -> str | None:
+def describe_tls_error(fault: BaseException) -> str | None:
     """Describe a connection failure, with "it" meaning the other host; None if TLS cannot be the cause."""
     if isinstance(fault, aiohttp.ServerDisconnectedError | ConnectionResetError) or _is_reset(fault):
         return "it closed the connection without responding: if it is running, see its log"

@@ -90,13 +90,13 @@ def overdue(
                 if why is not None:
                     found.append(FenceOp(attempt.run_id, attempt.n, why))
             case AttemptState.ADMITTED | AttemptState.ACCEPTED:
-                why = _out_of_contact_reason(contact, served_s, silence_s) or _abandoned_reason(
+                why = _silence_reason(contact, served_s, silence_s) or _abandoned_reason(
                     attempt, contact, asks.get(key), epoch
                 )
                 if why is not None:
                     found.append(_lose(attempt, why, contact))
             case AttemptState.CANCELLING if not attempt.unresolved:
-                why = _out_of_contact_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
+                why = _silence_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
                 why = why or _stop_overdue(attempt, contact, waited_s, served_s, timing)
                 if why is not None:
                     found.append(_lose(attempt, why, contact))
@@ -122,7 +122,7 @@ def _response_deadline_passed(attempt: Attempt, now_ms: int) -> bool:
 
 def _may_still_send(attempt: Attempt, contact: Contact | None, served_s: float, contact_s: float) -> bool:
     """Whether a worker reports, or may yet report, that it is still sending. This guards against clock steps."""
-    if _out_of_contact_reason(contact, served_s, contact_s) is not None:
+    if _silence_reason(contact, served_s, contact_s) is not None:
         return False
     row = None if contact is None else contact.held.get((attempt.run_id, attempt.n))
     return contact is None or (not contact.complete if row is None else row.phase != "ended")
@@ -155,7 +155,7 @@ def _fence_reason(attempt: Attempt, contact: Contact | None, *, waited_s: float,
     return "claim_deadline" if waited_s >= of.claim_s else None
 
 
-def _out_of_contact_reason(contact: Contact | None, served_s: float, longest_s: float) -> str | None:
+def _silence_reason(contact: Contact | None, served_s: float, longest_s: float) -> str | None:
     heard_s = 0.0 if contact is None else contact.served_s
     return "worker_out_of_contact" if served_s - heard_s >= longest_s else None
 

@@ -17,7 +17,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from fencepost.cluster.snapshot import image, unpacking
-from fencepost.cluster.snapshot.copy import Unsound
+from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Mistake
 from fencepost.models.requests import ScheduleBody
@@ -90,7 +90,7 @@ def test_the_densest_batch_that_a_backup_can_hold_is_readable():
 
 @pytest.mark.parametrize("rows", [[], [[1, 2]], [[[1]]], [[{}]], [1], [[2**63]]])
 def test_rows_must_fit_their_table(rows):
-    with closing(sqlite3.connect(":memory:")) as db, pytest.raises(Unsound, match="invalid record"):
+    with closing(sqlite3.connect(":memory:")) as db, pytest.raises(InvalidCopy, match="invalid record"):
         image.load(io.BytesIO(backup(TABLE, rows)), db)
 
 
@@ -106,7 +106,7 @@ def joined(tokens, max_size):
 
 @given(st.binary(max_size=30))
 def test_any_backup_record(content):
-    with pytest.raises(Unsound):
+    with pytest.raises(InvalidCopy):
         list(image.read(io.BytesIO(backup(TABLE, content))))
 
 

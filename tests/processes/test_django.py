@@ -12,7 +12,7 @@ from tempfile import TemporaryDirectory
 
 import pytest
 
-from bench.postgres import Postgres
+from bench.peers.postgres import Postgres
 from fencepost.client import api
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.files import load_client

@@ -14,7 +14,7 @@ from tempfile import TemporaryDirectory
 import pytest
 from msgspec.structs import replace
 
-from bench.postgres import MISSING, Postgres, programs
+from bench.peers.postgres import MISSING, Postgres, programs
 from tests.rigs.receiver import delivery, keep_secret, sent, webhooks
 from tests.sdk.page import blocks
 from tests.sdk.test_examples import EXAMPLES, SECRET, deliveries

@@ -9,7 +9,7 @@ import aiohttp
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.tls.faults import words_for
+from fencepost.tls.faults import describe_tls_error
 from fencepost.worker.admission.client import NotAnswered, Rejected, ReplyLost, Route, Unreachable
 from fencepost.worker.admission.poll_replies import read_poll_reply
 from fencepost.worker.protocol import (
@@ -166,7 +166,9 @@ class HttpAdmission:
             self._route.failed(url)
             raise Unreachable(f"{url}: {words_for(fault) or f'no connection ({type(fault).__name__})'}") from fault
         except (aiohttp.ClientError, TimeoutError, OSError) as fault:
-            raise ReplyLost(f"{url}{path}: the reply was lost ({words_for(fault) or type(fault).__name__})") from fault
+            raise ReplyLost(
+                f"{url}{path}: the reply was lost ({describe_tls_error(fault) or type(fault).__name__})"
+            ) from fault
         if status == _UNAUTHORIZED and (present := self._present_token()) != token:
             self._token = present
             return await self._post(url, path, body, timeout_s)

@@ -13,7 +13,7 @@ import msgpack
 import pytest
 
 from fencepost.cluster.snapshot import image
-from fencepost.cluster.snapshot.copy import Unsound
+from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.snapshot.image import End, Origin, Table
 from fencepost.cluster.storage import checkpoint_db_schema
 from tests.rigs.raft import identity
@@ -56,7 +56,7 @@ def written(db: sqlite3.Connection) -> bytes:
 
 
 def fault(content: bytes) -> str:
-    with pytest.raises(Unsound) as refused:
+    with pytest.raises(InvalidCopy) as refused:
         list(image.read(io.BytesIO(content)))
     return str(refused.value)
 
@@ -144,7 +144,7 @@ def test_records_tell_their_kind(source: sqlite3.Connection) -> None:
 
 def test_a_text_that_rotted_is_told_without_its_content(source: sqlite3.Connection) -> None:
     source.execute("INSERT INTO bare VALUES (1, CAST(x'7333637265742d' || x'ff' AS TEXT))")
-    with pytest.raises(Unsound, match="invalid UTF-8") as refused:
+    with pytest.raises(InvalidCopy, match="invalid UTF-8") as refused:
         written(source)
     assert "s3cret" not in str(refused.value)
     assert refused.value.__cause__ is None
@@ -153,13 +153,13 @@ def test_a_text_that_rotted_is_told_without_its_content(source: sqlite3.Connecti
 
 def test_tables_of_another_version_are_refused(source: sqlite3.Connection) -> None:
     source.execute("UPDATE cluster_applied SET format = format + 1")
-    with pytest.raises(Unsound, match="another version"):
+    with pytest.raises(InvalidCopy, match="another version"):
         written(source)
 
 
 def test_tables_that_are_not_there_make_no_image(source: sqlite3.Connection) -> None:
     checkpoint_db_schema.make_void(source, 77, 3)
-    with pytest.raises(Unsound, match="back up another voter"):
+    with pytest.raises(InvalidCopy, match="back up another voter"):
         written(source)
 
 
@@ -174,6 +174,6 @@ def test_a_strangers_image_cannot_have_a_statement_run_that_reaches_beyond_its_t
     content += image._encode_record(End({"a": 0}, sha256(content).digest()))
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
         db.execute("BEGIN")
-        with pytest.raises(Unsound, match="other than CREATE"):
+        with pytest.raises(InvalidCopy, match="other than CREATE"):
             image.load(io.BytesIO(content), db)
     assert not beyond.exists()

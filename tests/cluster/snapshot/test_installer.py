@@ -10,7 +10,7 @@ from fencepost.cluster.entry import Entry, raise_to
 from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.snapshot import copy as snapshot_copy
-from fencepost.cluster.snapshot.copy import Copy, Unsound, check_copy, make_copy
+from fencepost.cluster.snapshot.copy import Copy, InvalidCopy, check_copy, make_copy
 from fencepost.cluster.snapshot.installer import install_steps, recover_stores
 from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -192,12 +192,12 @@ def test_a_copy_that_is_not_what_was_announced_is_refused(tmp_path: Path, copy: 
         announced(total=copy.total - 1),
         announced(digest=bytes(32)),
     ):
-        with pytest.raises(Unsound):
+        with pytest.raises(InvalidCopy):
             check_copy(wrong, identity(), 1)
     check_copy(copy, identity(), 2)
-    with pytest.raises(Unsound, match="cluster version is 1"):
+    with pytest.raises(InvalidCopy, match="cluster version is 1"):
         check_copy(copy, identity(), 0)
-    with pytest.raises(Unsound, match="another cluster"):
+    with pytest.raises(InvalidCopy, match="another cluster"):
         check_copy(copy, identity(cluster_id="other"), 1)
     noise = tmp_path / "noise"
     noise.write_bytes(b"noise" * 1000)
@@ -214,7 +214,7 @@ def test_an_installed_copy_brings_digest_term_and_cluster_version_with_it(tmp_pa
         checkpoint.apply(entry)
     checkpoint.commit()
     made = make_copy(tmp_path / "leader" / "checkpoint.db", tmp_path / "copy")
-    with pytest.raises(Unsound, match="cluster version is 2, but this release supports only 1"):
+    with pytest.raises(InvalidCopy, match="cluster version is 2, but this release supports only 1"):
         check_copy(made, identity(), 1)
     check_copy(made, identity(), 2)
     behind = voter(tmp_path / "behind", 20, 25)

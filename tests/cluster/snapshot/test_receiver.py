@@ -7,7 +7,7 @@ import pytest
 from fencepost.cluster.messages import Piece as Sent
 from fencepost.cluster.messages import PieceKept
 from fencepost.cluster.snapshot import receiver
-from fencepost.cluster.snapshot.copy import INCOMING, Unsound
+from fencepost.cluster.snapshot.copy import INCOMING, InvalidCopy
 from fencepost.cluster.snapshot.receiver import SnapshotReceiver
 from tests.rigs.executor import LaterExecutor
 from tests.rigs.raft import identity
@@ -32,7 +32,7 @@ class Desk:
 
     def _check(self, copy: object, *_: object) -> None:
         if not self.sound:
-            raise Unsound(str(copy))
+            raise InvalidCopy(str(copy))
 
 
 @pytest.fixture

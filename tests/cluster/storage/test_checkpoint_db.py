@@ -9,7 +9,7 @@ from fencepost.cluster.entry import NO_OP, Entry, raise_to
 from fencepost.cluster.errors import FailStop, Unfit
 from fencepost.cluster.storage import wal
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
-from fencepost.cluster.storage.page_sums import PAGE_BYTES, PageSums, _page_checksums
+from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums, _page_checksums
 from tests.rigs.raft import identity
 from tests.rigs.state_machine import Appends, appended
 
@@ -169,7 +169,7 @@ def test_only_pages_whose_sums_are_on_disk_are_copied_off_the_loop(path: Path, m
     backfill, known = wal.backfill, {crc32(bytes(PAGE_BYTES))}  # a page that is not copied yet may be a hole
 
     def while_the_loop_goes_on(what: Path) -> None:
-        known.update(chain.from_iterable(PageSums(path)._read_records()))
+        known.update(chain.from_iterable(PageChecksums(path)._read_records()))
         store.apply(entry(3, "b"))
         store.commit()
         backfill(what)

@@ -7,7 +7,7 @@ from contextlib import closing
 from pathlib import Path
 
 from fencepost.cluster.snapshot import image
-from fencepost.cluster.snapshot.copy import Unsound
+from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from tests.explore.changed_bytes.verdict import Fate, Verdict
@@ -43,6 +43,6 @@ class BackupFolder:
         """Say whether a reader notices: every byte of a backup counts."""
         try:
             self.live_on(folder)
-        except Unsound as why:
+        except InvalidCopy as why:
             return Verdict(Fate.REFUSED, str(why))
         return Verdict(Fate.HARM, f"it is read as if nothing had changed; it has {sound} records")

@@ -18,7 +18,7 @@ from fencepost.admin import init
 from fencepost.admin.migrate import migrate
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
-from fencepost.cluster.storage.sqlite import unchanged
+from fencepost.cluster.storage.sqlite import open_unmodified
 from fencepost.config.layout import Layout
 from fencepost.errors import Failure
 from fencepost.worker.ledger.file import legacy_lineage, open_file
@@ -60,7 +60,7 @@ def run(data, answers=lambda _: False):
 
 
 def tables(folder):
-    with unchanged(folder / "checkpoint.db") as db:
+    with open_unmodified(folder / "checkpoint.db") as db:
         db.row_factory = sqlite3.Row
         names = [name for (name,) in db.execute("SELECT name FROM sqlite_schema WHERE type = 'table'")]
         return {name: [dict(row) for row in db.execute(f"SELECT * FROM {name} ORDER BY 1, 2")] for name in names}
@@ -318,7 +318,7 @@ def test_a_crash_before_any_file_operation_is_repaired_by_a_repeat(data, old, tm
     for crashed in crashes:
         formats = set()
         for path in crashed.glob("node?/raft.db"):
-            with unchanged(path) as db:
+            with open_unmodified(path) as db:
                 formats.update(db.execute("SELECT format FROM identity"))
         assert len(formats) <= 1, "old and new voters could both start"
         run(crashed)

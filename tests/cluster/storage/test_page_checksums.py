@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from fencepost.cluster.storage import page_sums, wal
-from fencepost.cluster.storage.page_sums import PAGE_BYTES, PageSums
+from fencepost.cluster.storage import page_checksums, wal
+from fencepost.cluster.storage.page_checksums import PAGE_BYTES, PageChecksums
 from fencepost.cluster.storage.sqlite import open_writer
 
 
@@ -19,7 +19,7 @@ class File:
         self.db = open_writer(self.path, "NORMAL", create=True)
         self.db.execute("CREATE TABLE t (a INTEGER PRIMARY KEY, b BLOB)")
         self.db.close()
-        self.sums = PageSums(self.path)
+        self.sums = PageChecksums(self.path)
         assert self.sums.check()
         self.db = open_writer(self.path, "NORMAL")
 
@@ -43,7 +43,7 @@ def file(tmp_path: Path) -> File:
 
 def started(path: Path) -> bool:
     """Do what a start does, and tell whether it believes the file."""
-    sums = PageSums(path)
+    sums = PageChecksums(path)
     sums.record_commits()
     db = open_writer(path, "NORMAL")
     wal.finish(db)
@@ -106,8 +106,8 @@ def test_a_file_that_is_longer_or_shorter_is_found(file: File) -> None:
     longer, shorter = file.killed("longer"), file.killed("shorter")
     longer.write_bytes(longer.read_bytes() + bytes(PAGE_BYTES))
     shorter.write_bytes(shorter.read_bytes()[:-PAGE_BYTES])
-    assert not PageSums(longer).agree()
-    assert not PageSums(shorter).agree()
+    assert not PageChecksums(longer).matches_file()
+    assert not PageChecksums(shorter).matches_file()
 
 
 def test_sums_that_have_changed_themselves_accuse_nobody(file: File) -> None:
@@ -116,7 +116,7 @@ def test_sums_that_have_changed_themselves_accuse_nobody(file: File) -> None:
     for offset in range(file.sums.path.stat().st_size):
         path = file.killed(f"sum{offset}")
         flip(path.with_suffix(".sums"), offset)
-        assert PageSums(path).agree()
+        assert PageChecksums(path).matches_file()
 
 
 def test_what_a_power_loss_leaves_of_the_sums_accuses_nobody(file: File) -> None:
@@ -157,8 +157,8 @@ def test_what_a_killed_process_noted_is_on_disk_before_the_next_one_copies_its_w
     synced: list[Path] = []
     file.commit(0)
     path = file.killed("killed")
-    monkeypatch.setattr(page_sums.fsync, "sync_file", synced.append)
-    sums = PageSums(path)
+    monkeypatch.setattr(page_checksums.fsync, "sync_file", synced.append)
+    sums = PageChecksums(path)
     sums.record_commits()
     sums.sync()
     assert synced == [sums.path]
@@ -177,9 +177,9 @@ def test_the_sums_of_a_busy_file_stay_as_short_as_those_of_its_pages(file: File)
 
 
 def test_the_page_that_sqlite_never_writes_has_no_sum(file: File, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(page_sums, "_LOCK_PAGE", 2)
+    monkeypatch.setattr(page_checksums, "_LOCK_PAGE", 2)
     file.commit(0)
     file.db.close()
     assert started(file.path)
     flip(file.path, 2 * PAGE_BYTES)
-    assert PageSums(file.path).agree()
+    assert PageChecksums(file.path).matches_file()

@@ -37,7 +37,7 @@ _ORIGIN: Final = 3  # header integers: the WAL salt (two), and the commit's last
 _log = structlog.get_logger("cluster.sums")
 
 
-class PageSums:
+class PageChecksums:
     """The page checksums of one database.
 
     Never opens the database while SQLite has it open, because closing the descriptor would release SQLite's locks.
@@ -80,7 +80,7 @@ class PageSums:
         if not first:  # the next startup regenerates them
             self.path.unlink(missing_ok=True)
 
-    def agree(self) -> bool:
+    def matches_file(self) -> bool:
         """Return whether all pages are intact, without writing. Raises `OSError` if a file is unreadable."""
         return self._matches(array("I", _page_checksums(self._db)))
 
