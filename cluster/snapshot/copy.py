@@ -61,7 +61,7 @@ def make_copy(source: Path, target: Path) -> Copy:
     """Copy and verify a live database's committed state, in one read transaction that does not block its writer.
 
     Raises:
-        Altered: the source is corrupt.
+        CorruptDatabase: the source is corrupt.
         sqlite3.Error, OSError: the copy could not be written, as on a full disk. The source is unaffected.
     """
     target.unlink(missing_ok=True)
@@ -91,7 +91,7 @@ def check_copy(copy: Copy, identity: Identity, supported_version: int) -> None:
     """Verify and sync a received snapshot.
 
     Raises:
-        Unsound: it differs from the announced one or is incompatible with this voter.
+        InvalidCopy: it differs from the announced one or is incompatible with this voter.
         sqlite3.Error, OSError: it cannot be read or synced.
     """
     if copy.path.stat().st_size != copy.total or _sha256(copy.path) != copy.digest:

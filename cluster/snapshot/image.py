@@ -97,7 +97,7 @@ def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int
         image: the caller syncs it.
 
     Raises:
-        Unsound: the tables are unreadable or have another format. The message never quotes their contents.
+        InvalidCopy: the tables are unreadable or have another format. The message never quotes their contents.
         OSError: the image cannot be written.
     """
     try:
@@ -136,7 +136,7 @@ def read(image: IO[bytes]) -> Iterator[Record]:
     """Yield an image's records. The image is verified only once iteration completes.
 
     Raises:
-        Unsound: it is invalid, corrupt, truncated or from a later version.
+        InvalidCopy: it is invalid, corrupt, truncated or from a later version.
         OSError: it cannot be read.
     """
     written, record = _next_record(image)
@@ -168,7 +168,7 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
     tables (`storage.checkpoint_db_schema`).
 
     Raises:
-        Unsound, OSError: as for `read`; the caller rolls back.
+        InvalidCopy, OSError: as for `read`; the caller rolls back.
         sqlite3.Error: the tables cannot be written.
     """
     later: list[str] = []

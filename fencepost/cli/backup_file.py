@@ -156,7 +156,7 @@ def _write_backup(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int)
 
 
 def _check_integrity(db: sqlite3.Connection) -> None:
-    """Raise Unsound if the database is corrupt, so that its backup cannot displace a good one."""
+    """Raise InvalidCopy if the database is corrupt, so that its backup cannot displace a good one."""
     with suppress(sqlite3.Error):
         if db.execute("PRAGMA quick_check(1)").fetchone() == ("ok",):
             return
@@ -224,7 +224,7 @@ def verify(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def summarize(backup: IO[bytes]) -> dict[str, Any]:
-    """Return a backup's origin, schedule names and row counts, but no definitions; raises Unsound."""
+    """Return a backup's origin, schedule names and row counts, but no definitions; raises InvalidCopy."""
     found: dict[str, Any] = {}
     schedules: list[str] = []
     table = image.Table("", (), ())

@@ -59,9 +59,7 @@ def overdue(
         watches: the result of `watch` for these attempts.
         asks: each attempt's last permit request to this owner.
         contact_of: a worker's latest poll in this epoch.
-        now_ms: the checkpoint's time.
-        lose_silent: whether silence makes a worker lost. False while messages are queued or leadership is about to
-            move.
+        lose_silent: whether silence makes a worker lost. False while messages are queued or a transfer is due.
     """
     found: list[FenceOp | LoseOp] = [
         _lose(attempt, NO_ANSWER, contact)

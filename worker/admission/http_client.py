@@ -164,7 +164,9 @@ class HttpAdmission:
                 status, headers, raw = reply.status, reply.headers, await _read_body(reply)
         except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError) as fault:
             self._route.failed(url)
-            raise Unreachable(f"{url}: {words_for(fault) or f'no connection ({type(fault).__name__})'}") from fault
+            raise Unreachable(
+                f"{url}: {describe_tls_error(fault) or f'no connection ({type(fault).__name__})'}"
+            ) from fault
         except (aiohttp.ClientError, TimeoutError, OSError) as fault:
             raise ReplyLost(
                 f"{url}{path}: the reply was lost ({describe_tls_error(fault) or type(fault).__name__})"

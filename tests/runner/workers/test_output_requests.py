@@ -48,7 +48,7 @@ def test_a_worker_that_is_away_or_does_not_answer_is_named() -> None:
                 await one.runner.read_output("w1", ("r1", 1), "out", 0)
             await FakeWorker(one).poll()
             asked_s = elapsed_s()
-            with pytest.raises(NotRead, match="w1 did not answer"):
+            with pytest.raises(NotRead, match="w1 did not respond"):
                 await one.runner.read_output("w1", ("r1", 1), "out", 0)
             assert elapsed_s() - asked_s == pytest.approx(ANSWER_S, abs=0.1)
 
