@@ -105,7 +105,7 @@ class Runner:
         contact = owned.workers.get(worker)
         if contact is None or owned.served.served_s - contact.served_s >= self._timing.contact_s:
             raise NotRead(f"worker {worker} is out of contact")
-        return await owned.outputs.read(worker, owned.epoch, of, stream, offset, owned.workers.wake, back=back)
+        return await owned.outputs.read(worker, owned.epoch, of, stream, offset, owned.workers.polls.wake, back=back)
 
     def workers(self) -> list[WorkerContact]:
         """Return the workers that have polled in this epoch, sorted by name; empty on a non-owner."""

@@ -20,7 +20,8 @@ from fencepost.runner.owner.quarantine import claim_after
 from fencepost.runner.ports import Memory, Node
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
-from fencepost.runner.workers.registry import FEW_HELD, AttemptKey, Contact, HeldPoll, PermitRequestSeen, credential_of
+from fencepost.runner.workers.held_polls import HeldPoll
+from fencepost.runner.workers.registry import FEW_HELD, AttemptKey, Contact, PermitRequestSeen, credential_of
 from fencepost.worker.protocol import (
     MAX_ITEMS,
     Answer,
@@ -115,13 +116,13 @@ class Admission:
         self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
         wait_s = min(message.wait_s, self._longest_s) if may_wait else 0.0
-        bell = owned.workers.hold(worker)
+        bell = owned.workers.polls.hold(worker)
         self._held_polls += 1
         try:
             listing = await self._hold_poll(_Held(contact, owned, bell, mono_s, wait_s))
         finally:
             self._held_polls -= 1
-            owned.workers.release(worker, bell)
+            owned.workers.polls.release(worker, bell)
         owned.workers.record_answer(contact, listing.keys)
         return self._reply(owned, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
 

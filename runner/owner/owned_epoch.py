@@ -147,17 +147,17 @@ class OwnedEpoch:
             fire_times: the next occurrence of each schedule planned in the same command.
         """
         if answer.detail.get("cancelled"):  # by the overlap policy, so a worker must stop a run
-            self.workers.wake_all()
+            self.workers.polls.wake_all()
         if type(op) in WORKER_OPS:
             return
         self.retention.committed(op, answer, self.served.served_s)
         match op:
             case ClaimOp():
-                self.workers.wake(op.worker)
+                self.workers.polls.wake(op.worker)
             case RevokeCredential() if answer.kind == "done":
                 self.workers.bar(op.name)
             case CancelOp() | AttestOp() | AttestIncarnationOp():
-                self.workers.wake_all()
+                self.workers.polls.wake_all()
             case Materialise() if answer.kind == "done" and op.schedule_id in fire_times:
                 self.fire_times.reach(op.schedule_id, fire_times[op.schedule_id])
             case Apply() | SetEnabled() | Delete() | Materialise() | PinZone() | EndPause():
@@ -179,7 +179,7 @@ class OwnedEpoch:
     def end(self) -> None:
         """Stop proposing under this epoch, and wake the held polls: another voter answers them from now on."""
         self.ended = True
-        self.workers.wake_all()
+        self.workers.polls.wake_all()
 
 
 def next_batch_size(most: int, held: int, took_s: float) -> int:

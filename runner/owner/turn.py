@@ -45,6 +45,7 @@ from fencepost.runner.planning import due_schedules
 from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, cutoffs, due, planning_cost
 from fencepost.runner.ports import Memory
 from fencepost.runner.settings import Timing
+from fencepost.runner.workers import liveness
 from fencepost.runner.workers.assignment import (
     FRESH_POLLS,
     Match,
@@ -266,7 +267,7 @@ def _await_worker_reports(owned: OwnedEpoch, view: View) -> None:
     The run may have finished during the failover, and would otherwise wrongly count as an overlap.
     """
     for attempt in view.attempts:  # a lost attempt leaves the view but stays in the set: it may still be reported
-        (owned.untold.add if owned.workers.awaits_report(attempt) else owned.untold.discard)(attempt.run_id)
+        (owned.untold.add if liveness.awaits_report(owned.workers, attempt) else owned.untold.discard)(attempt.run_id)
     for row in view.schedules:
         if row.slot_run_id in owned.untold:
             owned.quarantine.put(plan_of(row.schedule_id), owned.served.served_s, REPORT_RECHECK_S)
@@ -391,11 +392,11 @@ def _with_worker_contact(op: Op, view: View, owned: OwnedEpoch, timing: Timing) 
         case Rerun():
             doubtful = [each for each in view.stated[op.run_id] if each.state is AttemptState.QUIESCED]
         case AttestIncarnationOp():
-            heard = workers.last_contact(op.worker, op.incarnation, served_s, timing)
+            heard = liveness.last_contact(workers, op.worker, op.incarnation, served_s, timing)
             doubtful = [each for row in op.attempts for each in view.stated[row.run_id] if each.n == row.attempt]
         case _:
             return op
-    return structs.replace(op, heard=heard or workers.last_word(doubtful, served_s, timing))
+    return structs.replace(op, heard=heard or liveness.sign_of_life(workers, doubtful, served_s, timing))
 
 
 def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, caught: set[str], now_ms: int) -> bool:

@@ -1,10 +1,9 @@
-"""The workers that have polled this owner, and their held polls. Empty at each takeover.
+"""The workers that have polled this owner. Empty at each takeover.
 
 Silence is measured in `ServedTime`, which pauses while the owner cannot commit. A stalled or partitioned owner
 therefore declares no worker lost.
 """
 
-import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
@@ -12,9 +11,8 @@ from typing import Final
 import msgspec
 
 from fencepost.cluster.errors import NotApplied, Why
-from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.schedule_spec import REMOTE
-from fencepost.runner.settings import Timing
+from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
 from fencepost.worker.protocol.slots import Group, Kind, Occupancy, Places, Taken
 from fencepost.worker.protocol.targets import supported_extensions
@@ -175,24 +173,6 @@ class ServedTime:
         self._last_mono_s = mono_s
 
 
-@dataclass(slots=True)
-class HeldPoll:
-    """The wake-up signal of a long poll.
-
-    Attributes:
-        changed: set when the worker's listing may have changed.
-        due: respond immediately, for example because a newer poll has arrived.
-    """
-
-    changed: asyncio.Event = field(default_factory=asyncio.Event)
-    due: bool = False
-
-    def wake(self, *, answer: bool) -> None:
-        """Wake the poll. With `answer`, it responds even if it has no new items."""
-        self.due = self.due or answer
-        self.changed.set()
-
-
 class WorkerRegistry:
     """The workers that have polled in this epoch, by name.
 
@@ -203,7 +183,7 @@ class WorkerRegistry:
     def __init__(self) -> None:
         self.refused: dict[str, str] = {}
         self._contacts: dict[str, Contact] = {}
-        self._held_polls: dict[str, HeldPoll] = {}
+        self.polls = HeldPolls()
         self._last_sent: dict[str, frozenset[PollItem]] = {}
         self.asks: dict[AttemptKey, PermitRequestSeen] = {}
 
@@ -250,7 +230,7 @@ class WorkerRegistry:
         tasks = self._intern_tasks(worker, poll.tasks)
         if same is None:
             self._last_sent.pop(worker, None)
-            self.wake(worker, answer=True)
+            self.polls.wake(worker, answer=True)
         contact = self._contacts[worker] = Contact(
             worker=worker,
             pools=_served_pools(pools, poll),
@@ -321,28 +301,6 @@ class WorkerRegistry:
         del self._contacts[worker]
         self._last_sent.pop(worker, None)
 
-    def hold(self, worker: str) -> HeldPoll:
-        """Register a worker's long poll, and make any earlier one respond."""
-        self.wake(worker, answer=True)
-        bell = self._held_polls[worker] = HeldPoll()
-        return bell
-
-    def release(self, worker: str, bell: HeldPoll) -> None:
-        """Unregister a finished long poll."""
-        if self._held_polls.get(worker) is bell:
-            del self._held_polls[worker]
-
-    def wake(self, worker: str, *, answer: bool = False) -> None:
-        """Wake the poll of one worker."""
-        bell = self._held_polls.get(worker)
-        if bell is not None:
-            bell.wake(answer=answer)
-
-    def wake_all(self) -> None:
-        """Wake every poll."""
-        for bell in self._held_polls.values():
-            bell.wake(answer=False)
-
     def last_answer(self, worker: str) -> frozenset[PollItem]:
         """Return which claims and stops the last answer to this worker listed."""
         return self._last_sent.get(worker, frozenset())
@@ -352,49 +310,6 @@ class WorkerRegistry:
         known = self._contacts.get(contact.worker)
         if known is not None and (known.incarnation, known.number) == (contact.incarnation, contact.number):
             self._last_sent[contact.worker] = frozenset(listed)
-
-    def last_word(self, attempts: Iterable[Attempt], served_s: float, timing: Timing) -> str | None:
-        """Describe why one of these attempts may still be running, judging by its worker's polls, or return None.
-
-        Only the process that launched or resumed an attempt can observe it. A restarted worker reports its host's
-        evidence instead; until that report is recorded, the attempt may be running.
-        """
-        return next(filter(None, (self._why_may_be_running(attempt, served_s, timing) for attempt in attempts)), None)
-
-    def _why_may_be_running(self, attempt: Attempt, served_s: float, timing: Timing) -> str | None:
-        worker, contact = attempt.worker, self.get(attempt.worker)
-        if contact is None:
-            heard_in_s = timing.contact_s - served_s
-            soon = f"nothing of worker {worker} yet; if it lives, this new owner hears it within {heard_in_s:.0f} s"
-            return soon if worker and heard_in_s > 0 else None
-        row, ago_s = contact.held.get((attempt.run_id, attempt.n)), served_s - contact.served_s
-        if row is None and not contact.complete and ago_s < timing.contact_s:
-            return f"worker {worker} has still to list all that it holds"
-        if row is None or row.phase == "ended" or ago_s >= timing.contact_s:
-            return None
-        polled = f"worker {worker} polled {ago_s:.0f} s ago and"
-        if row.observable:
-            return f"{polled} lists attempt {attempt.n} as {row.phase}"
-        return (
-            f"{polled} has still to report what it sees of attempt {attempt.n}" if attempt.last_word is None else None
-        )
-
-    def awaits_report(self, attempt: Attempt) -> bool:
-        """Whether this owner is still waiting for an attempt's status or final report."""
-        contact = self.get(attempt.worker)
-        if contact is None:
-            return True
-        row = contact.held.get((attempt.run_id, attempt.n))
-        if row is None:
-            return not contact.complete
-        return row.phase == "ended" or not (row.observable or attempt.last_word)
-
-    def last_contact(self, worker: str, incarnation: str, served_s: float, timing: Timing) -> str | None:
-        """Describe an incarnation's last poll; None if it is out of contact."""
-        contact = self.get(worker)
-        if contact is None or contact.incarnation != incarnation or served_s - contact.served_s >= timing.contact_s:
-            return None
-        return f"incarnation {incarnation} of worker {worker} polled {served_s - contact.served_s:.0f} s ago"
 
     def record_permit_request(self, key: AttemptKey, ask: PermitRequestSeen) -> None:
         """Record an attempt's latest permit request."""
@@ -408,7 +323,7 @@ class WorkerRegistry:
         for name, contact in self._contacts.items():
             if credential_of(name) == credential:
                 self._contacts[name] = replace(contact, slots=0, barred=True)
-                self.wake(name, answer=True)
+                self.polls.wake(name, answer=True)
 
     def evict_gone(self, busy: Collection[str], served_s: float) -> None:
         """Evict workers that shut down, and long-silent instances, whose names change with each deployment.

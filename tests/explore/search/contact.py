@@ -5,6 +5,7 @@ from collections.abc import Callable, Mapping
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
+from fencepost.runner.workers import liveness
 from fencepost.runner.workers.assignment import worker_capacities
 from fencepost.runner.workers.failure_detector import overdue, watch
 from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequestSeen, WorkerRegistry
@@ -92,7 +93,7 @@ def last_word(world: World, s: State, run_id: str, n: int | None) -> str | None:
             held = [each for _, each, _ in listed(world, s, i)]
             hear(known, s, i, held, TIMING.contact_s)
     doubtful = [each for each in attempts if each.n == n or (n is None and each.state is AttemptState.QUIESCED)]
-    return known.last_word(doubtful, TIMING.contact_s, TIMING)
+    return liveness.sign_of_life(known, doubtful, TIMING.contact_s, TIMING)
 
 
 def last_contact(s: State, who: Life) -> str | None:
@@ -101,7 +102,7 @@ def last_contact(s: State, who: Life) -> str | None:
     for i in s.heard:
         if i != NOBODY and s.lives[i].alive:
             hear(known, s, i, [])
-    return known.last_contact(who.worker, who.incarnation, 0.0, TIMING)
+    return liveness.last_contact(known, who.worker, who.incarnation, 0.0, TIMING)
 
 
 def hear(known: WorkerRegistry, s: State, i: int, held: list[Held], served_s: float = 0.0) -> None:

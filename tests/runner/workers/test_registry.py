@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from fencepost.cluster.errors import NotApplied
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.settings import Timing
+from fencepost.runner.workers import liveness
 from fencepost.runner.workers.registry import (
     MAX_HELD,
     MAX_INSTANCES,
@@ -113,20 +114,20 @@ def test_a_full_list_of_held_rows_is_not_taken_as_complete() -> None:
 
 async def test_a_newer_poll_ends_the_one_that_is_held_back() -> None:
     contacts = WorkerRegistry()
-    first = contacts.hold("w1")
-    second = contacts.hold("w1")
+    first = contacts.polls.hold("w1")
+    second = contacts.polls.hold("w1")
     assert (first.due, second.due) == (True, False)
-    contacts.release("w1", first)
-    contacts.wake("w1", answer=True)
+    contacts.polls.release("w1", first)
+    contacts.polls.wake("w1", answer=True)
     assert (first.due, second.due) == (True, True)
-    contacts.release("w1", second)
-    contacts.wake("w1")
+    contacts.polls.release("w1", second)
+    contacts.polls.wake("w1")
 
 
 async def test_ringing_all_wakes_every_poll_without_ending_it() -> None:
     contacts = WorkerRegistry()
-    bells = [contacts.hold(name) for name in ("w1", "w2")]
-    contacts.wake_all()
+    bells = [contacts.polls.hold(name) for name in ("w1", "w2")]
+    contacts.polls.wake_all()
     assert [(bell.changed.is_set(), bell.due) for bell in bells] == [(True, False)] * 2
 
 
@@ -168,13 +169,15 @@ def test_who_sees_the_work_or_has_still_to_tell_of_it_stands_against_a_statement
     seen, unseen = (replace(in_state(AttemptState.UNKNOWN), run_id=run_id, worker="w1") for run_id in ("r1", "r2"))
     told = replace(unseen, last_word="gone")
     known = WorkerRegistry()
-    assert "nothing of worker w1 yet" in (known.last_word([seen], 2.0, Timing()) or "")
-    assert known.last_word([seen], 30.0, Timing()) is None, "whoever lives would have been heard"
+    assert "nothing of worker w1 yet" in (liveness.sign_of_life(known, [seen], 2.0, Timing()) or "")
+    assert liveness.sign_of_life(known, [seen], 30.0, Timing()) is None, "whoever lives would have been heard"
     hear(known, poll(held=[Held("r1", 1, "accepted", observable=True), Held("r2", 1, "accepted", observable=False)]))
-    assert "lists attempt 1 as accepted" in (known.last_word([told, seen], 2.0, Timing()) or "")
-    assert "has still to report" in (known.last_word([unseen], 2.0, Timing()) or "")
-    assert known.last_word([told], 2.0, Timing()) is None, "its process was started again, and has said what it sees"
-    assert known.last_word([seen, unseen], 1_000.0, Timing()) is None, "that word is too old"
+    assert "lists attempt 1 as accepted" in (liveness.sign_of_life(known, [told, seen], 2.0, Timing()) or "")
+    assert "has still to report" in (liveness.sign_of_life(known, [unseen], 2.0, Timing()) or "")
+    assert liveness.sign_of_life(known, [told], 2.0, Timing()) is None, (
+        "its process was started again, and has said what it sees"
+    )
+    assert liveness.sign_of_life(known, [seen, unseen], 1_000.0, Timing()) is None, "that word is too old"
 
 
 def test_copies_of_a_program_that_have_long_gone_are_forgotten_and_no_other_worker_is() -> None:

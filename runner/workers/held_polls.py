@@ -1,0 +1,51 @@
+"""Long polls that wait until the owner has a claim or a stop for their worker."""
+
+import asyncio
+from dataclasses import dataclass, field
+
+
+@dataclass(slots=True)
+class HeldPoll:
+    """The wake-up signal of a long poll.
+
+    Attributes:
+        changed: set when the worker's listing may have changed.
+        due: respond immediately, for example because a newer poll has arrived.
+    """
+
+    changed: asyncio.Event = field(default_factory=asyncio.Event)
+    due: bool = False
+
+    def wake(self, *, answer: bool) -> None:
+        """Wake the poll. With `answer`, it responds even if it has no new items."""
+        self.due = self.due or answer
+        self.changed.set()
+
+
+class HeldPolls:
+    """At most one held poll per worker."""
+
+    def __init__(self) -> None:
+        self._polls: dict[str, HeldPoll] = {}
+
+    def hold(self, worker: str) -> HeldPoll:
+        """Register a worker's long poll, and make any earlier one respond."""
+        self.wake(worker, answer=True)
+        poll = self._polls[worker] = HeldPoll()
+        return poll
+
+    def release(self, worker: str, poll: HeldPoll) -> None:
+        """Unregister a finished long poll."""
+        if self._polls.get(worker) is poll:
+            del self._polls[worker]
+
+    def wake(self, worker: str, *, answer: bool = False) -> None:
+        """Wake the poll of one worker."""
+        poll = self._polls.get(worker)
+        if poll is not None:
+            poll.wake(answer=answer)
+
+    def wake_all(self) -> None:
+        """Wake every poll."""
+        for poll in self._polls.values():
+            poll.wake(answer=False)
