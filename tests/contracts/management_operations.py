@@ -1,17 +1,12 @@
-"""Summaries, parameters and response types of the management operations."""
+"""Summaries and parameters of the management operations. Body and response types come from the endpoints."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Final
 
-from fencepost.models import changes
-from fencepost.models import requests as bodies
-from fencepost.models.changes import BackfillForm, PreviewForm
-from fencepost.models.cluster import CredentialForm, Healthy, Ready, StatusForm, WorkersForm
-from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm, RedeliveryForm
-from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
-from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
+from fencepost.models.cluster import Healthy, Ready, StatusForm
 from fencepost.runner.authorization import JOIN
 from fencepost.runner.management.api.backup import SQLITE
+from fencepost.runner.management.api.routes import ENDPOINTS
 
 
 @dataclass(frozen=True)
@@ -50,19 +45,17 @@ class Operation:
         return any(each.startswith("limit") for each in self.takes)
 
 
-def _read(name: str, summary: str, *answer: type, **more: object) -> Operation:
-    return Operation(name, summary, answer=answer, **{"stale": True, **more})  # type: ignore[arg-type]
+def _read(name: str, summary: str, **more: object) -> Operation:
+    return Operation(name, summary, **{"stale": True, **more})  # type: ignore[arg-type]
 
 
-def _list(name: str, summary: str, *answer: type, **more: object) -> Operation:
-    return _read(name, summary, *answer, listed=True, **more)
+def _list(name: str, summary: str, **more: object) -> Operation:
+    return _read(name, summary, listed=True, **more)
 
 
-def _change(
-    name: str, summary: str, body: type, *answer: type, refusals: str = "404 409 422", **more: object
-) -> Operation:
+def _change(name: str, summary: str, refusals: str = "404 409 422", **more: object) -> Operation:
     refused = tuple(map(int, refusals.split()))
-    return Operation(name, summary, answer=answer, body=body, refusals=refused, **more)  # type: ignore[arg-type]
+    return Operation(name, summary, refusals=refused, **more)  # type: ignore[arg-type]
 
 
 OPERATIONS: Final = {
@@ -79,24 +72,21 @@ OPERATIONS: Final = {
     ("GET", "/v1/status"): Operation(
         "status", "Get cluster status as seen by this voter", "Never forwarded to the owner.", answer=(StatusForm,)
     ),
-    ("GET", "/v1/workers"): Operation("workers", "List workers", answer=(WorkersForm,)),
+    ("GET", "/v1/workers"): Operation("workers", "List workers"),
     ("GET", "/v1/schedules"): _list(
         "list_schedules",
         "List schedules by namespace and name",
-        ScheduleForm,
         takes=("one_schedule", "match", "only", "recent", "after", "limit_of_names"),
         refusals=(404, 409),
     ),
     ("GET", "/v1/schedules/count"): _read(
         "count_schedules",
         "Count all, disabled and unhealthy schedules",
-        CountForm,
         takes=("match",),
     ),
     ("GET", "/v1/schedules/{namespace}/{name}"): _read(
         "definition",
         "Get a schedule, notification rule or endpoint as an apply body",
-        bodies.ApplyBody,
         takes=("its_namespace", "its_name"),
         description="Includes the referenced endpoint and calendars.",
         refusals=(404, 409),
@@ -104,20 +94,16 @@ OPERATIONS: Final = {
     ("GET", "/v1/endpoints"): _list(
         "list_endpoints",
         "List endpoints by namespace and name",
-        EndpointForm,
         takes=("after", "limit_of_names"),
     ),
     ("GET", "/v1/notify"): _list(
         "list_rules",
         "List notification rules by namespace and name",
-        NotifyForm,
         takes=("after", "limit_of_names"),
     ),
     ("GET", "/v1/deliveries"): _list(
         "list_deliveries",
         "List undelivered webhooks, newest first",
-        DeliveryForm,
-        MissedRangeForm,
         description="With `state`, lists the deliveries in that state instead.",
         takes=("endpoint", "state", "before", "limit"),
         refusals=(404,),
@@ -125,8 +111,6 @@ OPERATIONS: Final = {
     ("GET", "/v1/runs"): _list(
         "list_runs",
         "List runs and skipped occurrences, newest first",
-        RunForm,
-        RangeForm,
         description="With `worker`, a page shorter than `limit` is not necessarily the last.",
         takes=("schedule", "not", "state", "worker_of_runs", "since", "until", "before", "limit"),
         refusals=(404,),
@@ -134,7 +118,6 @@ OPERATIONS: Final = {
     ("GET", "/v1/runs/{id}"): _read(
         "show_run",
         "Get a run with its attempts and events",
-        ShowForm,
         takes=("id",),
         description="Returns 409 if an abbreviated ID is ambiguous.",
         refusals=(404, 409),
@@ -147,14 +130,12 @@ OPERATIONS: Final = {
             "deleted, and 409 if nothing was launched. Continue from `next` while `may_grow` is true or `data` is "
             "not empty."
         ),
-        (OutputForm,),
         takes=("exact_id", "attempt", "stream", "offset", "before_byte"),
         refusals=(404, 409, 410),
     ),
     ("GET", "/v1/events"): _list(
         "list_events",
         "List audit log events, newest first",
-        EventForm,
         description="A page shorter than `limit` is not necessarily the last.",
         takes=("run_id", "defined", "changes", "before_event", "limit"),
         refusals=(404,),
@@ -162,20 +143,16 @@ OPERATIONS: Final = {
     ("GET", "/v1/unknown"): _list(
         "list_unknown",
         "List attempts that are not confirmed stopped, by worker and incarnation",
-        UnknownForm,
         takes=("worker", "incarnation", "after_attempt", "limit"),
     ),
     ("GET", "/v1/history"): _list(
         "history",
         "Count occurrences by state and time bucket, oldest first",
-        SpanForm,
         takes=("until", "span_s", "limit_of_spans"),
     ),
     ("GET", "/v1/next"): _list(
         "next_instants",
         "List a schedule's next occurrences",
-        PlannedForm,
-        ExplainedForm,
         takes=("namespace", "name", "n", "after_instant", "explain"),
         refusals=(404, 409),
     ),
@@ -183,14 +160,12 @@ OPERATIONS: Final = {
         "upcoming",
         "List schedules by their next occurrence",
         "Returns 503 while the cluster has no owner.",
-        answer=(UpcomingForm,),
         takes=("until", "limit_of_upcoming"),
         listed=True,
     ),
     ("GET", "/v1/why"): _list(
         "why",
         "Explain the outcome of each occurrence in a time range",
-        WhyForm,
         description="Returns 422 if the range has more than 1000 occurrences.",
         takes=("namespace", "name", "from", "to"),
         refusals=(404, 409, 422),
@@ -198,9 +173,6 @@ OPERATIONS: Final = {
     ("POST", "/v1/apply"): _change(
         "apply",
         "Create or change schedules, rules, endpoints and pools",
-        bodies.ApplyBody,
-        changes.Applied,
-        PreviewForm,
         description=(
             "Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges in "
             "docs/reference/schedule-file.md."
@@ -212,77 +184,49 @@ OPERATIONS: Final = {
     ("POST", "/v1/delete"): _change(
         "delete",
         "Delete a schedule or notification rule",
-        bodies.ScheduleName,
-        changes.ScheduleDeleted,
         description="Applying the same name restores it.",
     ),
-    ("POST", "/v1/enable"): _change("enable", "Resume a schedule", bodies.EnableBody, changes.ScheduleSwitched),
-    ("POST", "/v1/disable"): _change("disable", "Pause a schedule", bodies.DisableBody, changes.ScheduleSwitched),
-    ("POST", "/v1/trigger"): _change(
-        "trigger", "Run a schedule now, or send a test notification", bodies.ManualBody, changes.Triggered
-    ),
+    ("POST", "/v1/enable"): _change("enable", "Resume a schedule"),
+    ("POST", "/v1/disable"): _change("disable", "Pause a schedule"),
+    ("POST", "/v1/trigger"): _change("trigger", "Run a schedule now, or send a test notification"),
     ("POST", "/v1/backfill"): _change(
         "backfill",
         "Run past occurrences that never launched",
-        bodies.BackfillBody,
-        changes.Backfilled,
-        BackfillForm,
         description="Returns 422 if the range has more than 1000 occurrences.",
         stale=True,
     ),
-    ("POST", "/v1/endpoints/delete"): _change(
-        "delete_endpoint", "Delete an unused endpoint", bodies.ScheduleName, changes.EndpointDeleted
-    ),
+    ("POST", "/v1/endpoints/delete"): _change("delete_endpoint", "Delete an unused endpoint"),
     ("POST", "/v1/endpoints/enable"): _change(
         "enable_endpoint",
         "Resume deliveries to an endpoint",
-        bodies.ScheduleName,
-        changes.EndpointEnabled,
         refusals="404 422",
     ),
     ("POST", "/v1/cancel"): _change(
         "cancel",
         "Cancel a run",
-        bodies.CancelBody,
-        changes.RunMoved,
         description="It is Cancelling until its worker confirms the stop.",
     ),
     ("POST", "/v1/rerun"): _change(
         "rerun",
         "Start a new attempt of a finished run",
-        bodies.RerunBody,
-        changes.RunMoved,
         description="Returns 409 while any attempt is not confirmed stopped.",
     ),
     ("POST", "/v1/redeliver"): _change(
         "redeliver",
         "Redeliver finished or missed webhooks",
-        bodies.RedeliverBody,
-        changes.Redelivered,
-        RedeliveryForm,
         stale=True,
     ),
     ("POST", "/v1/freeze"): _change(
         "freeze",
         "Stop launching work cluster-wide",
-        bodies.EmptyBody,
-        changes.Frozen,
         refusals="422",
     ),
-    ("POST", "/v1/unfreeze"): _change(
-        "unfreeze", "Resume launching work", bodies.EmptyBody, changes.Frozen, refusals="422"
-    ),
-    ("POST", "/v1/drain"): _change(
-        "drain", "Stop assigning work to a worker", bodies.WorkerBody, changes.Drained, refusals="404 422"
-    ),
-    ("POST", "/v1/undrain"): _change(
-        "undrain", "Resume assigning work to a worker", bodies.WorkerBody, changes.Drained
-    ),
+    ("POST", "/v1/unfreeze"): _change("unfreeze", "Resume launching work", refusals="422"),
+    ("POST", "/v1/drain"): _change("drain", "Stop assigning work to a worker", refusals="404 422"),
+    ("POST", "/v1/undrain"): _change("undrain", "Resume assigning work to a worker"),
     ("POST", "/v1/clock/accept"): _change(
         "accept_clock",
         "Accept the current time after a clock step",
-        bodies.EmptyBody,
-        changes.Decided,
         refusals="422",
     ),
     ("GET", "/v1/backup"): Operation(
@@ -299,65 +243,53 @@ OPERATIONS: Final = {
     ("POST", "/v1/backup"): _change(
         "note_backup",
         "Record a verified backup",
-        bodies.BackupBody,
-        changes.Decided,
         description="Adds an audit log entry. Status and metrics report the age of the latest backup.",
         refusals="422",
     ),
     ("POST", "/v1/voters/replace"): _change(
         "replace_voter",
         "Admit a voter's replacement disk",
-        bodies.ReplaceBody,
-        changes.Replaced,
         description="Idempotent, even with a different key.",
         refusals="409",
     ),
     ("POST", "/v1/attest"): _change(
         "attest",
         "Attest that an unconfirmed attempt has stopped",
-        bodies.AttestBody,
-        changes.Attested,
         description="Complete the checks in docs/recovery.md first.",
     ),
     ("POST", "/v1/attest/incarnation"): _change(
         "attest_incarnation",
         "Attest that all work of a lost worker incarnation has stopped",
-        bodies.AttestIncarnationBody,
-        changes.IncarnationAttested,
         refusals="409 422",
     ),
     ("GET", "/v1/credentials"): Operation(
         "list_credentials",
         "List credentials by name, without tokens",
-        answer=(CredentialForm,),
         listed=True,
     ),
     ("POST", "/v1/credentials/add"): _change(
         "add_credential",
         "Create a credential and its invitation",
-        bodies.AddCredentialBody,
-        changes.Invited,
         description="Operators can add operators, viewers and workers. Only recovery staff can add recovery staff.",
         refusals="409 422",
     ),
     ("POST", "/v1/credentials/rotate"): _change(
         "rotate_credential",
         "Create an invitation to rotate a credential",
-        bodies.RotateCredentialBody,
-        changes.Invited,
         description="The old token stays valid for 24 hours after the invitation is redeemed.",
     ),
-    ("POST", "/v1/credentials/revoke"): _change(
-        "revoke_credential", "Revoke a credential immediately", bodies.RevokeCredentialBody, changes.Revoked
-    ),
+    ("POST", "/v1/credentials/revoke"): _change("revoke_credential", "Revoke a credential immediately"),
     ("POST", JOIN): _change(
         "join",
         "Redeem an invitation",
-        bodies.JoinBody,
-        changes.Joined,
         description=(
             "Use the invitation secret as the bearer token. Also served by the admission listener, which remote "
             "hosts can reach."
         ),
     ),
 }
+
+
+for _each in ENDPOINTS:
+    _key = _each.method, _each.path
+    OPERATIONS[_key] = replace(OPERATIONS[_key], body=_each.body, answer=_each.responses)

@@ -4,19 +4,13 @@ from typing import Any, Final
 
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
-from fencepost.runner.management.api.endpoints import (
-    DEFAULT_INSTANTS,
-    MOST_RECENT,
-    MOST_SPAN_S,
-    MOST_SPANS,
-    MOST_UPCOMING,
-    SPAN_S,
-    SPANS,
-)
 from fencepost.runner.management.api.idempotency_key import MOST_CHARS
 from fencepost.runner.management.api.metrics import MOST_SCHEDULES, SCHEDULES
 from fencepost.runner.management.api.parameters import DEFAULT_ROWS
-from fencepost.runner.management.api.reads import MOST_ROWS
+from fencepost.runner.management.api.request_kinds import MOST_ROWS
+from fencepost.runner.management.api.resources.occurrences import DEFAULT_INSTANTS, MOST_UPCOMING
+from fencepost.runner.management.api.resources.runs import MOST_SPAN_S, MOST_SPANS, SPAN_S, SPANS
+from fencepost.runner.management.api.resources.schedules import MOST_RECENT
 
 _TEXT: Final = {"type": "string"}
 _PAIR: Final = {"type": "string", "pattern": "^[^/]+/[^/]+$"}

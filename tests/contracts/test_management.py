@@ -11,7 +11,7 @@ import pytest
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.authorization import MANAGEMENT
-from fencepost.runner.management.api.endpoints import ENDPOINTS
+from fencepost.runner.management.api.routes import ENDPOINTS
 from tests.contracts.altered import altered
 from tests.contracts.management_document import document, text
 from tests.contracts.management_examples import BODIES

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint import legacy_text, ops
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import fact_of
-from fencepost.runner.management.api import trail
+from fencepost.runner.management.api.resources.events import events as list_events
 from fencepost.runner.management.forms.fact_text import describe_event, evidence_lines
 from fencepost.worker.protocol import CannotTell
 from tests.rigs import rows
@@ -53,13 +53,13 @@ def test_a_viewer_sees_no_evidence_in_facts(book):
     book.report(CannotTell, run_id, evidence="hunter2")
     book.attest(run_id, statement="hunter2", evidence="hunter2", despite="hunter2")
     for role, sees in (("operator", True), ("viewer", False)):
-        assert ("hunter2" in repr([*trail.events(book.db, Principal("p", role), None, None, 99).rows])) is sees
+        assert ("hunter2" in repr([*list_events(book.db, Principal("p", role), None, None, 99).rows])) is sees
 
 
 def test_a_tenant_sees_the_changes_of_its_namespace_only(book):
     book.apply(spec(jitter_ms=5), spec("demo", namespace="other"), endpoints=(rows.endpoint(),))
     book.do(ops.SetDrained(book.operation(), "demo/copy", drained=True))
-    page = trail.events(book.db, Principal("p", "operator", namespaces=frozenset({"demo"})), None, None, 99)
+    page = list_events(book.db, Principal("p", "operator", namespaces=frozenset({"demo"})), None, None, 99)
     assert [each.fact for each in page.rows] == [
         Fact("schedule", namespace="demo", name="tick", keys=("jitter",)),
         Fact("endpoint", namespace="demo", name="ledger"),

@@ -17,7 +17,7 @@ from fencepost.runner.checkpoint.states.attempt_guards import unused_until_ms
 from fencepost.runner.checkpoint.states.attempt_numbers import numbered
 from fencepost.runner.checkpoint.states.evidence import ALIVE, attestation_fact, liveness_detail
 from fencepost.runner.checkpoint.tables import attestable, coverage
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import instant_text
 
 MAX_ATTESTATION_CHARS: Final = 4096
@@ -39,7 +39,7 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
     run, history = found
     settled = _settled(commit, run, history, op, op.row_revision, attempt)
     if isinstance(settled, Denied):
-        detail = {"state": attempt.state.value, "row_revision": attempt.revision}
+        detail: dict[str, object] = {"state": attempt.state.value, "row_revision": attempt.revision}
         if settled.reason is commands.Reason.STILL_ALIVE:
             detail |= liveness_detail(commit.version, op.heard, [attempt])
         if settled.reason is commands.Reason.PERMIT_UNUSED:
@@ -173,3 +173,6 @@ def _retire(commit: Commit, worker: str, incarnation: str) -> None:
     row = (worker, incarnation, commit.now_ms, commit.revision)
     commit.db.execute("INSERT OR IGNORE INTO retired (worker, incarnation, at_ms, revision) VALUES (?, ?, ?, ?)", row)
     commit.note(f"incarnation:{worker}/{incarnation}")
+
+
+CHANGES: Final[Handlers] = {AttestOp: attest, AttestIncarnationOp: attest_incarnation}

@@ -6,7 +6,7 @@ from typing import Final
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops import NoteBackup
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 
 _NEWEST: Final = "SELECT at_ms FROM events WHERE op = 'backup' ORDER BY revision DESC, ordinal DESC LIMIT 1"
 
@@ -22,3 +22,6 @@ def newest_ms(db: sqlite3.Connection) -> int | None:
     """Return when the newest backup was noted, milliseconds since the epoch; None if none ever was."""
     found = db.execute(_NEWEST).fetchone()
     return None if found is None else int(found[0])
+
+
+CHANGES: Final[Handlers] = {NoteBackup: note}

@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.ops import CancelOp, CloseOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states import run as runs_of
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 
 NO_SUCH_RUN: Final = "no_such_run"
 
@@ -41,3 +41,6 @@ def close(commit: Commit, op: CloseOp) -> OpResult:
         return OpResult("refused", "illegal_move", detail={"state": run.state.value})
     carry(commit, run, history, after, Cause(commit.voter, "close", runs_of.MISSED_WINDOW))
     return OpResult("done", detail={"run_id": op.run_id, "state": status.state.value})
+
+
+CHANGES: Final[Handlers] = {CancelOp: cancel}

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.ops import AddCredential, JoinCredential, Revok
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential, Invited
 from fencepost.runner.checkpoint.tables import credentials
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, instant_text
 
 MAX_CREDENTIALS: Final = 1_000
@@ -180,3 +180,11 @@ def _tell(
     scope = {"pools": credential.pools, "namespaces": credential.namespaces}
     fact = replace(fact or Fact("credential"), name=credential.name, role=credential.role, **scope)
     commit.event(Cause(actor, word, fact=fact), to_state=to_state)
+
+
+CHANGES: Final[Handlers] = {
+    AddCredential: add,
+    RotateCredential: rotate,
+    RevokeCredential: revoke,
+    JoinCredential: join,
+}

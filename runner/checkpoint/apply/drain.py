@@ -9,7 +9,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.ops import SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import WORKER, is_named
 
 _MEANT: Final = "(worker = ?1 OR (worker > ?1 || '/' AND worker < ?1 || '0'))"  # its copies: 0 comes after the slash
@@ -52,3 +52,6 @@ def set_drained(commit: Commit, op: SetDrained) -> OpResult:
         "unknown": unknown,
     }
     return OpResult("done", detail=detail)
+
+
+CHANGES: Final[Handlers] = {SetDrained: set_drained}

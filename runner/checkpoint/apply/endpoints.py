@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
 from fencepost.runner.checkpoint.states import endpoint as endpoints_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.schema import SENDS_TO
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME
 from fencepost.runner.schedule_spec import EndpointSpec, ScheduleSpec
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
@@ -129,3 +129,6 @@ def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
 
 def _fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:
     return Fact("endpoint", namespace=endpoint.namespace, name=endpoint.name)
+
+
+CHANGES: Final[Handlers] = {DeleteEndpoint: delete, EnableEndpoint: enable}

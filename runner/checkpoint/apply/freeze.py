@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.tables.schema import CHANGES, OPEN
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables import schema
+from fencepost.runner.checkpoint.tables.schema import OPEN
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 
 FROZEN: Final = "frozen"
 
@@ -17,7 +18,7 @@ _OPEN: Final = f"SELECT COUNT(*) FROM attempts WHERE {OPEN}"  # noqa: S608 -- a 
 _NEWEST: Final = (
     "SELECT at_ms, actor, evidence FROM events WHERE op = 'freeze' ORDER BY revision DESC, ordinal DESC LIMIT 1"
 )
-_ENDED: Final = f"SELECT at_ms FROM events WHERE {CHANGES} AND op = 'unfreeze' AND revision > newest.revision ORDER BY revision LIMIT 1"  # noqa: S608 -- constants of this package
+_ENDED: Final = f"SELECT at_ms FROM events WHERE {schema.CHANGES} AND op = 'unfreeze' AND revision > newest.revision ORDER BY revision LIMIT 1"  # noqa: S608 -- constants of this package
 _FELL_INTO: Final = (
     f"SELECT at_ms <= :last AND :first <= ({_ENDED}) FROM"  # noqa: S608 -- constants of this package
     " (SELECT revision, at_ms FROM events WHERE op = 'freeze' ORDER BY revision DESC LIMIT 1) AS newest"
@@ -60,3 +61,6 @@ def fell_into_freeze(db: sqlite3.Connection, first_ms: int, last_ms: int) -> boo
     """Return whether the newest freeze, which is over, had begun by the last of some instants, and had not ended before the first."""
     found = db.execute(_FELL_INTO, {"first": first_ms, "last": last_ms}).fetchone()
     return found is not None and bool(found[0])
+
+
+CHANGES: Final[Handlers] = {SetFrozen: set_frozen}

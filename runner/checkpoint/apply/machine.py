@@ -3,7 +3,7 @@
 import sqlite3
 from collections.abc import Callable, Mapping
 from functools import cache
-from typing import Any, Final, get_type_hints
+from typing import Final, get_type_hints
 
 from msgspec import UNSET, Struct
 from msgspec.structs import asdict, replace
@@ -36,7 +36,7 @@ from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker, OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCount, RunCounts
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import EARLIEST_INSTANT_MS, LATEST_INSTANT_MS
 
 TABLES: Final = schema.TABLES
@@ -192,9 +192,7 @@ def _note(commit: Commit, op: ops.Note) -> OpResult:
     return OpResult("done")
 
 
-Handler = Callable[[Commit, Any], OpResult]
-
-_ORDINARY: Final[dict[type, Handler]] = {
+_ORDINARY: Final[Handlers] = {
     ops.Acquire: _acquire,
     ops.Materialise: materialise.materialise,
     ops.Prune: prune.prune,
@@ -213,29 +211,22 @@ _ORDINARY: Final[dict[type, Handler]] = {
     ops.Note: _note,
 }
 """What the owner and its workers propose: the checkpoint itself tells a repetition."""
-_CHANGES: Final[dict[type, Handler]] = {
-    ops.Apply: schedules.apply,
-    ops.SetEnabled: pause.set_enabled,
-    ops.Delete: schedules.delete,
-    ops.DeleteEndpoint: endpoints.delete,
-    ops.EnableEndpoint: endpoints.enable,
-    ops.Trigger: schedules.trigger,
-    ops.Backfill: backfill.backfill,
-    ops.CancelOp: cancel.cancel,
-    ops.AttestOp: attestation.attest,
-    ops.AttestIncarnationOp: attestation.attest_incarnation,
-    ops.Redeliver: redeliver.redeliver,
-    ops.Rerun: reopen.rerun,
-    ops.SetFrozen: freeze.set_frozen,
-    ops.SetDrained: drain.set_drained,
+_CHANGES: Final[Handlers] = {
+    **attestation.CHANGES,
+    **backfill.CHANGES,
+    **backups.CHANGES,
+    **cancel.CHANGES,
+    **credentials.CHANGES,
+    **drain.CHANGES,
+    **endpoints.CHANGES,
+    **freeze.CHANGES,
+    **pause.CHANGES,
+    **redeliver.CHANGES,
+    **reopen.CHANGES,
+    **schedules.CHANGES,
     ops.AcceptClock: _accept_clock,
-    ops.NoteBackup: backups.note,
-    ops.AddCredential: credentials.add,
-    ops.RotateCredential: credentials.rotate,
-    ops.RevokeCredential: credentials.revoke,
-    ops.JoinCredential: credentials.join,
 }
-"""What people ask for: once under each operation key."""
+"""Operations that callers request; each is applied once per idempotency key."""
 
 _HEADROOM_MS: Final = 7 * 24 * 3_600_000
 """What is ever added to now (a window, a pause, a rounding) stays an instant."""

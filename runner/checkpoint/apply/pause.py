@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import instant_text
 from fencepost.runner.schedule_spec import After
 
@@ -69,3 +69,6 @@ def _switch(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | N
     planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)
     commit.db.execute(_SWITCH, (*planning, commit.revision, schedule.schedule_id))
     commit.note(f"schedule:{schedule.schedule_id}")
+
+
+CHANGES: Final[Handlers] = {SetEnabled: set_enabled}

@@ -1,5 +1,7 @@
 """A run that has ended, opened again: one more attempt of the same occurrence, under the same idempotency key."""
 
+from typing import Final
+
 from msgspec.structs import replace
 
 from fencepost.models.common import Launch
@@ -12,7 +14,7 @@ from fencepost.runner.checkpoint.records import AttemptState, Run, RunState
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.evidence import ALIVE, SUCCEEDED, liveness_detail
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.schedule_spec import window_ms
 
@@ -72,3 +74,6 @@ def reopened(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs
         reopened = replace(reopened, holds_slot=True)
     stands = carry(commit, reopened, history, after, cause)
     return OpResult("done", detail={"run_id": run.run_id, "state": stands.state.value})
+
+
+CHANGES: Final[Handlers] = {Rerun: rerun}

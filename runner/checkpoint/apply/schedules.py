@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, forget_unused, keep
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, instant_text
 from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys
 from fencepost.worker.protocol import CommandTarget
@@ -343,3 +343,6 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
     if stored is not None and stored.digest != digest:
         forget_unused(db, stored.digest)
     commit.note(f"schedule:{spec.schedule_id}")
+
+
+CHANGES: Final[Handlers] = {Apply: apply, Delete: delete, Trigger: trigger}

@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.ops.attempt_ops import (
 )
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
+    CredentialChange,
     JoinCredential,
     RevokeCredential,
     RotateCredential,
@@ -35,6 +36,7 @@ from fencepost.runner.checkpoint.ops.management_ops import (
     CancelOp,
     ForgetOperations,
     Line,
+    ManagementChange,
     MissedInstants,
     Note,
     NoteBackup,
@@ -56,6 +58,7 @@ from fencepost.runner.checkpoint.ops.schedule_ops import (
     Overdue,
     PinZone,
     Prune,
+    ScheduleChange,
     SetEnabled,
     SkipSlice,
     Trigger,
@@ -124,29 +127,8 @@ class Acquire(Struct, frozen=True, tag="acquire"):
     owner: str
 
 
-Change = (
-    Apply
-    | SetEnabled
-    | Delete
-    | DeleteEndpoint
-    | EnableEndpoint
-    | Trigger
-    | Backfill
-    | CancelOp
-    | AttestOp
-    | AttestIncarnationOp
-    | SetDrained
-    | SetFrozen
-    | Redeliver
-    | Rerun
-    | AcceptClock
-    | NoteBackup
-    | AddCredential
-    | RotateCredential
-    | RevokeCredential
-    | JoinCredential
-)
-"""What people ask for, under an operation key."""
+Change = ScheduleChange | ManagementChange | CredentialChange
+"""The operations that a caller requests under an idempotency key."""
 Op = (
     Change
     | Acquire

@@ -63,3 +63,6 @@ class JoinCredential(Struct, frozen=True, tag="join_credential"):
     invitation: str
     digest: str
     host: str
+
+
+CredentialChange = AddCredential | RotateCredential | RevokeCredential | JoinCredential

@@ -200,3 +200,8 @@ class ForgetOperations(Struct, frozen=True, tag="forget_operations"):
 
     before_ms: int
     limit: int
+
+
+ManagementChange = (
+    CancelOp | AttestOp | AttestIncarnationOp | SetDrained | SetFrozen | Redeliver | Rerun | AcceptClock | NoteBackup
+)

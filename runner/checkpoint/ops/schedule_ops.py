@@ -4,7 +4,7 @@ Everything an op needs is in it: apply has no clock and draws nothing. Instants 
 Unix epoch, UTC (`_ms`).
 """
 
-from typing import Literal
+from typing import ClassVar, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
@@ -48,6 +48,7 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
 class EndPause(Struct, frozen=True, tag="end_pause"):
     """Enable a schedule whose `disable --until` has expired; refused (`not_yet`) otherwise."""
 
+    since: ClassVar[int] = 2
     schedule_id: str
 
 
@@ -176,6 +177,7 @@ class PinZone(Struct, frozen=True, tag="pin_zone"):
         offsets: opaque to the state machine; see `calendar.pinned_zone`.
     """
 
+    since: ClassVar[int] = 2
     schedule_id: str
     schedule_revision: int
     after_ms: int
@@ -213,3 +215,6 @@ class ClusterTrouble(Struct, frozen=True, tag="cluster_trouble"):
     kind: ClusterNewsKind
     of: str
     is_over: bool
+
+
+ScheduleChange = Apply | SetEnabled | Delete | DeleteEndpoint | EnableEndpoint | Trigger | Backfill

@@ -1,7 +1,7 @@
 """What later versions brought to the log. An owner proposes it only once every voter knows it (cluster/DESIGN.md, Versions)."""
 
 from collections.abc import Mapping
-from typing import Final
+from typing import Final, get_args
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
@@ -10,7 +10,6 @@ from fencepost.runner.checkpoint.ops import (
     Apply,
     Backfill,
     ClaimOp,
-    EndPause,
     Line,
     LoseOp,
     Note,
@@ -20,7 +19,6 @@ from fencepost.runner.checkpoint.ops import (
     SkipSlice,
 )
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
-from fencepost.runner.checkpoint.ops.schedule_ops import PinZone
 from fencepost.worker.protocol.targets import WebhookTarget
 
 FIRST: Final = 1
@@ -30,7 +28,7 @@ OCCURRENCE_RULES: Final = 2
 STORED_FACTS: Final = 2
 """The cluster version from which the state machine stores codes and fields instead of sentences."""
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
-    EndPause: 2,
+    **{op: op.since for op in get_args(Op) if hasattr(op, "since")},
     SkipSlice: 2,
     (Apply, "force"): 2,
     (Backfill, "include_skipped"): 2,
@@ -39,7 +37,6 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     (Backfill, "slices"): 2,
     (Rerun, "force"): 2,
     (SetEnabled, "until_ms"): 2,
-    PinZone: 2,
     (ClaimOp, "notification"): 2,
     RenderedNotification: 2,
     (LoseOp, "last_poll"): 2,

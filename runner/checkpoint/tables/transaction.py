@@ -1,8 +1,9 @@
 """One command while it is applied: what all its operations share, and how they write rows."""
 
 import sqlite3
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Any, Final
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.ops import Operation
-from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.results import News, OpResult
 from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run
 from fencepost.runner.checkpoint.tables.cache import Cache
@@ -144,3 +145,7 @@ class Commit:
         """Return whether the pool has room for one more attempt."""
         found = self.cache.pool(pool)
         return found is not None and found.held < found.limit
+
+
+Handlers = Mapping[type, Callable[[Commit, Any], OpResult]]
+"""The function that applies each type of operation."""

@@ -5,13 +5,17 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from fencepost.models.schedules import BlockedForm
+from fencepost.models.schedules import (
+    BlockedForm,
+)
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import beside_limit
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
-from fencepost.runner.management.api.request_kinds import Calls
-from fencepost.runner.management.forms.blocked import blocked_form, name_of
+from fencepost.runner.management.api.request_kinds import (
+    Calls,
+)
+from fencepost.runner.management.forms.blocked import blocked_form, in_the_way, name_of
 from fencepost.runner.schedule_spec import After
 
 Line = tuple[Schedule, ...]
@@ -64,3 +68,15 @@ class Lines:
             call = self._calls(row.spec.target, row.spec.pool, row.spec.namespace)
             self._held[row.schedule_id] = blocked_form(row, self._freeze, run, call)
         return self._held[row.schedule_id]
+
+
+def meets(db: sqlite3.Connection, row: Schedule) -> str | None:
+    """Return how the run stands that holds a schedule's overlap slot, and whether others are skipped; None if none does."""
+    holder = None if row.slot_run_id is None else queries.run(db, row.slot_run_id)
+    if holder is None:
+        return None
+    return (
+        f"skipped if {in_the_way(holder)}"
+        if row.spec.overlap == "skip" and holder.backlog is None
+        else str(in_the_way(holder))
+    )

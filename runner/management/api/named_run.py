@@ -12,8 +12,7 @@ from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.permissions import may_touch
-from fencepost.runner.management.api.reads import visible_schedule
+from fencepost.runner.management.api.permissions import may_touch, visible_schedule
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
 
 ENDING: Final = re.compile(r"[0-9a-f-]{8,35}")

@@ -8,17 +8,28 @@ import msgspec
 
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.requests import (
+    AttestBody,
+    AttestIncarnationBody,
+    RerunBody,
+    ScheduleName,
+)
 from fencepost.runner.calendar.moment import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import BadMark, EventMark, RunMark
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api import reads
+from fencepost.runner.management.api.permissions import demand
+from fencepost.runner.management.api.plain_line import is_one_plain_line
+from fencepost.runner.management.api.request_kinds import (
+    MOST_ROWS,
+)
 
 BECAUSE: Final = "because"
 """Why somebody asks for a change, in their own words; every change takes that."""
 DEFAULT_ROWS: Final = 50
 RIGHT_INSTANT: Final = "write 2026-12-01T10:00:00Z"
 B = TypeVar("B")
+N = TypeVar("N", bound=ScheduleName)
 M = TypeVar("M", RunMark, EventMark)
 
 
@@ -121,7 +132,7 @@ def state(request: Request) -> RunState | None:
 
 
 def number(
-    request: Request, name: str = "limit", default: int = DEFAULT_ROWS, *, least: int = 1, most: int = reads.MOST_ROWS
+    request: Request, name: str = "limit", default: int = DEFAULT_ROWS, *, least: int = 1, most: int = MOST_ROWS
 ) -> int:
     """Return a number from `least` to `most`."""
     text = request.query.get(name, str(default))
@@ -142,3 +153,32 @@ def flag(request: Request, name: str) -> bool:
 def bad(detail: str) -> Problem:
     """Return the answer to a request that is not valid."""
     return Problem(400, "Bad Request", detail, "not_done")
+
+
+def plain_body(request: Request, form: type[B]) -> B:
+    """Decode the body of a request that has no query parameters of its own."""
+    known(request, set())
+    return body_of(request, form)
+
+
+def namespaced_body(request: Request, form: type[N]) -> N:
+    """Decode a body that names a schedule or endpoint; 403 if it is outside the caller's namespaces."""
+    body = plain_body(request, form)
+    demand(request.principal, body.namespace)
+    return body
+
+
+def check_statement(body: AttestBody | AttestIncarnationBody | RerunBody) -> None:
+    """Return if the words of an attestation or a rerun can go on record.
+
+    Raises:
+        Problem: 400, naming the part that cannot.
+    """
+    for key in ("attester", "statement", "evidence", "despite_evidence"):
+        text = getattr(body, key, None)
+        if text is None:
+            continue
+        if not text.strip():
+            raise bad(f"{key} is blank; an attestation is a named human's statement with evidence.")
+        if not is_one_plain_line(text):
+            raise bad(f"{key} is not one line of plain text; write it without line ends and control characters.")

@@ -1,10 +1,24 @@
 """How far a principal reaches within a path that it may use (`fencepost.runner.authorization` says which those are)."""
 
+import sqlite3
+from collections.abc import Sequence
 from typing import Final
+
+from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.authorization import VIEWER
+from fencepost.runner.checkpoint.ops import (
+    AttestOp,
+    CancelOp,
+    Redeliver,
+    Rerun,
+)
+from fencepost.runner.checkpoint.records import Attempt, Run, Schedule
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.replies import not_found, refusal
 
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """Whoever types on a runner's standard input. No principal of a configuration can have this name or this role."""
@@ -33,3 +47,49 @@ def demand(principal: Principal, namespace: str) -> None:
 def hears_work(principal: Principal) -> bool:
     """Return whether a principal may be told what work printed or said of itself: that may hold secrets."""
     return principal.role != VIEWER
+
+
+def redact_output(principal: Principal, attempts: Sequence[Attempt]) -> Sequence[Attempt]:
+    """Remove job output and job-supplied messages unless the principal may read them."""
+    return attempts if hears_work(principal) else [replace(each, tail="", evidence="") for each in attempts]
+
+
+def visible_run(db: sqlite3.Connection, principal: Principal, run_id: str) -> Run:
+    """Return a run of the principal's namespaces.
+
+    Raises:
+        Problem: 404; the same for a run of another namespace, so that ids reveal nothing.
+    """
+    run = queries.run(db, run_id)
+    if run is None or not may_touch(principal, run.namespace):
+        raise not_found("run", run_id)
+    return run
+
+
+def visible_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
+    """Return a schedule of the principal's namespaces, a deleted one too.
+
+    Raises:
+        Problem: 404; the same for one of another namespace, so that names reveal nothing.
+    """
+    row = queries.schedule_named(db, *named) if may_touch(principal, named[0]) else None
+    if row is None:
+        raise not_found("schedule", "/".join(named))
+    return row
+
+
+def living_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
+    row = visible_schedule(db, principal, named)
+    if row.deleted_ms is not None:
+        raise refusal("schedule_deleted")
+    return row
+
+
+def require_visible_runs(
+    db: sqlite3.Connection, _: Voter, principal: Principal, op: CancelOp | AttestOp | Rerun | Redeliver
+) -> None:
+    """Raise a 404 for a run outside the principal's namespaces. A retry for a pruned run still gets its stored result."""
+    if principal.namespaces is not None:
+        for run_id in op.run_ids if isinstance(op, Redeliver) else (op.run_id,):
+            if queries.run(db, run_id) is not None or queries.kept_operation(db, op.operation.key) is None:
+                visible_run(db, principal, run_id)

@@ -6,12 +6,12 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from fencepost.cluster.api.relay import RelayRequest
+from fencepost.cluster.http.auth import Bearers
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.snapshot.copy import OpenCopy
-from fencepost.runner.checkpoint.ops import AddCredential, JoinCredential, Op, RotateCredential
+from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.management.api.request_kinds import Change
 from fencepost.runner.ports import Node
 from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import OutputPiece, StreamName, Target
@@ -34,18 +34,16 @@ class Terms:
     ca: str | None = None
     issue: Callable[[str, bytes], bytes] | None = None
 
-    def of(self, change: Change, op: Op) -> Mapping[str, object]:
-        """Return what the answer to a change says beside its result.
+    def for_invitation(self) -> Mapping[str, object]:
+        """Return the response fields with which an invited host finds and trusts the cluster."""
+        return {"admission_urls": self.admission_urls, "ca": self.ca}
 
-        Raises:
-            Problem: 400: a certificate is asked for with what is no request for one.
-        """
-        if isinstance(op, AddCredential | RotateCredential):
-            return {"admission_urls": self.admission_urls, "ca": self.ca}
-        if change.certificate_request is None or self.issue is None or not isinstance(op, JoinCredential):
+    def for_join(self, name: str, certificate_request: str | None) -> Mapping[str, object]:
+        """Return the `certificate` field if one was requested and TLS is on; 400 for an invalid request."""
+        if certificate_request is None or self.issue is None:
             return {}
         try:
-            issued = self.issue(op.operation.principal, change.certificate_request.encode())
+            issued = self.issue(name, certificate_request.encode())
         except ValueError as fault:
             raise Problem(400, "Bad Request", f"No certificate was issued: {fault}.", "not_done") from None
         return {"certificate": issued.decode()}
@@ -194,3 +192,16 @@ class Relay(Protocol):
             ReplyLost: it may have been handled.
         """
         ...
+
+
+class Voter(Protocol):
+    """The parts of this voter that a route may use."""
+
+    @property
+    def node(self) -> Member: ...
+
+    @property
+    def owner(self) -> Owner: ...
+
+    @property
+    def bearers(self) -> Bearers: ...

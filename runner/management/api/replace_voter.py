@@ -8,19 +8,19 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.changes import Replaced
+from fencepost.models.requests import ReplaceBody
 from fencepost.runner.checkpoint.ops import Line, Note
 from fencepost.runner.checkpoint.ops.management_ops import LineFields
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import answered, not_applied, unavailable, uncertain
-from fencepost.runner.management.api.request_kinds import Replacement
 
 REPLACE_S: Final = 8.0  # shorter than a relay waits for its answer
 
 _log = structlog.get_logger("runner.management")
 
 
-async def replaced(node: Member, owner: Owner, parsed: Replacement, principal: str) -> Reply:
+async def replaced(node: Member, owner: Owner, body: ReplaceBody, principal: str) -> Reply:
     """Have a disk accepted by this voter, which owns and so leads.
 
     Without a disk in the request it is the one that is linked now; one that is accepted already is answered as done.
@@ -29,20 +29,20 @@ async def replaced(node: Member, owner: Owner, parsed: Replacement, principal: s
         Problem: refused or not done, or of unknown outcome; the detail names which.
     """
     linked = {voter.name: voter.disk_id for voter in node.status().voters}
-    disk_id = parsed.disk_id or linked.get(parsed.voter, "")
-    if parsed.voter in linked and not disk_id:
+    disk_id = body.disk_id or linked.get(body.voter, "")
+    if body.voter in linked and not disk_id:
         generation = (await node.read(queries.head)).generation
         restored = (
             f". If it runs, its disk may be from before this cluster was restored: remove its folder, and have"
             f" `fencepost voter prepare --generation {generation}` make another one"
         )
         raise unavailable(
-            f"No disk of {parsed.voter} is linked to the owner; start its runner first, and ask again"
+            f"No disk of {body.voter} is linked to the owner; start its runner first, and ask again"
             + (restored if generation > 1 else "")
         )
-    said = _log.bind(principal=principal, voter=parsed.voter, disk=disk_id)
+    said = _log.bind(principal=principal, voter=body.voter, disk=disk_id)
     try:
-        entry = await node.replace(parsed.voter, disk_id, REPLACE_S)
+        entry = await node.replace(body.voter, disk_id, REPLACE_S)
     except NotApplied as fault:
         said.info("disk not replaced", why=str(fault))
         if fault.why is Why.NO_REPLACEMENT:
@@ -52,9 +52,9 @@ async def replaced(node: Member, owner: Owner, parsed: Replacement, principal: s
         said.warning("replacement of unknown outcome")
         raise uncertain("Leadership ended, or the time was up, while the replacement was pending") from fault
     said.info("disk replaced", entry=entry)
-    line = Line(principal, "replace_voter", f"{parsed.voter}, by disk {disk_id}", LineFields(parsed.voter, disk_id))
+    line = Line(principal, "replace_voter", f"{body.voter}, by disk {disk_id}", LineFields(body.voter, disk_id))
     try:
         await owner.submit(Note((line,)))
     except (NotApplied, OutcomeUnknown) as fault:  # the log has the entry, and every voter its line above
         said.warning("the trail may lack this replacement", why=str(fault))
-    return answered(Replaced(parsed.voter, disk_id, entry))
+    return answered(Replaced(body.voter, disk_id, entry))

@@ -1,13 +1,19 @@
 """What a parsed request asks for: something to read, or an op to submit."""
 
 import sqlite3
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
+from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.ops import Op, Operation
+from fencepost.runner.management.api.ports import Terms, Voter
 from fencepost.runner.workers.task_fit import CallTrouble
-from fencepost.worker.protocol import StreamName, Target
+from fencepost.worker.protocol import Target
+
+MOST_ROWS: Final = 1_000
+PLAIN_ROWS: Final = 200
+"""Runs or lines of the trail that are put into form at once: each costs some microseconds."""
 
 T = TypeVar("T")
 DrawId = Callable[[], str]
@@ -56,13 +62,13 @@ class Change:
 
     Attributes:
         says: what the answer to a change that was done says, whatever was done.
-        certificate_request: of a host that joins; the answer brings the certificate.
+        from_terms: derives further fields of the response from the owner's configuration, before the commit.
         explain: derives further fields of the answer from the committed result.
     """
 
     build: Callable[[Operation, DrawId], Op]
     says: Mapping[str, object] = field(default_factory=dict)
-    certificate_request: str | None = None
+    from_terms: Callable[[Terms], Mapping[str, object]] = lambda _: {}
     explain: Callable[[Mapping[str, Any]], Mapping[str, object]] = lambda _: {}
 
 
@@ -80,40 +86,15 @@ class DeferredChange:
 
 
 @dataclass(frozen=True, slots=True)
-class Replacement:
-    """Ask for a voter's disk to be replaced: by the one named, or by the one that is linked."""
+class OwnerRequest:
+    """A request that needs the owner's memory or leadership, so that no other voter can answer it.
 
-    voter: str
-    disk_id: str | None
+    Attributes:
+        is_change: it requires an Idempotency-Key and counts toward the rate limit.
+    """
 
-
-@dataclass(frozen=True, slots=True)
-class ReadOutput:
-    """Ask for a piece of what an attempt of a run wrote, from an offset on or `back` from there; without an attempt, the newest one."""
-
-    run_id: str
-    attempt: int | None
-    stream: StreamName
-    offset: int
-    back: bool = False
+    answer: Callable[[Voter], Awaitable[Reply | Read]]
+    is_change: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class ReadWorkers:
-    """Ask which workers poll: only the owner knows."""
-
-
-@dataclass(frozen=True, slots=True)
-class ReadUpcoming:
-    """Ask which schedules fire next, up to an instant: only the owner reckons with all of them."""
-
-    until_ms: int
-    limit: int
-
-
-@dataclass(frozen=True, slots=True)
-class ReadCredentials:
-    """Ask who may get in: the owner knows its own files, too."""
-
-
-ParsedRequest = Read | Change | DeferredChange | Replacement | ReadOutput | ReadWorkers | ReadUpcoming | ReadCredentials
+ParsedRequest = Read | Change | DeferredChange | OwnerRequest

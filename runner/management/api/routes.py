@@ -14,11 +14,27 @@ from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized
 from fencepost.cluster.http.refusals import Refusal
 from fencepost.cluster.http.routing import RouteTable
 from fencepost.runner.authorization import JOIN, MANAGEMENT
+from fencepost.runner.management.api import probes
 from fencepost.runner.management.api.backup import tables_copy
-from fencepost.runner.management.api.endpoints import ENDPOINTS, Endpoint
 from fencepost.runner.management.api.permissions import LOCAL
+from fencepost.runner.management.api.resources import (
+    cluster,
+    credentials,
+    events,
+    occurrences,
+    recovery,
+    runs,
+    schedules,
+    webhooks,
+)
+from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.api.service import Management
 
+ENDPOINTS: Final = tuple(
+    endpoint
+    for resource in (cluster, credentials, events, occurrences, recovery, runs, schedules, webhooks)
+    for endpoint in resource.router.endpoints
+)
 MAX_PARAMETERS: Final = 16
 
 Refused = Callable[[Refusal], None]
@@ -27,10 +43,10 @@ Refused = Callable[[Refusal], None]
 def management_routes(management: Management) -> list[Route]:
     """Return every route of the management listener."""
     return [
-        Route("GET", "/v1/status", management.status),
-        Route("GET", "/metrics", management.metrics),
-        Route("GET", "/healthz", management.healthz),
-        Route("GET", "/readyz", management.readyz),
+        Route("GET", "/v1/status", partial(probes.get_status, management)),
+        Route("GET", "/metrics", partial(probes.get_metrics, management)),
+        Route("GET", "/healthz", probes.get_healthz),
+        Route("GET", "/readyz", partial(probes.get_readyz, management)),
         Route("GET", "/v1/backup", partial(tables_copy, management.node)),
         *(Route(each.method, each.path, partial(management.answer, each)) for each in ENDPOINTS),
     ]
@@ -40,13 +56,13 @@ def probe_routes(management: Management) -> list[Route]:
     """Return the routes for whoever watches this voter from other machines; without a bearer they tell nothing but a state."""
 
     async def readyz(request: Request) -> Reply:
-        status = (await management.readyz(request)).status
+        status = (await probes.get_readyz(management, request)).status
         return Reply(status, b'{"ready":true}' if status == HTTPStatus.OK else b'{"ready":false}')
 
     return [
-        Route("GET", "/healthz", management.healthz),
+        Route("GET", "/healthz", probes.get_healthz),
         Route("GET", "/readyz", readyz),
-        Route("GET", "/metrics", management.metrics),
+        Route("GET", "/metrics", partial(probes.get_metrics, management)),
     ]
 
 
@@ -142,7 +158,7 @@ class RelayEnd:
         if principal is None:
             raise unauthorized()
         path, _, query = relayed.path.partition("?")
-        endpoint, params = _ENDPOINTS.find(relayed.method, path)
+        endpoint, params = _RELAYED.find(relayed.method, path)
         MANAGEMENT[endpoint.method, endpoint.path].demand(principal)
         headers = {
             "authorization": relayed.caller.decode("utf-8", "surrogateescape"),
@@ -169,7 +185,7 @@ def _tell(refused: Refused, problem: Problem, principal: Principal | None, where
         refused(Refusal(None if principal is None else principal.name, where, "management"))
 
 
-_ENDPOINTS: Final[RouteTable[Endpoint]] = RouteTable((each.method, each.path, each) for each in ENDPOINTS)
+_RELAYED: Final[RouteTable[Endpoint]] = RouteTable((each.method, each.path, each) for each in ENDPOINTS)
 
 
 def _query(text: str) -> dict[str, str]:

@@ -2,6 +2,7 @@
 
 import sqlite3
 from base64 import b64decode
+from dataclasses import dataclass
 from functools import partial
 from typing import Final, get_args
 
@@ -12,16 +13,26 @@ from fencepost.models.runs import OutputForm
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.parameters import bad, known, number
+from fencepost.runner.management.api.permissions import visible_run
 from fencepost.runner.management.api.ports import Member, Owner
-from fencepost.runner.management.api.reads import visible_run
 from fencepost.runner.management.api.replies import answered, unavailable
-from fencepost.runner.management.api.request_kinds import ReadOutput
 from fencepost.runner.management.forms.explain import has_keeper
 from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.output_requests import NotRead
 from fencepost.worker.protocol import LARGEST, StreamName
 
 _STREAMS: Final[tuple[StreamName, ...]] = get_args(StreamName)
+
+
+@dataclass(frozen=True, slots=True)
+class ReadOutput:
+    """Ask for a piece of what an attempt of a run wrote, from an offset on or `back` from there; without an attempt, the newest one."""
+
+    run_id: str
+    attempt: int | None
+    stream: StreamName
+    offset: int
+    back: bool = False
 
 
 def parsed(request: Request) -> ReadOutput:

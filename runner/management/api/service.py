@@ -5,11 +5,10 @@ A voter that does not own relays a request once, with the caller's own bearer. I
 
 import asyncio
 import sqlite3
-from collections.abc import Callable, Generator, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
-from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 from urllib.parse import urlencode
 
 import structlog
@@ -21,42 +20,18 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
-from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
-from fencepost.runner.checkpoint.apply.credentials import refused_to_join
 from fencepost.runner.checkpoint.ops import (
-    AddCredential,
-    AttestOp,
-    CancelOp,
-    JoinCredential,
     Op,
     Operation,
-    Redeliver,
-    Rerun,
-    SetDrained,
 )
-from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api import reads
-from fencepost.runner.management.api.endpoints import Endpoint
 from fencepost.runner.management.api.idempotency_key import demand_near, is_ahead, operation_of
-from fencepost.runner.management.api.known_worker import demand_worker
-from fencepost.runner.management.api.metrics import (
-    CONTENT_TYPE,
-    MOST_SCHEDULES,
-    SCHEDULES,
-    certificate_series,
-    exposition,
-    schedule_series,
-)
-from fencepost.runner.management.api.parameters import known, number
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import Member, Owner, Relay, Terms
-from fencepost.runner.management.api.replace_voter import replaced
+from fencepost.runner.management.api.reader import Reader
 from fencepost.runner.management.api.replies import (
-    DISKS_LOW,
     STALE,
-    answered,
     decided,
     demand_tables,
     not_applied,
@@ -66,21 +41,12 @@ from fencepost.runner.management.api.replies import (
 from fencepost.runner.management.api.request_kinds import (
     Change,
     DeferredChange,
-    Page,
+    OwnerRequest,
     Read,
-    ReadCredentials,
-    ReadOutput,
-    ReadUpcoming,
-    ReadWorkers,
-    Replacement,
-    Steps,
 )
-from fencepost.runner.management.api.run_output import output
-from fencepost.runner.management.api.status import ahead_s, status_form, workers_form
-from fencepost.runner.management.forms.credentials import credential_forms
+from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space
-from fencepost.runner.owner.trusted_time import ClockState
 from fencepost.runner.ports import Memory
 
 BARRIER_S: Final = 3.0
@@ -91,9 +57,7 @@ CHANGES_PER_S: Final = 10.0
 SCARCE_CHANGES_PER_S: Final = 0.1
 """The same of a credential for some namespaces while the disks are nearly full: what space is left is for changes that make
 some, and a day of these takes a few MiB of it."""
-DAY_MS: Final = 86_400_000
 
-T = TypeVar("T")
 _log = structlog.get_logger("runner.management")
 
 
@@ -139,8 +103,8 @@ class Management:
         if isinstance(parsed, Read):
             return await self._read(parsed, request)
         if self.owner.drives:
-            return await self._decided(parsed, request)
-        if not isinstance(parsed, ReadOutput | ReadWorkers | ReadUpcoming | ReadCredentials):
+            return await self._answer_as_owner(endpoint, parsed, request)
+        if not isinstance(parsed, OwnerRequest) or parsed.is_change:
             operation_of(request)  # what no owner would take for a key is refused here
         return await self._relay(request)
 
@@ -154,64 +118,11 @@ class Management:
         if not self.owner.drives:
             raise unavailable(f"{self.name} does not own the checkpoint")
         if not isinstance(parsed, Read):
-            return await self._decided(parsed, request)
+            return await self._answer_as_owner(endpoint, parsed, request)
         reply = await self._read_as_owner(parsed, request.principal)
         if reply is None:
             raise unavailable(f"{self.name} could not confirm that it still leads")
         return reply
-
-    async def status(self, request: Request) -> Reply:
-        """Answer with this voter's own view, owner or not."""
-        if request.query:
-            raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
-        return answered(await self._for(request.principal).read(self._status_form(request)))
-
-    async def metrics(self, request: Request) -> Reply:
-        """Answer with the numbers of `status`, and how schedules fare, in the format of Prometheus."""
-        known(request, {"schedules"})
-        most = number(request, "schedules", SCHEDULES, least=0, most=MOST_SCHEDULES)
-        status = self._status_form(request)
-        tables = self._for(request.principal)
-        form, drained = await tables.read(lambda db: (status(db), queries.drained(db)))
-        wall_ms, employed = self.clock.wall_ms(), self.bearers.names("worker")
-        told = exposition(form, drained, employed, wall_ms) + certificate_series(self.certificates())
-        told += await schedule_series(tables, self.memory.run_counts(), request.principal, most, wall_ms)
-        return Reply(body=told, content_type=CONTENT_TYPE)
-
-    def _status_form(self, request: Request) -> Callable[[sqlite3.Connection], StatusForm]:
-        now_ms = self.clock.wall_ms()
-        of = partial(
-            status_form,
-            status=self.node.status(),
-            owner=self.owner,
-            timing=self.timing,
-            certificates={name: (ends_ms - now_ms) // DAY_MS for name, ends_ms in self.certificates().items()},
-            principal=request.principal,
-            employed=self.bearers.names("worker"),
-        )
-        # A request may have waited for its turn: clocks are compared only then.
-        return lambda db: of(db, ahead=ahead_s(self.node.clocks(), self.clock.wall_ms(), self.clock.mono_s()))
-
-    async def healthz(self, _: Request) -> Reply:
-        """Answer that this process serves."""
-        return answered(Healthy(healthy=True))
-
-    async def readyz(self, _: Request) -> Reply:
-        """Answer whether this voter sees a leader and can do its part: 200, else 503 and why not.
-
-        An owner that does not believe the clocks cannot: nothing new runs until they agree or are accepted. None can while
-        the disks of most voters are nearly full.
-        """
-        status = self.node.status()
-        why = status.trouble or (None if status.leader is not None else "this voter knows of no leader")
-        if why is None and self.owner.drives and self.owner.clock_state() == ClockState.STEPPED.value:
-            why = "clock_stepped: the clocks jumped, and nothing is planned; set them right, or if they are right run fencepost clock accept"
-        if why is None and not has_disk_space(status):
-            why = f"disks_low: {DISKS_LOW}"
-        if why is None:
-            assert status.leader is not None
-            return answered(Ready(ready=True, leader=status.leader))
-        return Reply(UNAVAILABLE, answered(NotReady(ready=False, leader=status.leader, why=why)).body)
 
     async def _read(self, parsed: Read, request: Request) -> Reply:
         """Answer as the owner or through it; if neither works, from this voter's own checkpoint, marked as stale."""
@@ -225,14 +136,14 @@ class Management:
         demand_tables(status)
         applied_index = status.applied_index
         try:
-            return await self._whole(parsed, principal, stale_index=applied_index)
+            return await self.reader(principal).reply(parsed, stale_index=applied_index)
         except Problem as problem:
             problem.headers = {**problem.headers, STALE: str(applied_index)}
             raise
 
     async def _read_as_owner(self, parsed: Read, principal: Principal) -> Reply | None:
         """Answer linearizably; None if this voter cannot confirm that it still leads."""
-        return await self._whole(parsed, principal) if await self._still_leads() else None
+        return await self.reader(principal).reply(parsed) if await self._still_leads() else None
 
     async def _still_leads(self) -> bool:
         """Return whether this voter can confirm that within `BARRIER_S`; its tables hold all that was committed then."""
@@ -253,41 +164,9 @@ class Management:
             return None
         return None if reply.status == UNAVAILABLE else reply
 
-    async def _whole(self, parsed: Read, principal: Principal, stale_index: int | None = None) -> Reply:
-        """Return the answer to a read, once all its steps and rows are worked out."""
-        form = await self._worked_out(parsed, principal)
-        if not isinstance(form, Page):
-            return answered(form, stale_index=stale_index)
-        left, rows, tables = iter(form.rows), list[object](), self._for(principal)
-        while piece := await tables.work(lambda: list(islice(left, form.at_once))):
-            rows += piece
-            await asyncio.sleep(0)
-        return answered(rows, stale_index=stale_index, next_page=form.next)
-
-    async def _worked_out(self, found: object, principal: Principal) -> object:
-        """Return what a query, and the steps and queries that follow from it, come to; all else runs between steps."""
-        tables = self._for(principal)
-        while isinstance(found, Read | Generator):
-            if isinstance(found, Read):
-                found = await tables.read(self._query(found))
-                continue
-            come_to = await tables.work(partial(_stepped, found))
-            if come_to is None:
-                await asyncio.sleep(0)
-            else:
-                (found,) = come_to
-        return found
-
-    def _for(self, principal: Principal) -> "_InTurn":
-        return _InTurn(self.node, self.turns, principal.account, self.clock.mono_s)
-
-    def _query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
-        query = partial(read.query, now_ms=self.clock.wall_ms()) if read.of_clock else read.query
-
-        def of_calls(db: sqlite3.Connection) -> object:
-            return query(db, calls=partial(self.owner.call_trouble, drained=queries.drained(db)))
-
-        return of_calls if read.of_calls else query
+    def reader(self, principal: Principal) -> Reader:
+        """Return a reader that charges its work to this principal."""
+        return Reader(self.node, self.turns, principal.account, self.clock, self.owner)
 
     async def _deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
         """Return the change that the checkpoint as it stands makes of a request.
@@ -299,49 +178,42 @@ class Management:
             kept = queries.kept_operation(db, operation.key)
             return parsed.query(db) if kept is None else parsed.again
 
-        change = await self._worked_out(Read(query), principal)
+        change = await self.reader(principal).resolve(Read(query))
         assert isinstance(change, Change), "what the owner works out is a change"
         return change
 
-    async def _decided(
-        self,
-        parsed: Change | DeferredChange | Replacement | ReadOutput | ReadWorkers | ReadUpcoming | ReadCredentials,
-        request: Request,
+    async def _answer_as_owner(
+        self, endpoint: Endpoint, parsed: Change | DeferredChange | OwnerRequest, request: Request
     ) -> Reply:
-        """Answer what the owner alone can."""
-        if isinstance(parsed, ReadCredentials):
-            return answered(await self.node.read(partial(credential_forms, own=self.bearers.own)))
-        if isinstance(parsed, ReadWorkers):
-            employed = self.bearers.names("worker")
-            of = partial(workers_form, owner=self.owner, principal=request.principal, employed=employed)
-            return answered(await self.node.read(of))
-        if isinstance(parsed, ReadUpcoming):
-            soonest = self.owner.upcoming(parsed.until_ms, parsed.limit)
-            now_ms = self.clock.wall_ms()
-            query = partial(reads.upcoming, principal=request.principal, schedule_ids=soonest, now_ms=now_ms)
-            return await self._whole(Read(query, of_calls=True), request.principal)
-        if isinstance(parsed, ReadOutput):
-            return await output(self.node, self.owner, parsed, request.principal)
-        return await self._change(parsed, request)
+        if not isinstance(parsed, OwnerRequest):
+            return await self._change(endpoint, parsed, request)
+        if parsed.is_change:
+            await self._admit(request)
+        answer = await parsed.answer(self)
+        return await self.reader(request.principal).reply(answer) if isinstance(answer, Read) else answer
 
-    async def _change(self, parsed: Change | DeferredChange | Replacement, request: Request) -> Reply:
-        """Submit the op here; its result, or how certain it is that there is none."""
+    async def _admit(self, request: Request) -> Operation:
+        """Validate a change's Idempotency-Key and apply the rate limit."""
         operation = operation_of(request)
         if is_ahead(operation, self.clock.wall_ms()):
             await self.node.read(partial(demand_near, operation=operation))
         self._demand_pace(request.principal)
-        if isinstance(parsed, Replacement):
-            return await replaced(self.node, self.owner, parsed, request.principal.name)
+        return operation
+
+    async def _change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
+        """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect."""
+        operation = await self._admit(request)
         try:
-            change, op = await self._built(parsed, operation, request)
+            change, op = await self._built(endpoint, parsed, operation, request)
         except Problem:  # what a voter that is behind does not know proves nothing
             if not await self._still_leads():
                 raise unavailable(f"{self.name} could not confirm that it still leads") from None
-            change, op = await self._built(parsed, operation, request)
-        foregone = await self._foregone(op)
-        if foregone is not None:
-            return decided(foregone)
-        told = self.terms.of(change, op)
+            change, op = await self._built(endpoint, parsed, operation, request)
+        if (known_refusal := endpoint.known_refusal) is not None and await self._still_leads():
+            refused = await self.node.read(lambda db: known_refusal(db, op))
+            if refused is not None:
+                return decided(refused)
+        terms = change.from_terms(self.terms)
         said = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
         try:
             result = await self.owner.submit(op)
@@ -352,17 +224,7 @@ class Management:
             said.warning("change of unknown outcome")
             raise uncertain("Leadership ended while the change was pending") from fault
         said.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
-        return decided(result, {**change.says, **change.explain(result.detail), **told})
-
-    async def _foregone(self, op: Op) -> OpResult | None:
-        """Return what a host is refused that cannot join, if it is on record why: repeated, that would fill the disks."""
-
-        def query(db: sqlite3.Connection) -> OpResult | None:
-            assert isinstance(op, JoinCredential)
-            is_kept = queries.kept_operation(db, op.operation.key) is not None
-            return None if is_kept else refused_to_join(db, op, queries.head(db).now_ms)
-
-        return await self.node.read(query) if isinstance(op, JoinCredential) and await self._still_leads() else None
+        return decided(result, {**change.says, **change.explain(result.detail), **terms})
 
     def _demand_pace(self, principal: Principal) -> None:
         """Raise a Problem if a credential asks for changes faster than one may; this process's standard input may as it likes."""
@@ -372,7 +234,7 @@ class Management:
             self.changes.take(principal.account, per_s, self.clock.mono_s())
 
     async def _built(
-        self, parsed: Change | DeferredChange, operation: Operation, request: Request
+        self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request
     ) -> tuple[Change, Op]:
         """Return a change and its operation.
 
@@ -383,14 +245,8 @@ class Management:
         if isinstance(change, DeferredChange):
             change = await self._deferred(change, operation, request.principal)
         op = change.build(operation, lambda: uuid7(self.clock.wall_ms(), self.randomness))
-        await self._demand_run(op, request)
-        if isinstance(op, SetDrained):
-            polling = (each.name for each in self.owner.workers())
-            await self.node.read(
-                partial(demand_worker, op=op, known=frozenset((*self.bearers.names("worker"), *polling)))
-            )
-        if isinstance(op, AddCredential):
-            self._demand_free(op.name)
+        if (precondition := endpoint.precondition) is not None:
+            await self.node.read(lambda db: precondition(db, self, request.principal, op))
         return change, op
 
     async def _relay(self, request: Request) -> Reply:
@@ -412,68 +268,9 @@ class Management:
         except ReplyLost as fault:
             raise uncertain(f"The answer of the owner {owner} was lost") from fault
 
-    async def _demand_run(self, op: Op, request: Request) -> None:
-        """Refuse a run outside the principal's namespaces, in the words for a run that does not exist.
-
-        A change of a run that is forgotten by now gets the answer that its key stands for.
-        """
-
-        def demand(db: sqlite3.Connection, run_id: str, key: str) -> None:
-            if queries.run(db, run_id) is not None or queries.kept_operation(db, key) is None:
-                reads.visible_run(db, request.principal, run_id)
-
-        if request.principal.namespaces is not None and isinstance(op, CancelOp | AttestOp | Rerun | Redeliver):
-            for run_id in op.run_ids if isinstance(op, Redeliver) else (op.run_id,):
-                await self.node.read(partial(demand, run_id=run_id, key=op.operation.key))
-
-    def _demand_free(self, name: str) -> None:
-        """Refuse the name of a voter, or one that stands in the files: the trail would not tell who did something."""
-        taken = {who.name for who in self.bearers.own} | {voter.name for voter in self.node.status().voters}
-        if name in taken:
-            detail = f"{name!r} is the name of a voter, or of a credential in the voters' files; take another one."
-            raise Problem(409, "Conflict", detail, "not_done")
-
     def _other_owner(self) -> str | None:
         owner = self.owner.owner()
         return None if owner == self.name else owner
-
-
-@dataclass(frozen=True, slots=True)
-class _InTurn:
-    """Reads, and works on what was read, for one credential, which takes turns with everything else."""
-
-    node: Member
-    turns: LoopBudget
-    account: str
-    mono_s: Callable[[], float]
-
-    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query as the node does. All who waited for the tables go on at once: who has no turn then waits anew."""
-
-        def asked(db: sqlite3.Connection) -> tuple[T] | None:
-            if not self.turns.has_one(self.account):
-                return None
-            with self.turns.taken(self.account, self.mono_s):
-                return (query(db),)
-
-        while (found := await self.node.read(asked)) is None:
-            await self.turns.wait(self.account)
-        return found[0]
-
-    async def work(self, piece: Callable[[], T]) -> T:
-        """Do a piece of work once there is a turn for it."""
-        await self.turns.wait(self.account)
-        with self.turns.taken(self.account, self.mono_s):
-            return piece()
-
-
-def _stepped(steps: Steps[object]) -> tuple[object] | None:
-    """Take a step; return what all of them come to, or None before the last one."""
-    try:
-        next(steps)
-    except StopIteration as end:
-        return (end.value,)
-    return None
 
 
 def _is_local(request: Request) -> bool:

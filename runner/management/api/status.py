@@ -28,7 +28,7 @@ from fencepost.runner.checkpoint.tables.planned import calling
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import hears_work, may_touch
 from fencepost.runner.management.api.ports import Owner
-from fencepost.runner.management.api.reads import untold
+from fencepost.runner.management.api.resources.webhooks import untold
 from fencepost.runner.management.forms.blocked import uncalled
 from fencepost.runner.management.forms.endpoints import advice
 from fencepost.worker.protocol.slots import Places, Taken

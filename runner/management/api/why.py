@@ -18,8 +18,8 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import Span, refused, span_of, too_many
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.lines import Line, Lines
-from fencepost.runner.management.api.reads import meets, visible_schedule
+from fencepost.runner.management.api.lines import Line, Lines, meets
+from fencepost.runner.management.api.permissions import visible_schedule
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
 from fencepost.runner.management.forms.next_instants import dated, once_succeeded, planned_until_ms

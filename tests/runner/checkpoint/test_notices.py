@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import drafts
-from fencepost.runner.management.api import reads
+from fencepost.runner.management.api.resources import webhooks
 from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.worker.protocol import CommandTarget, Finish
@@ -193,15 +193,15 @@ def test_status_names_a_rule_as_soon_as_one_of_its_notices_did_not_arrive() -> N
     book = told()
     ended(book, 1_000, succeeded=False)
     (notice,) = notices(book)
-    assert reads.untold(book.db, TENANT) == []
+    assert webhooks.untold(book.db, TENANT) == []
     book.claim(notice.run_id)
     book.admit(notice.run_id, reservation=notice.run_id)
     book.report(Finish, notice.run_id, succeeded=False, reason="no_answer", exit_code=None, ended_ms=book.now_ms)
-    assert reads.untold(book.db, TENANT) == [
+    assert webhooks.untold(book.db, TENANT) == [
         "demo/on-call: 1 of its notices did not arrive yet; `fencepost deliveries` says why"
     ]
     elsewhere = Principal("theo", "operator", namespaces=frozenset({"other"}))
-    assert reads.untold(book.db, elsewhere) == []
+    assert webhooks.untold(book.db, elsewhere) == []
 
 
 def test_notices_go_out_while_the_cluster_is_frozen() -> None:

@@ -10,7 +10,6 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import BadMark, EventMark, RunMark
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api import reads, trail
 from tests.rigs.management import (
     NOW_MS,
     OPERATOR,
@@ -105,7 +104,7 @@ async def test_what_comes_between_two_pages_moves_none_of_the_rows_behind_them()
 async def test_events_go_on_after_the_mark_and_a_tenant_pages_through_what_it_may_not_see(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(trail, "MOST_ROWS", 4)
+    monkeypatch.setattr("fencepost.runner.management.api.resources.events.MOST_ROWS", 4)
     voter, _ = cluster()
     filled(voter)
     parts = await pages(voter, "/v1/events", limit="3")
@@ -118,7 +117,7 @@ async def test_events_go_on_after_the_mark_and_a_tenant_pages_through_what_it_ma
 
 
 async def test_no_page_of_what_a_human_may_attest_looks_at_more_than_the_bound(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reads, "MOST_ROWS", 4)
+    monkeypatch.setattr("fencepost.runner.management.api.resources.recovery.MOST_ROWS", 4)
     voter, _ = cluster()
     filled(voter)
     for n in range(12):
@@ -241,7 +240,7 @@ async def test_runs_of_a_span_of_time_are_those_due_within_it() -> None:
 
 
 async def test_runs_of_a_worker_are_those_that_it_had_an_attempt_of(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(reads, "MOST_ROWS", 5)
+    monkeypatch.setattr("fencepost.runner.management.api.resources.runs.MOST_ROWS", 5)
     voter, _ = cluster()
     filled(voter)
     for n, worker in ((1, "w1"), (2, "w2"), (7, "w1/2"), (9, "w1")):

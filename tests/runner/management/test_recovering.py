@@ -7,7 +7,7 @@ import pytest
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.ops import LoseOp, ReportOp
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.attest import ATTESTING_DOES_NOT
+from fencepost.runner.management.api.resources.recovery import ATTESTING_DOES_NOT
 from fencepost.worker.protocol import CannotTell
 from tests.rigs.live_management import TICK, LiveOwner, change, live_cluster, permitted
 from tests.rigs.management import RECOVERY, TOKENS, Voter, decoded

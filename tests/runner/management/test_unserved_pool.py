@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Collection
 from functools import partial
 
-from fencepost.runner.management.api import reads
+from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import PoolSpec
 from tests.rigs.clock import simulate
 from tests.rigs.management import OPERATOR
@@ -12,7 +12,7 @@ from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
 
 
 def waits_for(one: Voter, run_id: str, drained: Collection[str] = ()) -> str:
-    told = reads.show(one.log.db, OPERATOR, run_id, calls=partial(one.runner.call_trouble, drained=drained))
+    told = runs.show(one.log.db, OPERATOR, run_id, calls=partial(one.runner.call_trouble, drained=drained))
     assert told.waits_for is not None
     return told.waits_for
 

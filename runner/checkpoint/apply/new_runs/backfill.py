@@ -34,7 +34,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
 )
 from fencepost.runner.checkpoint.states.run import Reopen
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries, slot_queue
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
@@ -211,3 +211,6 @@ def _fault(instants: Sequence[int], planned_ms: int) -> str | None:
     if any(at_ms < 0 for at_ms in instants):
         return "out_of_range"  # a run id tells time from 1970 on
     return "not_yet" if any(at_ms > planned_ms for at_ms in instants) else None
+
+
+CHANGES: Final[Handlers] = {Backfill: backfill}

@@ -1,5 +1,7 @@
 """Deliveries that somebody asks for once more: those that have ended, and instants that were missed."""
 
+from typing import Final
+
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
@@ -12,7 +14,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import instant_text
 from fencepost.runner.schedule_spec import window_ms
 from fencepost.worker.protocol import WebhookTarget
@@ -108,3 +110,6 @@ def _covers(skip: SkipRange, each: MissedInstants) -> bool:
 
 def _left(each: MissedInstants) -> list[skip_ranges.Part]:
     return [(part.first_ms, part.last_ms, part.count) for part in each.left]
+
+
+CHANGES: Final[Handlers] = {Redeliver: redeliver}

@@ -1,23 +1,52 @@
-"""The trail as it is answered: who did what, and when."""
+"""The audit log, filtered by the caller's namespaces."""
 
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from itertools import takewhile
 from typing import Final
 
 from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.models.runs import EventForm
 from fencepost.runner.checkpoint.ops import REFUSED
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventMark
 from fencepost.runner.checkpoint.tables.events import fact_of
-from fencepost.runner.management.api.permissions import hears_work, may_touch
-from fencepost.runner.management.api.reads import MOST_ROWS, PLAIN_ROWS, visible_run
-from fencepost.runner.management.api.request_kinds import Page
+from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api.parameters import known, mark, named, number
+from fencepost.runner.management.api.permissions import hears_work, may_touch, visible_run
+from fencepost.runner.management.api.request_kinds import (
+    MOST_ROWS,
+    PLAIN_ROWS,
+    Page,
+    ParsedRequest,
+    Read,
+)
+from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import event_form
 
 _OF_DEFINITIONS: Final = frozenset({"schedule", "endpoint", "endpoint_state"})
 """Codes of the events without a run that a namespace may see."""
+
+router: Final = Router()
+
+
+@router.get("/v1/events", EventForm)
+def get_events(request: Request) -> ParsedRequest:
+    known(request, {"run_id", "schedule", "changes", "before", "limit"})
+    return Read(
+        partial(
+            events,
+            principal=request.principal,
+            run_id=request.query.get("run_id"),
+            changes=parameters.flag(request, "changes"),
+            named=named(request),
+            before=mark(request, EventMark.read),
+            limit=number(request),
+        )
+    )
 
 
 def events(

@@ -1,0 +1,87 @@
+"""Status, metrics and health checks. Each voter answers these itself."""
+
+import sqlite3
+from collections.abc import Callable
+from functools import partial
+from typing import Final
+
+from fencepost.cluster.http.listener import Reply, Request
+from fencepost.cluster.http.problem import Problem
+from fencepost.models.cluster import Healthy, NotReady, Ready, StatusForm
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.metrics import (
+    CONTENT_TYPE,
+    MOST_SCHEDULES,
+    SCHEDULES,
+    certificate_series,
+    exposition,
+    schedule_series,
+)
+from fencepost.runner.management.api.parameters import known, number
+from fencepost.runner.management.api.replies import DISKS_LOW, answered
+from fencepost.runner.management.api.service import UNAVAILABLE, Management
+from fencepost.runner.management.api.status import ahead_s, status_form
+from fencepost.runner.owner.successor import has_disk_space
+from fencepost.runner.owner.trusted_time import ClockState
+
+DAY_MS: Final = 86_400_000
+
+
+async def get_status(management: Management, request: Request) -> Reply:
+    """Answer with this voter's own view, owner or not."""
+    if request.query:
+        raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
+    return answered(await management.reader(request.principal).read(_status_form(management, request)))
+
+
+async def get_metrics(management: Management, request: Request) -> Reply:
+    """Answer with the numbers of `status`, and how schedules fare, in the format of Prometheus."""
+    known(request, {"schedules"})
+    most = number(request, "schedules", SCHEDULES, least=0, most=MOST_SCHEDULES)
+    status = _status_form(management, request)
+    tables = management.reader(request.principal)
+    form, drained = await tables.read(lambda db: (status(db), queries.drained(db)))
+    wall_ms, employed = management.clock.wall_ms(), management.bearers.names("worker")
+    told = exposition(form, drained, employed, wall_ms) + certificate_series(management.certificates())
+    told += await schedule_series(tables, management.memory.run_counts(), request.principal, most, wall_ms)
+    return Reply(body=told, content_type=CONTENT_TYPE)
+
+
+def _status_form(management: Management, request: Request) -> Callable[[sqlite3.Connection], StatusForm]:
+    now_ms = management.clock.wall_ms()
+    of = partial(
+        status_form,
+        status=management.node.status(),
+        owner=management.owner,
+        timing=management.timing,
+        certificates={name: (ends_ms - now_ms) // DAY_MS for name, ends_ms in management.certificates().items()},
+        principal=request.principal,
+        employed=management.bearers.names("worker"),
+    )
+    # A request may have waited for its turn: clocks are compared only then.
+    return lambda db: of(
+        db, ahead=ahead_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s())
+    )
+
+
+async def get_healthz(_: Request) -> Reply:
+    """Answer that this process serves."""
+    return answered(Healthy(healthy=True))
+
+
+async def get_readyz(management: Management, _: Request) -> Reply:
+    """Answer whether this voter sees a leader and can do its part: 200, else 503 and why not.
+
+    An owner that does not believe the clocks cannot: nothing new runs until they agree or are accepted. None can while
+    the disks of most voters are nearly full.
+    """
+    status = management.node.status()
+    why = status.trouble or (None if status.leader is not None else "this voter knows of no leader")
+    if why is None and management.owner.drives and management.owner.clock_state() == ClockState.STEPPED.value:
+        why = "clock_stepped: the clocks jumped, and nothing is planned; set them right, or if they are right run fencepost clock accept"
+    if why is None and not has_disk_space(status):
+        why = f"disks_low: {DISKS_LOW}"
+    if why is None:
+        assert status.leader is not None
+        return answered(Ready(ready=True, leader=status.leader))
+    return Reply(UNAVAILABLE, answered(NotReady(ready=False, leader=status.leader, why=why)).body)

@@ -1,0 +1,96 @@
+"""Evaluates reads in short steps, so that no credential can monopolize the event loop."""
+
+import asyncio
+import sqlite3
+from collections.abc import Callable, Generator
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import TypeVar
+
+from fencepost.cluster.http.listener import Reply
+from fencepost.cluster.http.load_limits import LoopBudget
+from fencepost.cluster.ports import Clock
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api.ports import Member, Owner
+from fencepost.runner.management.api.replies import (
+    answered,
+)
+from fencepost.runner.management.api.request_kinds import (
+    Page,
+    Read,
+    Steps,
+)
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Reader:
+    """Reads, and works on what was read, for one credential, which takes turns with everything else."""
+
+    node: Member
+    turns: LoopBudget
+    account: str
+    clock: Clock
+    owner: Owner
+
+    async def reply(self, parsed: Read, stale_index: int | None = None) -> Reply:
+        """Return the answer to a read, once all its steps and rows are worked out."""
+        form = await self.resolve(parsed)
+        if not isinstance(form, Page):
+            return answered(form, stale_index=stale_index)
+        left, rows = iter(form.rows), list[object]()
+        while piece := await self.work(lambda: list(islice(left, form.at_once))):
+            rows += piece
+            await asyncio.sleep(0)
+        return answered(rows, stale_index=stale_index, next_page=form.next)
+
+    async def resolve(self, found: object) -> object:
+        """Return what a query, and the steps and queries that follow from it, come to; all else runs between steps."""
+        while isinstance(found, Read | Generator):
+            if isinstance(found, Read):
+                found = await self.read(self._query(found))
+                continue
+            come_to = await self.work(partial(_stepped, found))
+            if come_to is None:
+                await asyncio.sleep(0)
+            else:
+                (found,) = come_to
+        return found
+
+    def _query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
+        query = partial(read.query, now_ms=self.clock.wall_ms()) if read.of_clock else read.query
+
+        def of_calls(db: sqlite3.Connection) -> object:
+            return query(db, calls=partial(self.owner.call_trouble, drained=queries.drained(db)))
+
+        return of_calls if read.of_calls else query
+
+    async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
+        """Run a query as the node does. All who waited for the tables go on at once: who has no turn then waits anew."""
+
+        def asked(db: sqlite3.Connection) -> tuple[T] | None:
+            if not self.turns.has_one(self.account):
+                return None
+            with self.turns.taken(self.account, self.clock.mono_s):
+                return (query(db),)
+
+        while (found := await self.node.read(asked)) is None:
+            await self.turns.wait(self.account)
+        return found[0]
+
+    async def work(self, piece: Callable[[], T]) -> T:
+        """Do a piece of work once there is a turn for it."""
+        await self.turns.wait(self.account)
+        with self.turns.taken(self.account, self.clock.mono_s):
+            return piece()
+
+
+def _stepped(steps: Steps[object]) -> tuple[object] | None:
+    """Take a step; return what all of them come to, or None before the last one."""
+    try:
+        next(steps)
+    except StopIteration as end:
+        return (end.value,)
+    return None

@@ -1,0 +1,113 @@
+"""The cluster: workers, freeze, drain, clock, backups and voter replacement."""
+
+import sqlite3
+from difflib import get_close_matches
+from typing import Final
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Reply, Request
+from fencepost.cluster.http.problem import Problem
+from fencepost.models import changes
+from fencepost.models.cluster import WorkersForm
+from fencepost.models.requests import (
+    BackupBody,
+    EmptyBody,
+    ReplaceBody,
+    WorkerBody,
+)
+from fencepost.runner.checkpoint.ops import (
+    AcceptClock,
+    NoteBackup,
+    SetDrained,
+    SetFrozen,
+)
+from fencepost.runner.checkpoint.tables import credentials, queries
+from fencepost.runner.management.api.parameters import (
+    known,
+    plain_body,
+)
+from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.replace_voter import replaced
+from fencepost.runner.management.api.replies import (
+    answered,
+)
+from fencepost.runner.management.api.request_kinds import (
+    Change,
+    OwnerRequest,
+    ParsedRequest,
+)
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.api.status import workers_form
+
+MOST_NAMED: Final = 20
+
+router: Final = Router()
+
+
+def _require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op: SetDrained) -> None:
+    """Raise a 404 for an unknown worker, because a typo would drain nothing. A retry still gets its stored result."""
+    polling = (each.name for each in voter.owner.workers())
+    right = sorted({*voter.bearers.names("worker"), *polling, *queries.drained(db), *queries.busy_workers(db)})
+    if op.worker in right or queries.kept_operation(db, op.operation.key) is not None:
+        return
+    if credentials.was_revoked(db, op.worker.partition("/")[0]):
+        detail = f"The credential of worker {op.worker} was revoked: it gets no more work, and has nothing to drain."
+        raise Problem(404, "Not Found", detail, "not_done")
+    near = get_close_matches(op.worker, right, n=1)
+    meant = f"; did you mean {near[0]}?" if near else "."
+    more = f" and {len(right) - MOST_NAMED} more" if len(right) > MOST_NAMED else ""
+    detail = f"There is no worker {op.worker[:80]!r}{meant} Known are: {', '.join(right[:MOST_NAMED]) or 'none'}{more}."
+    raise Problem(404, "Not Found", detail, "not_done")
+
+
+@router.get("/v1/workers", WorkersForm)
+def get_workers(request: Request) -> ParsedRequest:
+    known(request, set())
+
+    async def answer(voter: Voter) -> Reply:
+        employed = voter.bearers.names("worker")
+        return answered(await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, employed)))
+
+    return OwnerRequest(answer)
+
+
+@router.post("/v1/freeze", EmptyBody, changes.Frozen)
+def post_freeze(request: Request) -> ParsedRequest:
+    plain_body(request, EmptyBody)
+    return Change(lambda operation, _: SetFrozen(operation, frozen=True))
+
+
+@router.post("/v1/unfreeze", EmptyBody, changes.Frozen)
+def post_unfreeze(request: Request) -> ParsedRequest:
+    plain_body(request, EmptyBody)
+    return Change(lambda operation, _: SetFrozen(operation, frozen=False))
+
+
+@router.post("/v1/drain", WorkerBody, changes.Drained, precondition=_require_known_worker)
+def post_drain(request: Request) -> ParsedRequest:
+    body = plain_body(request, WorkerBody)
+    return Change(lambda operation, _: SetDrained(operation, body.worker, drained=True))
+
+
+@router.post("/v1/undrain", WorkerBody, changes.Drained, precondition=_require_known_worker)
+def post_undrain(request: Request) -> ParsedRequest:
+    body = plain_body(request, WorkerBody)
+    return Change(lambda operation, _: SetDrained(operation, body.worker, drained=False))
+
+
+@router.post("/v1/clock/accept", EmptyBody, changes.Decided)
+def post_accept_clock(request: Request) -> ParsedRequest:
+    plain_body(request, EmptyBody)
+    return Change(lambda operation, _: AcceptClock(operation))
+
+
+@router.post("/v1/backup", BackupBody, changes.Decided)
+def post_backup(request: Request) -> ParsedRequest:
+    body = plain_body(request, BackupBody)
+    return Change(lambda operation, _: NoteBackup(operation, body.voter, body.applied_index))
+
+
+@router.post("/v1/voters/replace", ReplaceBody, changes.Replaced)
+def post_replace_voter(request: Request) -> ParsedRequest:
+    body = plain_body(request, ReplaceBody)
+    return OwnerRequest(lambda voter: replaced(voter.node, voter.owner, body, request.principal.name), is_change=True)

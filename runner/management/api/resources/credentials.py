@@ -1,0 +1,112 @@
+"""Credentials: list, add, rotate, revoke and join."""
+
+import sqlite3
+from functools import partial
+from typing import Final
+
+from fencepost.cluster.http.auth import Principal, digest_of
+from fencepost.cluster.http.listener import Reply, Request
+from fencepost.cluster.http.problem import Problem
+from fencepost.models import changes
+from fencepost.models.cluster import CredentialForm
+from fencepost.models.requests import (
+    AddCredentialBody,
+    JoinBody,
+    RevokeCredentialBody,
+    RotateCredentialBody,
+)
+from fencepost.runner.authorization import HANDS_OUT, JOIN
+from fencepost.runner.checkpoint.apply.credentials import refused_to_join
+from fencepost.runner.checkpoint.ops import (
+    AddCredential,
+    JoinCredential,
+    RevokeCredential,
+    RotateCredential,
+)
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api.parameters import (
+    known,
+    plain_body,
+)
+from fencepost.runner.management.api.plain_line import is_one_plain_line
+from fencepost.runner.management.api.ports import Terms, Voter
+from fencepost.runner.management.api.replies import (
+    answered,
+)
+from fencepost.runner.management.api.request_kinds import (
+    Change,
+    OwnerRequest,
+    ParsedRequest,
+)
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.credentials import credential_forms
+
+router: Final = Router()
+
+
+def _require_unused_name(_: sqlite3.Connection, voter: Voter, __: Principal, op: AddCredential) -> None:
+    """Reject the name of a voter or a file-based credential, which would make the audit log ambiguous."""
+    if op.name in {who.name for who in voter.bearers.own} | {each.name for each in voter.node.status().voters}:
+        detail = f"{op.name!r} is the name of a voter, or of a credential in the voters' files; choose another name."
+        raise Problem(409, "Conflict", detail, "not_done", code="name_reserved")
+
+
+def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential) -> OpResult | None:
+    """Reject a join from stored state where possible, so that retries cannot fill the disks."""
+    is_retry = queries.kept_operation(db, op.operation.key) is not None
+    return None if is_retry else refused_to_join(db, op, queries.head(db).now_ms)
+
+
+@router.get("/v1/credentials", CredentialForm)
+def get_credentials(request: Request) -> ParsedRequest:
+    known(request, set())
+
+    async def answer(voter: Voter) -> Reply:
+        return answered(await voter.node.read(partial(credential_forms, own=voter.bearers.own)))
+
+    return OwnerRequest(answer)
+
+
+@router.post("/v1/credentials/add", AddCredentialBody, changes.Invited, precondition=_require_unused_name)
+def post_add_credential(request: Request) -> ParsedRequest:
+    body, who = plain_body(request, AddCredentialBody), request.principal
+    if body.role not in HANDS_OUT[who.role]:
+        may = " or ".join(HANDS_OUT[who.role])
+        detail = f"A credential of role {who.role!r} adds those of role {may}, not of {body.role[:64]!r}."
+        raise Problem(403, "Forbidden", detail, "not_done")
+    if body.pools is not None and body.role != "worker":
+        raise parameters.bad("Only a worker has pools.")
+    namespaces, pools = (None if names is None else tuple(names) for names in (body.namespaces, body.pools))
+    return Change(
+        lambda operation, _: AddCredential(operation, body.name, body.role, namespaces, pools, body.invitation),
+        from_terms=Terms.for_invitation,
+    )
+
+
+@router.post("/v1/credentials/rotate", RotateCredentialBody, changes.Invited)
+def post_rotate_credential(request: Request) -> ParsedRequest:
+    body, who = plain_body(request, RotateCredentialBody), request.principal
+    return Change(
+        lambda operation, _: RotateCredential(operation, body.name, body.invitation, HANDS_OUT[who.role]),
+        from_terms=Terms.for_invitation,
+    )
+
+
+@router.post("/v1/credentials/revoke", RevokeCredentialBody, changes.Revoked)
+def post_revoke_credential(request: Request) -> ParsedRequest:
+    body, who = plain_body(request, RevokeCredentialBody), request.principal
+    return Change(lambda operation, _: RevokeCredential(operation, body.name, body.older, HANDS_OUT[who.role]))
+
+
+@router.post(JOIN, JoinBody, changes.Joined, known_refusal=_known_join_refusal)
+def post_join(request: Request) -> ParsedRequest:
+    body = plain_body(request, JoinBody)
+    if not is_one_plain_line(body.host):
+        raise parameters.bad("host is not one line of plain text.")
+    invitation = digest_of(request.headers["authorization"].encode("utf-8", "surrogateescape")).hex()
+    return Change(
+        lambda operation, _: JoinCredential(operation, invitation, body.digest, body.host),
+        from_terms=lambda terms: terms.for_join(request.principal.name, body.certificate_request),
+    )

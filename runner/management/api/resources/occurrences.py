@@ -1,0 +1,189 @@
+"""Occurrences: upcoming times, explanations and backfill."""
+
+import sqlite3
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import chain, islice
+from operator import itemgetter
+from typing import Final
+
+from msgspec import UNSET
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.cluster.http.problem import Problem
+from fencepost.models import changes
+from fencepost.models.changes import BackfillForm
+from fencepost.models.requests import (
+    BackfillBody,
+)
+from fencepost.models.schedules import (
+    BlockedForm,
+    ExplainedForm,
+    PlannedForm,
+    UpcomingForm,
+    WhyForm,
+)
+from fencepost.runner.calendar import BadExpression
+from fencepost.runner.checkpoint.records import Head, Schedule
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.ids import LATEST_INSTANT_MS
+from fencepost.runner.management.api import backfill, parameters, why
+from fencepost.runner.management.api.lines import Lines, meets
+from fencepost.runner.management.api.parameters import (
+    known,
+    namespaced_body,
+    number,
+)
+from fencepost.runner.management.api.permissions import (
+    living_schedule,
+    may_touch,
+)
+from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.request_kinds import (
+    Calls,
+    OwnerRequest,
+    Page,
+    ParsedRequest,
+    Read,
+)
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.next_instants import awaited_form, dated, once_succeeded, planned_until_ms
+from fencepost.runner.planning.due_schedules import starting
+from fencepost.runner.schedule_spec import Every
+
+DEFAULT_INSTANTS: Final = 20
+MOST_UPCOMING: Final = 200
+
+router: Final = Router()
+
+
+@router.get("/v1/next", PlannedForm, ExplainedForm)
+def get_next(request: Request) -> ParsedRequest:
+    known(request, {"namespace", "name", "n", "after", "explain"})
+    return Read(
+        partial(
+            planned,
+            principal=request.principal,
+            named=parameters.schedule(request),
+            after_ms=parameters.instant_ms(request, "after"),
+            count=number(request, "n", DEFAULT_INSTANTS),
+            explain=parameters.flag(request, "explain"),
+        ),
+        of_calls=True,
+    )
+
+
+@router.get("/v1/upcoming", UpcomingForm)
+def get_upcoming(request: Request) -> ParsedRequest:
+    known(request, {"until", "limit"})
+    until_ms = parameters.instant_ms(request, "until")
+    limit = number(request, most=MOST_UPCOMING)
+
+    async def answer(voter: Voter) -> Read:
+        soonest = voter.owner.upcoming(LATEST_INSTANT_MS if until_ms is None else until_ms, limit)
+        return Read(partial(upcoming, principal=request.principal, schedule_ids=soonest), of_calls=True, of_clock=True)
+
+    return OwnerRequest(answer)
+
+
+@router.get("/v1/why", WhyForm)
+def get_why(request: Request) -> ParsedRequest:
+    known(request, {"namespace", "name", "from", "to"})
+    named, last = parameters.schedule(request), request.query.get("to", "")
+    if "from" not in request.query:
+        return why.parsed(why.last_day(*named, last), request.principal, newest=True)
+    return why.parsed(backfill.span_of(*named, request.query["from"], last), request.principal)
+
+
+@router.post("/v1/backfill", BackfillBody, changes.Backfilled, BackfillForm)
+def post_backfill(request: Request) -> ParsedRequest:
+    return backfill.parsed(namespaced_body(request, BackfillBody))
+
+
+def planned(
+    db: sqlite3.Connection,
+    principal: Principal,
+    named: tuple[str, str],
+    after_ms: int | None,
+    count: int,
+    explain: bool,  # noqa: FBT001 -- given by name, where the request is read
+    calls: Calls,
+) -> Page:
+    """Return the next instants of a schedule; each is worked out only as it is taken.
+
+    Where something keeps the schedule from running, each instant says so, explained or not.
+
+    Args:
+        after_ms: strictly after this instant; None for after now and after what is planned already.
+
+    Raises:
+        Problem: 404 or 409: there is no such schedule, or it was deleted.
+    """
+    row, head = living_schedule(db, principal, named), queries.head(db)
+    lines = Lines(db, calls)
+    line = lines.of(row)
+    above, planner = line[1:], line[-1]
+    held = lines.blocked(line)
+    planned_ms = planned_until_ms(planner, head, held)
+    from_ms = after_ms
+    if from_ms is None:
+        held_up = starting(planner, head, head.now_ms) if planned_ms < head.now_ms else []
+        from_ms = held_up[0] - 1 if held_up else max(planned_ms, head.now_ms)
+    forms = dated(planner, from_ms, planned_ms, explain=explain or bool(above), blocked=held, meets=meets(db, row))
+    if above:
+        waits = () if after_ms is not None else _awaited(db, row, above, count)
+        forms = chain(waits, once_succeeded(forms, row, above[0]))
+    return Page(islice(_planned(forms), count), None, at_once=1)
+
+
+def upcoming(
+    db: sqlite3.Connection, principal: Principal, schedule_ids: Sequence[str], now_ms: int, calls: Calls
+) -> Page:
+    """Return the next instant of each of these schedules, explained, as far as the principal may see them.
+
+    Args:
+        now_ms: of this voter's clock; that of the checkpoint stands still while it is frozen.
+    """
+    rows = [row for each in schedule_ids if (row := queries.schedule(db, each)) is not None]
+    seen = [row for row in rows if may_touch(principal, row.spec.namespace)]
+    lines, head = Lines(db, calls, seen), queries.head(db)
+    found = [(row, lines.blocked(lines.of(row)), meets(db, row)) for row in seen]
+    return Page((form for each in found if (form := _upcoming(*each, head, now_ms)) is not None), None)
+
+
+def _upcoming(row: Schedule, held: BlockedForm | None, met: str | None, head: Head, now_ms: int) -> UpcomingForm | None:
+    """Return the next instant of a schedule; None if it has none any more."""
+    planned_ms = planned_until_ms(row, head, held)
+    from_ms, held_up = max(planned_ms, head.now_ms), list[int]()
+    if held is not None and held.why == "frozen":
+        held_up = starting(row, head, now_ms)
+        from_ms = held_up[-1] - 1 if held_up else max(planned_ms, now_ms)
+    forms = _planned(dated(row, from_ms, planned_ms, explain=True, blocked=held, meets=met))
+    form = next(forms, None)
+    if form is None:
+        return None
+    assert isinstance(form, ExplainedForm), "asked for"
+    spec = row.spec
+    every_s = spec.trigger.interval_s if isinstance(spec.trigger, Every) else None
+    return UpcomingForm(
+        *(spec.namespace, spec.name, spec.timezone, every_s, form.at, form.skipped, form.because),
+        starts=len(held_up) or UNSET,
+        blocked_by=row.slot_run_id,
+    )
+
+
+def _awaited(
+    db: sqlite3.Connection, row: Schedule, above: Sequence[Schedule], limit: int
+) -> Iterator[tuple[int, PlannedForm]]:
+    """Return the instants that wait for a run of another schedule that has not ended, oldest first."""
+    found = [run for each in above for run in queries.planned_and_open(db, each.schedule_id, row.watermark_ms, limit)]
+    forms = ((run.scheduled_for_ms or 0, awaited_form(run, above[-1].spec.timezone)) for run in found)
+    return iter(() if row.has_run_out else sorted(forms, key=itemgetter(0)))
+
+
+def _planned(forms: Iterator[tuple[int, PlannedForm]]) -> Iterator[PlannedForm]:
+    try:
+        yield from (form for _, form in forms)
+    except BadExpression as fault:  # accepted under time zone data that this voter does not have
+        raise Problem(409, "Conflict", f"This voter cannot tell: {fault}.", "not_done") from fault

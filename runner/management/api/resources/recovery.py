@@ -1,0 +1,169 @@
+"""Attempts with an unknown outcome, and attestations that they have stopped."""
+
+import sqlite3
+from functools import partial
+from itertools import islice
+from types import MappingProxyType
+from typing import Final
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.models import changes
+from fencepost.models.requests import (
+    AttestBody,
+    AttestIncarnationBody,
+)
+from fencepost.models.runs import (
+    UnknownForm,
+)
+from fencepost.runner.checkpoint.ops import (
+    AttestedRow,
+    AttestIncarnationOp,
+    AttestOp,
+    Operation,
+)
+from fencepost.runner.checkpoint.records import Attempt
+from fencepost.runner.checkpoint.tables import attestable, queries
+from fencepost.runner.checkpoint.tables.attestable import FIRST, Place
+from fencepost.runner.checkpoint.tables.schedule_zones import timezones
+from fencepost.runner.management.api.parameters import (
+    bad,
+    check_statement,
+    known,
+    number,
+    plain_body,
+)
+from fencepost.runner.management.api.permissions import (
+    may_touch,
+    redact_output,
+    require_visible_runs,
+)
+from fencepost.runner.management.api.request_kinds import (
+    MOST_ROWS,
+    Change,
+    Page,
+    ParsedRequest,
+    Read,
+)
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.runs import unknown_form
+
+ATTESTING_DOES_NOT: Final = (
+    "cancel a permit: those of the attested attempts stay on record, and none is granted again",
+    "undo an effect of the work, or tell how the work ended",
+    "prove that effects outside of Fencepost have stopped: that is the attester's word alone",
+)
+ATTESTING: Final = MappingProxyType({"attesting_does_not": ATTESTING_DOES_NOT})
+"""Part of every answer to an attestation."""
+MOST_DIGITS: Final = 10
+
+router: Final = Router()
+
+
+@router.get("/v1/unknown", UnknownForm)
+def get_unknown(request: Request) -> ParsedRequest:
+    known(request, {"worker", "incarnation", "after", "limit"})
+    return Read(
+        partial(
+            unknown,
+            principal=request.principal,
+            worker=request.query.get("worker"),
+            incarnation=request.query.get("incarnation"),
+            after=place_after(request.query.get("after")),
+            limit=number(request),
+        )
+    )
+
+
+@router.post("/v1/attest", AttestBody, changes.Attested, precondition=require_visible_runs)
+def post_attest(request: Request) -> ParsedRequest:
+    body = plain_body(request, AttestBody)
+    check_statement(body)
+    return Change(lambda operation, _: attest_op(body, operation), ATTESTING)
+
+
+@router.post("/v1/attest/incarnation", AttestIncarnationBody, changes.IncarnationAttested)
+def post_attest_incarnation(request: Request) -> ParsedRequest:
+    body = plain_body(request, AttestIncarnationBody)
+    check_statement(body)
+    return Change(lambda operation, _: attest_incarnation_op(body, operation), ATTESTING)
+
+
+def unknown(
+    db: sqlite3.Connection,
+    principal: Principal,
+    worker: str | None,
+    incarnation: str | None,
+    after: attestable.Place,
+    limit: int,
+) -> Page:
+    """Return what a human may attest, by worker and incarnation; of one worker or incarnation if they are named.
+
+    A page looks at the next 1,000 such attempts of that worker, or of all, whomever they concern.
+    """
+    if worker is not None:
+        after = max(after, (worker, incarnation or "", "", 0))
+    looked = list(islice(attestable.each_attestable(db, after), MOST_ROWS))
+    whose = queries.schedules_of(db, {attempt.run_id for attempt in looked})
+    visible = {run_id for run_id, (namespace, _) in whose.items() if may_touch(principal, namespace)}
+    found: list[UnknownForm] = []
+    for attempt in looked:
+        if worker is not None and attempt.worker != worker:
+            return Page(found, None)
+        run = queries.run(db, attempt.run_id) if attempt.run_id in visible else None
+        if run is None or incarnation not in {None, attempt.incarnation}:
+            continue
+        (seen,) = redact_output(principal, [attempt])
+        zones = timezones(db, {run.schedule_id})
+        found.append(unknown_form(run, seen, attestable.last_moved_ms(db, attempt), zones[run.schedule_id]))
+        if len(found) == limit:
+            return Page(found, _place(attempt))
+    return Page(found, _place(looked[-1]) if len(looked) == MOST_ROWS else None)
+
+
+def _place(attempt: Attempt) -> str:
+    return "/".join(map(str, (attempt.worker, attempt.incarnation, attempt.run_id, attempt.n)))
+
+
+def place_after(text: str | None) -> Place:
+    """Return the place at which a list of attestable attempts goes on, from the mark of the page before.
+
+    Raises:
+        Problem: 400.
+    """
+    if text is None:
+        return FIRST
+    rest, _, n = text.rpartition("/")  # from the right, because the name of a worker instance contains a slash
+    rest, _, run_id = rest.rpartition("/")
+    worker, slash, incarnation = rest.rpartition("/")
+    if not (slash and run_id and n.isascii() and n.isdigit() and len(n) <= MOST_DIGITS):
+        raise bad(f"after is {text[:100]!r}; give what Fencepost-Next of the page before said.")
+    return worker, incarnation, run_id, int(n)
+
+
+def attest_op(body: AttestBody, operation: Operation) -> AttestOp:
+    """Return the op for a checked statement about one attempt."""
+    return AttestOp(
+        operation=operation,
+        run_id=body.run_id,
+        attempt=body.attempt,
+        attester=body.attester,
+        statement=body.statement,
+        evidence=body.evidence,
+        row_revision=body.row_revision,
+        despite=body.despite_evidence,
+    )
+
+
+def attest_incarnation_op(body: AttestIncarnationBody, operation: Operation) -> AttestIncarnationOp:
+    """Return the op for a checked statement about all of one lost incarnation."""
+    return AttestIncarnationOp(
+        operation=operation,
+        worker=body.worker,
+        incarnation=body.incarnation,
+        attester=body.attester,
+        statement=body.statement,
+        evidence=body.evidence,
+        attempts=tuple(AttestedRow(each.run_id, each.attempt, each.row_revision) for each in body.attempts),
+        despite=body.despite_evidence,
+    )

@@ -1,0 +1,246 @@
+"""Runs: list, show, output, history, cancel and rerun."""
+
+import sqlite3
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.models import changes
+from fencepost.models.requests import (
+    CancelBody,
+    RerunBody,
+)
+from fencepost.models.runs import (
+    OutputForm,
+    RangeForm,
+    RunForm,
+    ShowForm,
+    SpanForm,
+    WaitingForm,
+)
+from fencepost.runner.checkpoint.apply.freeze import freeze_of
+from fencepost.runner.checkpoint.apply.overlap import beside_limit
+from fencepost.runner.checkpoint.ops import (
+    CancelOp,
+    Rerun,
+)
+from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
+from fencepost.runner.checkpoint.states.occurrence import predates_restore
+from fencepost.runner.checkpoint.tables import queries, slot_queue
+from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.history import count_spans
+from fencepost.runner.checkpoint.tables.planned import planned_work
+from fencepost.runner.checkpoint.tables.schedule_zones import timezones
+from fencepost.runner.ids import instant_text, is_named
+from fencepost.runner.management.api import parameters, run_output
+from fencepost.runner.management.api.named_run import of_named
+from fencepost.runner.management.api.parameters import (
+    check_statement,
+    known,
+    mark,
+    named,
+    number,
+    plain_body,
+    state,
+)
+from fencepost.runner.management.api.permissions import (
+    hears_work,
+    redact_output,
+    require_visible_runs,
+    visible_run,
+    visible_schedule,
+)
+from fencepost.runner.management.api.request_kinds import (
+    MOST_ROWS,
+    PLAIN_ROWS,
+    Calls,
+    Change,
+    OwnerRequest,
+    Page,
+    ParsedRequest,
+    Read,
+)
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.forms.endpoints import held_back_by
+from fencepost.runner.management.forms.explain import waits_for, waits_for_unfreeze
+from fencepost.runner.management.forms.runs import event_form, range_form, run_form, show_form
+
+SPANS: Final = 72
+MOST_SPANS: Final = 200
+SPAN_S: Final = 600
+MOST_SPAN_S: Final = 86_400
+
+router: Final = Router()
+
+
+@router.get("/v1/runs", RunForm, RangeForm)
+def get_runs(request: Request) -> ParsedRequest:
+    known(request, {"schedule", "not", "state", "worker", "since", "until", "before", "limit"})
+    without = request.query.get("not")
+    return Read(
+        partial(
+            runs,
+            principal=request.principal,
+            named=named(request),
+            state=state(request),
+            before=mark(request, RunMark.read),
+            limit=number(request),
+            span_ms=(parameters.instant_ms(request, "since"), parameters.instant_ms(request, "until")),
+            without=() if without is None else [parameters.pair(each, "not") for each in without.split(",")],
+            worker=request.query.get("worker"),
+        )
+    )
+
+
+@router.get("/v1/runs/{id}", ShowForm)
+def get_run(request: Request) -> ParsedRequest:
+    known(request, set())
+    principal = request.principal
+    return of_named(request.params["id"], principal, lambda db, run_id, calls: show(db, principal, run_id, calls))
+
+
+@router.get("/v1/runs/{id}/output", OutputForm)
+def get_output(request: Request) -> ParsedRequest:
+    wanted = run_output.parsed(request)
+    return OwnerRequest(lambda voter: run_output.output(voter.node, voter.owner, wanted, request.principal))
+
+
+@router.get("/v1/history", SpanForm)
+def get_history(request: Request) -> ParsedRequest:
+    known(request, {"until", "span_s", "limit"})
+    until_ms = parameters.instant_ms(request, "until")
+    span_s = number(request, "span_s", SPAN_S, most=MOST_SPAN_S)
+    spans = number(request, default=SPANS, most=MOST_SPANS)
+    return Read(partial(history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
+
+
+@router.post("/v1/cancel", CancelBody, changes.RunMoved, precondition=require_visible_runs)
+def post_cancel(request: Request) -> ParsedRequest:
+    body = plain_body(request, CancelBody)
+    return Change(lambda operation, _: CancelOp(operation, body.run_id))
+
+
+@router.post("/v1/rerun", RerunBody, changes.RunMoved, precondition=require_visible_runs)
+def post_rerun(request: Request) -> ParsedRequest:
+    body = plain_body(request, RerunBody)
+    check_statement(body)
+    return Change(
+        lambda operation, _: Rerun(
+            operation, body.run_id, body.succeeded, body.despite_evidence, force=body.force or UNSET
+        )
+    )
+
+
+def runs(
+    db: sqlite3.Connection,
+    principal: Principal,
+    named: tuple[str, str] | None,
+    state: RunState | None,
+    before: RunMark | None,
+    limit: int,
+    span_ms: tuple[int | None, int | None] = (None, None),
+    without: Sequence[tuple[str, str]] = (),
+    worker: str | None = None,
+) -> Page:
+    """Return runs and skipped ranges, newest first; of one worker, those among the next 1,000 that it had an attempt of.
+
+    Args:
+        span_ms: from which instant on, and up to which; None for no limit.
+        without: schedules that are left out.
+
+    Raises:
+        Problem: 404: no schedule has one of these names.
+    """
+    schedule_id = None if named is None else visible_schedule(db, principal, named).schedule_id
+    left_out = {visible_schedule(db, principal, each).schedule_id for each in without}
+    rows = queries.runs(
+        db,
+        schedule_id=schedule_id,
+        state=state,
+        limit=limit if worker is None else MOST_ROWS,
+        namespaces=principal.namespaces if named is None else None,
+        before=before,
+        since_ms=span_ms[0],
+        until_ms=span_ms[1],
+        without=left_out,
+    )
+    tried = queries.attempts_of(db, {row.run_id for row in rows if isinstance(row, Run)})
+    last = rows[-1] if len(rows) == (limit if worker is None else MOST_ROWS) else None
+    if worker is not None:
+        had = {run_id for run_id, found in tried.items() if any(is_named(each.worker, {worker}) for each in found)}
+        rows = [row for row in rows if isinstance(row, Run) and row.run_id in had]
+        rows, last = rows[:limit], rows[limit - 1] if len(rows) > limit else last
+    zones = timezones(db, {row.schedule_id for row in rows})
+    forms = (
+        range_form(row, zones[row.schedule_id])
+        if isinstance(row, SkipRange)
+        else run_form(row, tried[row.run_id], zones[row.schedule_id])
+        for row in rows
+    )
+    return Page(forms, None if last is None else str(RunMark.of(last)), PLAIN_ROWS)
+
+
+def history(
+    db: sqlite3.Connection, principal: Principal, until_ms: int | None, span_s: int, spans: int
+) -> list[SpanForm]:
+    """Return how many instants came to each state, in spans of one length; `until_ms`, or now, lies in the last one."""
+    span_ms, last_ms = span_s * 1_000, queries.head(db).now_ms if until_ms is None else until_ms
+    first_ms = max(0, last_ms // span_ms - spans + 1) * span_ms
+    found = count_spans(db, first_ms, span_ms, spans, principal.namespaces)
+    return [SpanForm(instant_text(first_ms + n * span_ms), counts) for n, counts in enumerate(found)]
+
+
+def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls) -> ShowForm:
+    """Return one run with its attempts and newest events.
+
+    Raises:
+        Problem: 404: there is no such run, or it is not of the principal's namespaces.
+    """
+    run = visible_run(db, principal, run_id)
+    events = [
+        event_form(event, (run.namespace, run.schedule), with_evidence=hears_work(principal))
+        for event in queries.events(db, run_id=run_id, limit=MOST_ROWS)
+    ]
+    attempts, zones = redact_output(principal, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
+    form = show_form(run, attempts, events, _waits_for(db, run, calls), zones[run.schedule_id])
+    return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
+
+
+def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | None:
+    if run.state is not RunState.PENDING:
+        return None
+    freeze = freeze_of(db)
+    if freeze is not None:
+        return waits_for_unfreeze(freeze)
+    now_ms = queries.head(db).now_ms
+    endpoint = None if run.endpoint is None else queries.endpoint(db, run.namespace, run.endpoint)
+    if endpoint is not None and (waits := held_back_by(endpoint, now_ms)) is not None:
+        return waits
+    schedule = queries.schedule(db, run.schedule_id)
+    holder, first = (None, None) if run.beside or schedule is None else _ahead(db, schedule, run)
+    call = calls(None, run.pool, run.namespace)
+    if call is None and (target := queries.claimed_target(db, run.digest)) is not None:
+        call = calls(target, run.pool, run.namespace)
+    return waits_for(
+        run,
+        slot_run_id=holder,
+        first_in_line=first,
+        pool=queries.pool(db, run.pool),
+        now_ms=now_ms,
+        call=call,
+        shared=any(each.pool == run.pool and each.namespace != run.namespace for each in planned_work(db)),
+    )
+
+
+def _ahead(db: sqlite3.Connection, schedule: Schedule, run: Run) -> tuple[str | None, str | None]:
+    """Return the run that holds this one up, with the slot or beside it, and the next in line."""
+    holder = schedule.slot_run_id
+    if holder in {None, run.run_id}:
+        beside = slot_queue.open_beside(db, schedule.schedule_id)
+        holder = beside[0] if len(beside) >= beside_limit(schedule.spec) else holder
+    return holder, next(iter(slot_queue.line(db, schedule.schedule_id)), None)

@@ -1,0 +1,218 @@
+"""Schedules: list, export, apply, trigger, enable, disable and delete."""
+
+import sqlite3
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from msgspec import UNSET, UnsetType
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.models import changes
+from fencepost.models.changes import PreviewForm
+from fencepost.models.requests import (
+    ApplyBody,
+    CalendarBody,
+    DisableBody,
+    EnableBody,
+    ManualBody,
+    ScheduleName,
+)
+from fencepost.models.schedules import (
+    CountForm,
+    ScheduleForm,
+)
+from fencepost.runner.checkpoint.ops import (
+    Delete,
+    SetEnabled,
+    Trigger,
+)
+from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.tables import queries, schedule_lists
+from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
+from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api.apply import ahead, check, nothing, preview
+from fencepost.runner.management.api.lines import Lines
+from fencepost.runner.management.api.parameters import (
+    known,
+    named,
+    namespaced_body,
+    number,
+)
+from fencepost.runner.management.api.permissions import (
+    living_schedule,
+    may_touch,
+)
+from fencepost.runner.management.api.request_kinds import (
+    MOST_ROWS,
+    Calls,
+    Change,
+    DeferredChange,
+    Page,
+    ParsedRequest,
+    Read,
+)
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.definitions.spelling import decode_apply
+from fencepost.runner.management.forms.endpoints import endpoint_body
+from fencepost.runner.management.forms.notify import notify_body
+from fencepost.runner.management.forms.schedules import body_of, schedule_form
+from fencepost.runner.schedule_spec import OnNews
+from fencepost.worker.protocol import RemoteTarget, WebhookTarget
+
+MOST_RECENT: Final = 50
+
+router: Final = Router()
+
+
+@router.get("/v1/schedules", ScheduleForm)
+def get_schedules(request: Request) -> ParsedRequest:
+    known(request, {"schedule", "match", "only", "recent", "after", "limit"})
+    only = next((each for each in ONLY if each == request.query.get("only")), None)
+    if only is None and "only" in request.query:
+        raise parameters.bad(f"only is {request.query['only']!r}; write {' or '.join(ONLY)}.")
+    recent = number(request, "recent", 0, least=0, most=MOST_RECENT)
+    wanted = Listed(named(request), request.query.get("match", ""), only, recent)
+    after, limit = named(request, "after") or ("", ""), number(request, default=MOST_ROWS)
+    query = partial(schedules, principal=request.principal, wanted=wanted, after=after, limit=limit)
+    return Read(query, of_calls=True)
+
+
+@router.get("/v1/schedules/count", CountForm)
+def get_count(request: Request) -> ParsedRequest:
+    known(request, {"match"})
+    return Read(partial(counted, principal=request.principal, match=request.query.get("match", "")))
+
+
+@router.get("/v1/schedules/{namespace}/{name}", ApplyBody)
+def get_definition(request: Request) -> ParsedRequest:
+    known(request, set())
+    name = request.params["namespace"], request.params["name"]
+    return Read(partial(definition, principal=request.principal, named=name))
+
+
+@router.post("/v1/apply", ApplyBody, changes.Applied, PreviewForm)
+def post_apply(request: Request) -> ParsedRequest:
+    known(request, {"dry_run", "force"})
+    body = parameters.body_of(request, ApplyBody, decode_apply)
+    check(body, request.principal)
+    bounded = request.principal.namespaces is not None
+    force = parameters.flag(request, "force")
+    if parameters.flag(request, "dry_run"):
+        return Read(partial(preview, body=body, bounded=bounded, force=force))
+    return DeferredChange(partial(ahead, body=body, bounded=bounded, force=force), again=Change(nothing))
+
+
+@router.post("/v1/trigger", ManualBody, changes.Triggered)
+def post_trigger(request: Request) -> ParsedRequest:
+    body = namespaced_body(request, ManualBody)
+    return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, body.overlap == "allow"))
+
+
+@router.post("/v1/enable", EnableBody, changes.ScheduleSwitched)
+def post_enable(request: Request) -> ParsedRequest:
+    body = namespaced_body(request, EnableBody)
+    return Change(
+        lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=True, catch_up=body.catch_up)
+    )
+
+
+@router.post("/v1/disable", DisableBody, changes.ScheduleSwitched)
+def post_disable(request: Request) -> ParsedRequest:
+    body = namespaced_body(request, DisableBody)
+    until_ms = UNSET if body.until is None else parameters.moment_of(body.until, "until")
+    return Change(
+        lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=False, until_ms=until_ms)
+    )
+
+
+@router.post("/v1/delete", ScheduleName, changes.ScheduleDeleted)
+def post_delete(request: Request) -> ParsedRequest:
+    name = namespaced_body(request, ScheduleName)
+    return Change(lambda operation, _: Delete(operation, name.namespace, name.name))
+
+
+@dataclass(frozen=True, slots=True)
+class Listed:
+    """Which schedules are listed.
+
+    Attributes:
+        named: this one alone.
+        match: a part of NAMESPACE/NAME; "" for any.
+        only: some of them.
+        recent: of how many of its last instants each says what came of them.
+    """
+
+    named: tuple[str, str] | None = None
+    match: str = ""
+    only: schedule_lists.Only | None = None
+    recent: int = 0
+
+
+def schedules(
+    db: sqlite3.Connection, principal: Principal, wanted: Listed, after: tuple[str, str], limit: int, calls: Calls
+) -> Page:
+    """Read schedules now, by namespace and name, and work out each form only as it is taken.
+
+    The next instant costs a look into the calendar, so that each step is a short one.
+
+    Raises:
+        Problem: 404 or 409: one is named, and there is none, or it was deleted.
+    """
+    now_ms, of = queries.head(db).now_ms, principal.namespaces
+    if wanted.named is not None:
+        found = [living_schedule(db, principal, wanted.named)]
+    else:
+        found = list(
+            schedule_lists.each(db, namespaces=of, after=after, limit=limit, match=wanted.match, only=wanted.only)
+        )
+    lines = Lines(db, calls, found)
+    rows = [
+        (line, lines.blocked(line), queries.newest_ends(db, line[0].schedule_id), _recent(db, line[0], wanted.recent))
+        for line in map(lines.of, found)
+    ]
+    last = found[-1].spec if len(found) == limit and wanted.named is None else None
+    return Page(
+        (schedule_form(line[0], now_ms, held, ends, line[-1], recent) for line, held, ends, recent in rows),
+        None if last is None else f"{last.namespace}/{last.name}",
+    )
+
+
+def _recent(db: sqlite3.Connection, row: Schedule, most: int) -> list[str] | UnsetType:
+    return schedule_lists.recent(db, row.schedule_id, most) if most else UNSET
+
+
+def counted(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:
+    """Return how many schedules a list would have, and how many of them are disabled or in trouble."""
+    return CountForm(*schedule_lists.count(db, principal.namespaces, match))
+
+
+def definition(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> ApplyBody:
+    """Return what a person would apply to get what has a name as it is stored: a schedule, an endpoint, or both.
+
+    A schedule comes with its target, the endpoint that this names, and its calendars.
+
+    Raises:
+        Problem: 404 or 409: there is neither, or the schedule was deleted, and its command with it.
+    """
+    row = queries.endpoint(db, *named) if may_touch(principal, named[0]) else None
+    schedule = None if row is not None and _is_gone(db, named) else living_schedule(db, principal, named)
+    sent_to = {} if row is None else {row.name: row}
+    if schedule is None:
+        return ApplyBody(endpoints=tuple(map(endpoint_body, sent_to.values())))
+    spec = schedule.spec
+    if isinstance(spec.target, WebhookTarget | RemoteTarget) and (
+        found := queries.endpoint(db, named[0], spec.target.endpoint)
+    ):
+        sent_to[found.name] = found
+    calendars = tuple(CalendarBody(each.name, each.dates) for each in spec.calendars)
+    endpoints = tuple(map(endpoint_body, sent_to.values()))
+    if isinstance(spec.trigger, OnNews):
+        return ApplyBody(notify=(notify_body(spec),), endpoints=endpoints)
+    return ApplyBody(schedules=(body_of(spec),), endpoints=endpoints, calendars=calendars)
+
+
+def _is_gone(db: sqlite3.Connection, named: tuple[str, str]) -> bool:
+    schedule = queries.schedule_named(db, *named)
+    return schedule is None or schedule.deleted_ms is not None

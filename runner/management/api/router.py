@@ -1,0 +1,60 @@
+"""Declares management routes. Permissions are kept in one table, in `runner.authorization`, for auditing."""
+
+import sqlite3
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.management.api.ports import Voter
+from fencepost.runner.management.api.request_kinds import ParsedRequest
+
+Parse = Callable[[Request], ParsedRequest]
+Precondition = Callable[[sqlite3.Connection, Voter, Principal, Any], None]
+KnownRefusal = Callable[[sqlite3.Connection, Any], OpResult | None]
+
+
+@dataclass(frozen=True, slots=True)
+class Endpoint:
+    """A route that the owner answers.
+
+    Attributes:
+        parse: validates the request without reading any state, or raises a `Problem`.
+        responses: the possible types of a 200, or of its items if it is a list.
+        precondition: checks the built operation before it is submitted, or raises a `Problem`.
+        known_refusal: returns the state machine's refusal if that is certain without a log entry.
+    """
+
+    method: str
+    path: str
+    parse: Parse
+    responses: tuple[type, ...]
+    body: type | None = None
+    precondition: Precondition | None = None
+    known_refusal: KnownRefusal | None = None
+
+
+class Router:
+    """Collects the endpoints of one resource through decorators."""
+
+    def __init__(self) -> None:
+        self.endpoints: list[Endpoint] = []
+
+    def get(self, path: str, *responses: type) -> Callable[[Parse], Parse]:
+        return lambda parse: self._add(Endpoint("GET", path, parse, responses))
+
+    def post(
+        self,
+        path: str,
+        body: type,
+        *responses: type,
+        precondition: Precondition | None = None,
+        known_refusal: KnownRefusal | None = None,
+    ) -> Callable[[Parse], Parse]:
+        return lambda parse: self._add(Endpoint("POST", path, parse, responses, body, precondition, known_refusal))
+
+    def _add(self, endpoint: Endpoint) -> Parse:
+        self.endpoints.append(endpoint)
+        return endpoint.parse
