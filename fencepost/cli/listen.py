@@ -17,7 +17,7 @@ from fencepost.errors import Exit, Mistake
 from fencepost.models.runs import RunForm
 from fencepost.worker.engine.base import Refused
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import Request, request_of
+from fencepost.worker.engine.webhook_request import Request, build_request
 from fencepost.worker.protocol import Binding, Claim, Endpoint
 
 POLL_S: Final = 0.5
@@ -108,7 +108,7 @@ def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
     endpoint = Endpoint(url, timeout_ms=1, sign_with=("own",))
     claim = Claim(binding, run.schedule, at, run.idempotency_key, target, 0, endpoint)
     try:
-        request = request_of(claim, secret, now_ms=shell.now_ms())
+        request = build_request(claim, secret, now_ms=shell.now_ms())
     except Refused as refused:
         raise Mistake(f"--forward-to: {refused}") from None
     shell.write(f"{at}  {name}  {_send(request)}", None)

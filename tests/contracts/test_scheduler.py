@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.ids import idempotency_key
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import OURS, request_of
+from fencepost.worker.engine.webhook_request import OURS, build_request
 from fencepost.worker.protocol import Endpoint, WebhookTarget
 from tests.contracts.scheduler_document import HEADERS, OPTIONAL, document, text
 from tests.contracts.schema_check import faults
@@ -52,7 +52,7 @@ def test_every_header_of_a_delivery_is_as_it_was_on_the_first_day(tmp_path: Path
         idempotency_key=headers["X-Idempotency-Key"],
         scheduled_for=headers["X-Scheduled-For"],
     )
-    request = request_of(made, SecretFiles(tmp_path / "secrets"), now_ms=vector["now_ms"])
+    request = build_request(made, SecretFiles(tmp_path / "secrets"), now_ms=vector["now_ms"])
     assert {name: request.headers[name] for name in OURS} == headers
     assert request.body == vector["body"].encode()
 
@@ -64,7 +64,7 @@ def test_signatures_are_those_of_other_senders(tmp_path: Path) -> None:
         made = replace(
             delivery("https://tenant.example/", vector["body"], sign_with=("key",)), idempotency_key=vector["id"]
         )
-        request = request_of(made, SecretFiles(tmp_path / "secrets"), now_ms=each["timestamp"] * 1000)
+        request = build_request(made, SecretFiles(tmp_path / "secrets"), now_ms=each["timestamp"] * 1000)
         assert request.headers["webhook-signature"] == each["signature"]
 
 

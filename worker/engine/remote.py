@@ -26,7 +26,7 @@ from fencepost.worker.engine.remote_response import (
     require_accepted,
 )
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import request_of
+from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.engine.webhook_response import retry_after_ms
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.ports import Clock
@@ -212,7 +212,7 @@ class RemoteEngine:
         self, method: Method, claim: Claim, status_path: str, *, token: int | None, within_s: float
     ) -> tuple[Answer, str | None]:
         """Do the HTTP exchange for `_send`, classifying errors as refused, not sent or unanswered."""
-        request = request_of(claim, self._secrets, now_ms=self.clock.wall_ms(), status_path=status_path)
+        request = build_request(claim, self._secrets, now_ms=self.clock.wall_ms(), status_path=status_path)
         assert claim.endpoint is not None, "there is no request without one"
         limit_s = min(claim.endpoint.timeout_ms / 1000, within_s)
         request.headers[SUBMISSION_KEY] = _submission_key(claim)

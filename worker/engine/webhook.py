@@ -13,7 +13,7 @@ from fencepost.worker.engine.base import Proof, Refused, WorkRef
 from fencepost.worker.engine.outgoing import HttpClient, blocked_reason, describe_error, read_limited
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import Request, request_of
+from fencepost.worker.engine.webhook_request import Request, build_request
 from fencepost.worker.engine.webhook_response import failure_outcome, response_outcome
 from fencepost.worker.outcome import Outcome, Receipt, refusal
 from fencepost.worker.ports import Clock
@@ -45,7 +45,7 @@ class WebhookEngine:
         if claim.endpoint is None:
             raise Refused("the claim names no endpoint")
         now_ms = self._clock.wall_ms()
-        request = request_of(claim, self._secrets, now_ms=now_ms)
+        request = build_request(claim, self._secrets, now_ms=now_ms)
         limit_s = claim.endpoint.timeout_ms / 1000
         return Delivery(
             self._client, request, self._clock, limit_s=limit_s, expires_at_s=capability.expires_at_s, began_ms=now_ms

@@ -52,7 +52,7 @@ class Request:
     secrets: frozenset[str] = field(repr=False)
 
 
-def request_of(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_path: str = "") -> Request:
+def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_path: str = "") -> Request:
     """Build and sign the request to a claim's endpoint.
 
     Args:

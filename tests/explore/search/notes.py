@@ -1,4 +1,4 @@
-"""What workers note and say, by the product's own tables: `fencepost.worker.ledger.row`, `fencepost.worker.admission.reports`, `fencepost.worker.ledger.earlier_lives`.
+"""What workers note and say, by the product's own tables: `fencepost.worker.ledger.row`, `fencepost.worker.admission.reports`, `fencepost.worker.ledger.recovery`.
 
 Rows and words are interned; what a command makes of a row is worked out once.
 """

@@ -20,7 +20,7 @@ from fencepost.worker.engine.base import Refused, TemporarilyRefused
 from fencepost.worker.engine.remote import RemoteEngine, RemoteJob
 from fencepost.worker.engine.remote_response import Answer, parse_status
 from fencepost.worker.engine.secret_files import SecretFiles
-from fencepost.worker.engine.webhook_request import request_of
+from fencepost.worker.engine.webhook_request import build_request
 from fencepost.worker.protocol.targets import extensions_of
 from tests.rigs.clock import VirtualClock, simulate
 from tests.rigs.receiver import delivery, keep_secret, receiver, sent, webhooks
@@ -84,7 +84,7 @@ async def test_large_response_headers_are_accepted(tmp_path):
 
 
 def test_a_user_without_a_password_is_followed_by_a_colon(tmp_path):
-    request = request_of(delivery("http://apikey@127.0.0.1/"), SecretFiles(tmp_path), now_ms=0)
+    request = build_request(delivery("http://apikey@127.0.0.1/"), SecretFiles(tmp_path), now_ms=0)
     assert request.headers["Authorization"] == "Basic YXBpa2V5Og=="
 
 
@@ -100,7 +100,7 @@ def test_a_user_without_a_password_is_followed_by_a_colon(tmp_path):
 )
 def test_apply_rejects_whatever_sending_rejects(tmp_path, url, header):
     with pytest.raises(Refused) as sending:
-        request_of(delivery(url, headers={header: "x"}), SecretFiles(tmp_path), now_ms=0)
+        build_request(delivery(url, headers={header: "x"}), SecretFiles(tmp_path), now_ms=0)
     with pytest.raises(BadPolicy) as applying:
         endpoint_of(EndpointBody(namespace="a", name="hook", sign_with=(), url=url, headers={header: "x"}))
     assert str(sending.value) == f"endpoint hook: {applying.value}"
