@@ -22,6 +22,7 @@ from urllib.parse import urlsplit
 
 from fencepost.admin import init, prepare
 from fencepost.cli.commands import parser
+from fencepost.cli.job_output import redirected_streams
 from fencepost.cli.output import Page, as_json, plain
 from fencepost.cli.parser import Help
 from fencepost.cli.shell import Shell, schedule_name
@@ -343,6 +344,7 @@ def _client_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
         render=_draw if sys.stdout is not None and sys.stdout.isatty() else plain,
         confirm=_ask if _is_terminal() else None,
         sleep=time.sleep,
+        pipes=redirected_streams,
         recovery=lambda: recovery_beside(_config(arguments, environ)),
     )
     done: Exit = arguments.do(arguments, shell)

@@ -5912,6 +5912,9 @@ components:
         restored:
           description: present if its result comes from a backup, so that a later rerun may be missing.
           type: boolean
+        log_url:
+          description: link to the run in an external log system; present if the voter has a `log_url` template.
+          type: string
     SkippedMeanwhile:
       description: Occurrences skipped while an attested run was open; a backfill with `include_skipped` runs them.
       type: object

@@ -2,7 +2,6 @@
 
 from argparse import Namespace
 from base64 import b64decode
-from codecs import IncrementalDecoder, getincrementaldecoder
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
@@ -10,13 +9,14 @@ from textwrap import shorten
 from types import MappingProxyType
 from typing import Final
 
+from fencepost.cli.job_output import escape_controls
 from fencepost.cli.output import cell
 from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
-from fencepost.errors import Exit, Failure, Mistake, NotYetKnown, Unanswered
+from fencepost.errors import Exit, Failure, Forbidden, Mistake, NotYetKnown, Unanswered, Unrecognised
 from fencepost.models.requests import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
 
@@ -26,7 +26,6 @@ STREAMS: Final = MappingProxyType({"stdout": "standard output", "stderr": "stand
 POLL_S: Final = 0.5
 OWNERLESS_MS: Final = 3_000  # delay before warning; most elections are shorter
 MAX_SUMMARY_CHARS: Final = 300  # of output in an attempt's summary line
-_UTF8_DECODER: Final = getincrementaldecoder("utf-8")
 
 
 def add_logs(commands: Commands) -> None:
@@ -158,16 +157,50 @@ def _logs(arguments: Namespace, shell: Shell) -> Exit:
         arguments.run = _latest_started_run(shell, arguments.run)
     arguments.run = resolve_run_id(arguments.run, shell)
     attempt = _Attempt(shell, arguments.run, arguments.attempt)
-    streams = [_Stream(attempt, name, attempt.write) for name in STREAMS if getattr(arguments, name)]
+    streams = [
+        _Stream(attempt, name, attempt.write, shell.pipes().get("stdout"))
+        for name in STREAMS
+        if getattr(arguments, name)
+    ]
     if len(streams) != 1:
         streams = _both_streams(attempt)
-    if arguments.follow and shell.sleep is not None:
-        _follow([*streams], shell.sleep)
-    else:
-        for each in streams:
-            while each.fetch():
-                pass
+    try:
+        if arguments.follow and shell.sleep is not None:
+            _follow([*streams], shell.sleep)
+        else:
+            for each in streams:
+                while each.fetch():
+                    pass
+    except (Forbidden, Unanswered, Unrecognised):
+        raise
+    except Failure:
+        _show_stored_tail(attempt)
+        raise
     return _flush(arguments, attempt, streams)
+
+
+def _show_stored_tail(attempt: "_Attempt") -> None:
+    """Print the failure tail and log link from the cluster. Standard output is left to the job's real output."""
+    run = _fetch_run(attempt)
+    if run is None:
+        return
+    failed = [each for each in run.attempts if each.tail and attempt.n in {None, each.n}]
+    if failed:
+        attempt.shell.warn(f"full output is unavailable; stored failure tail of attempt {failed[-1].n}:")
+        attempt.shell.write_error(escape_controls(failed[-1].tail))
+    _show_log_url(attempt.shell, run)
+
+
+def _fetch_run(attempt: "_Attempt") -> ShowForm | None:
+    """Return the attempt's run, or None on failure: it only adds detail to the output."""
+    with suppress(Failure):
+        return attempt.shell.client.read(api.run(attempt.run_id)).value
+    return None
+
+
+def _show_log_url(shell: Shell, run: ShowForm | None) -> None:
+    if run is not None and run.log_url:
+        shell.warn(f"external logs: {run.log_url}")
 
 
 @dataclass(slots=True)
@@ -186,15 +219,18 @@ class _Attempt:
 
 @dataclass(slots=True)
 class _Stream:
-    """A reader for one of an attempt's `STREAMS`; `text` is fetched but not yet printed."""
+    """A reader for one of an attempt's `STREAMS`.
+
+    Output goes to `pipe` unchanged if there is one. Otherwise it is decoded and escaped for `write`.
+    """
 
     attempt: _Attempt
     name: str
     write: Callable[[str], None]
+    pipe: Callable[[bytes], None] | None
     offset: int = 0
     may_grow: bool = True
-    text: str = ""
-    _decoder: IncrementalDecoder = field(default_factory=lambda: _UTF8_DECODER(errors="replace"))
+    buffer: bytes = b""
 
     def fetch(self) -> bool:
         """Buffer the next chunk and return whether it had data; raises Failure if the output is unavailable."""
@@ -203,29 +239,35 @@ class _Stream:
         chunk = attempt.shell.client.read(call).value
         data = b64decode(chunk.data)
         if chunk.offset > self.offset:
-            self.text += f"\n[fencepost: {chunk.offset - self.offset} bytes were not kept]\n"
-        self.text += self._decoder.decode(data, final=not data and not chunk.may_grow)
+            self.buffer += f"\n[fencepost: {chunk.offset - self.offset} bytes were not kept]\n".encode()
+        self.buffer += data
         self.offset, self.may_grow = chunk.next, chunk.may_grow
         attempt.n, attempt.worker = chunk.attempt, chunk.worker
         return bool(data)
 
     def show_lines(self) -> None:
         """Print the complete lines in the buffer."""
-        lines, newline, rest = self.text.rpartition("\n")
-        if newline:
-            self.text = rest
-            self.write(lines)
+        self._show(self.buffer.rfind(b"\n") + 1)
 
     def show_rest(self) -> None:
         """Print the whole buffer."""
-        if self.text:
-            self.write(self.text.removesuffix("\n"))
-        self.text = ""
+        self._show(len(self.buffer))
+
+    def _show(self, size: int) -> None:
+        data, self.buffer = self.buffer[:size], self.buffer[size:]
+        if self.pipe is not None:
+            self.pipe(data)
+        elif data:
+            self.write(escape_controls(data.decode(errors="replace").removesuffix("\n")))
 
 
 def _both_streams(attempt: _Attempt) -> list[_Stream]:
     """Return readers that print the job's stdout and stderr on the corresponding streams."""
-    return [_Stream(attempt, "stdout", attempt.write), _Stream(attempt, "stderr", attempt.shell.write_error)]
+    pipes = attempt.shell.pipes()
+    return [
+        _Stream(attempt, "stdout", attempt.write, pipes.get("stdout")),
+        _Stream(attempt, "stderr", attempt.shell.write_error, pipes.get("stderr")),
+    ]
 
 
 def _follow(open_streams: list[_Stream], sleep: Callable[[float], None]) -> None:
@@ -260,20 +302,22 @@ def _flush(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) 
     may_grow = any(each.may_grow for each in streams)
     if arguments.json:
         form = {"run_id": attempt.run_id, "attempt": attempt.n, "worker": attempt.worker}
-        texts = {each.name: each.text for each in streams}
+        texts = {each.name: each.buffer.decode(errors="replace") for each in streams}
         return attempt.shell.show_local(arguments, form | {"may_grow": may_grow} | texts, "")
     for each in streams:
         each.show_rest()
+    run = _fetch_run(attempt)
     if not _has_output(streams):
         where = f" to its {STREAMS[streams[0].name]}" if len(streams) == 1 else ""
         nothing = f"wrote nothing{where}{' yet' if may_grow else ''}"
-        attempt.shell.warn(f"attempt {attempt.n} {_not_started(attempt) or nothing}")
+        attempt.shell.warn(f"attempt {attempt.n} {_not_started(attempt, run) or nothing}")
+    _show_log_url(attempt.shell, run)
     return Exit.DONE
 
 
-def _not_started(attempt: _Attempt) -> str:
+def _not_started(attempt: _Attempt, run: ShowForm | None) -> str:
     """Explain why an attempt was not launched; empty if it was."""
-    for each in attempt.shell.client.read(api.run(attempt.run_id)).value.attempts:
+    for each in run.attempts if run is not None else ():
         if each.n == attempt.n and each.reason in NOT_STARTED:
             return f"was not started: {cell(each.tail)}"
     return ""

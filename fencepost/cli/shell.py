@@ -1,7 +1,7 @@
 """The environment and common options of API commands, whether run from a shell, standard input or MCP."""
 
 from argparse import Namespace
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -41,6 +41,7 @@ class Shell:
         recovery: returns the path of the recovery configuration, if known.
         body: inline JSON for `apply`, instead of files.
         deprecated: reports the use of a deprecated alias; None where aliases are not accepted.
+        pipes: returns binary writers for those of `stdout` and `stderr` that are redirected.
     """
 
     connect: Callable[[], Client]
@@ -54,6 +55,7 @@ class Shell:
     recovery: Callable[[], str | None] = lambda: None
     body: bytes | None = None
     deprecated: Callable[[str], None] | None = None
+    pipes: Callable[[], Mapping[str, Callable[[bytes], None]]] = dict
 
     @property
     def client(self) -> Client:

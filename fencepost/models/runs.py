@@ -216,6 +216,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
         waiting: `waits_for` as a code and fields.
         uncertainty: `unknown_because` as paragraphs, without the attest command.
         restored: present if its result comes from a backup, so that a later rerun may be missing.
+        log_url: link to the run in an external log system; present if the voter has a `log_url` template.
     """
 
     not_before: str
@@ -231,6 +232,7 @@ class ShowForm(RunFields, frozen=True, kw_only=True):
     waiting: WaitingForm | None = None
     uncertainty: list[str] = []
     restored: bool | UnsetType = UNSET
+    log_url: str | UnsetType = UNSET
 
 
 class OutputForm(Struct, frozen=True, kw_only=True):

@@ -78,7 +78,7 @@ def test_following_shows_each_line_when_it_is_whole_and_ends_with_the_command(
     with ScriptedVoter(*script) as voter:
         assert main(["logs", "r1", "-f", "--config", operator(tmp_path, voter.url)]) == 0
     assert shown == ["one\n"]
-    assert capsys.readouterr() == ("two\nrest\n", "trouble\n")
+    assert capsys.readouterr() == ("two\nrest", "trouble"), "a pipe gets no added newline"
 
 
 REFUSED: dict[str, Any] = {
