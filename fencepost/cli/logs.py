@@ -199,7 +199,7 @@ def _fetch_run(attempt: "_Attempt") -> ShowForm | None:
 
 
 def _show_log_url(shell: Shell, run: ShowForm | None) -> None:
-    if run is not None and run.log_url:
+    if run is not None and isinstance(run.log_url, str):
         shell.warn(f"external logs: {run.log_url}")
 
 

@@ -123,6 +123,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends 
             randomness=randomness,
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=known.callers,
+            log_url=config.log_url,
             terms=_terms(config, tls),
             certificates=dict if tls is None else tls.ends_ms,
         )

@@ -8,9 +8,12 @@ from functools import partial
 from itertools import islice
 from typing import TypeVar
 
+from msgspec.structs import replace
+
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.load_limits import LoopBudget
 from fencepost.cluster.ports import Clock
+from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import (
@@ -21,6 +24,7 @@ from fencepost.runner.management.api.request_kinds import (
     Read,
     Steps,
 )
+from fencepost.runner.management.forms.log_url import render_log_url
 
 T = TypeVar("T")
 
@@ -34,10 +38,13 @@ class Reader:
     account: str
     clock: Clock
     owner: Owner
+    log_url: str | None
 
     async def reply(self, parsed: Read, stale_index: int | None = None) -> Reply:
         """Return the answer to a read, once all its steps and rows are worked out."""
         form = await self.resolve(parsed)
+        if isinstance(form, ShowForm) and self.log_url is not None:
+            form = replace(form, log_url=render_log_url(self.log_url, form, self.clock.wall_ms()))
         if not isinstance(form, Page):
             return answered(form, stale_index=stale_index)
         left, rows = iter(form.rows), list[object]()

@@ -89,6 +89,7 @@ class Management:
     changes: RateLimiter = field(default_factory=partial(RateLimiter, CHANGES_AT_ONCE))
     turns: LoopBudget = field(default_factory=LoopBudget)
     certificates: Callable[[], Mapping[str, int]] = dict
+    log_url: str | None = None
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
         """Answer a caller of this voter's own listener.
@@ -166,7 +167,7 @@ class Management:
 
     def reader(self, principal: Principal) -> Reader:
         """Return a reader that charges its work to this principal."""
-        return Reader(self.node, self.turns, principal.account, self.clock, self.owner)
+        return Reader(self.node, self.turns, principal.account, self.clock, self.owner, self.log_url)
 
     async def _deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
         """Return the change that the checkpoint as it stands makes of a request.

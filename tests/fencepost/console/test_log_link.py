@@ -1,0 +1,20 @@
+"""The run page links to an external log system."""
+
+import pytest
+
+from tests.rigs import night
+from tests.rigs.console import console
+
+
+@pytest.mark.parametrize("template", [None, 'https://logs.test/?q="{run_id}"&x'])
+async def test_the_link_appears_escaped_and_only_if_configured(template):
+    story = night.a_bad_night()
+    voters, run_id = night.voters(story.db), story.runs["failed"]
+    for voter in voters:
+        object.__setattr__(voter.management, "log_url", template)
+    async with console(voters) as site:
+        await site.sign_in()
+        page = await site.get(f"runs/{run_id}")
+    assert "act/rerun" in page
+    assert ("External logs" in page) == (template is not None)
+    assert (f'href="https://logs.test/?q=&#34;{run_id}&#34;&amp;x"' in page) == (template is not None)
