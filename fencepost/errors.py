@@ -1,4 +1,4 @@
-"""How a command ends: the exit codes (docs/reference/run-states.md, Outcomes of a request), and the errors that lead to them."""
+"""Exit codes of commands (see docs/reference/run-states.md) and the exceptions that cause them."""
 
 import errno
 from collections.abc import Mapping, Sequence
@@ -17,33 +17,31 @@ class Exit(IntEnum):
 
 
 class Mistake(Exception):
-    """An argument, a configuration or a schedule file is not valid. Nothing was done.
+    """Invalid argument, configuration or schedule file; nothing was done.
 
-    The text is one line: where, which thing, what would be right.
+    The message is one line with the location, the problem and the fix.
     """
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """The text, or one line for each of several that were found together."""
+        """One line for each error."""
         return (str(self),)
 
 
 class Mistakes(Mistake):
-    """Several mistakes of one file; a person wants to mend them in one go."""
+    """Several errors in one file, reported together so that all can be fixed at once."""
 
     def __init__(self, found: Sequence[Mistake]) -> None:
-        """Keep them in their order."""
         super().__init__("; ".join(map(str, found)))
         self._lines = tuple(line for each in found for line in each.lines)
 
     @property
     def lines(self) -> tuple[str, ...]:
-        """One line for each."""
         return self._lines
 
 
 class Failure(Exception):
-    """A voter refused the request or could not carry it out; it was certainly not done. The text is one line."""
+    """The operation was rejected or failed, and definitely took no effect. The message is one line."""
 
 
 class Unfitting(Failure):
@@ -51,15 +49,15 @@ class Unfitting(Failure):
 
 
 class NotYetKnown(Failure):
-    """No owner was reached, and no voter that was asked has heard of the thing: the owner may know it."""
+    """Not found on the voters that responded, but no owner was reached, so it may exist."""
 
 
 class Unanswered(Failure):
-    """No voter could be connected to, or none gave a whole answer."""
+    """No voter was reachable or returned a complete response."""
 
 
 class Forbidden(Failure):
-    """The credential is valid, and not for this (HTTP 403)."""
+    """The credential is valid but lacks permission (HTTP 403)."""
 
 
 class Unrecognised(Failure):
@@ -67,28 +65,27 @@ class Unrecognised(Failure):
 
 
 class Uncertain(Exception):
-    """A change was sent and its reply is lost: it may be done now, later or never; the same key repeats it safely."""
+    """The response to a change was lost: it may take effect now, later or never. Retrying with its key is safe."""
 
     def __init__(self, key: str, why: str, also: Mapping[str, Sequence[object]] = MappingProxyType({})) -> None:
-        """Keep what makes the same command the same change.
+        """Record the options needed for an idempotent retry.
 
         Args:
-            also: values of further options, beside the key, by their names with `_` for `-`.
+            also: values of options other than `--key`, by option name with `_` for `-`.
         """
         super().__init__(why)
         self.key = key
         self.also = also
 
     def repeat_with(self) -> str:
-        """Return the options that the person must add to the same command."""
+        """Return the options to add to the command for a safe retry."""
         options = {"key": [self.key], **self.also}
         return " ".join(f"--{name.replace('_', '-')} {value}" for name, values in options.items() for value in values)
 
 
 class Unwritten(Exception):
-    """Standard output did not take all of the text. The message is the end of a line."""
+    """Writing a command's output failed, possibly partway."""
 
     def __init__(self, fault: OSError) -> None:
-        """Keep the system's reason."""
         super().__init__(f"the output could not be written: {fault.strerror or type(fault).__name__}")
         self.reader_left = fault.errno == errno.EPIPE

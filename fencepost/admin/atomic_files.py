@@ -1,8 +1,7 @@
-"""A folder that appears whole or not at all.
+"""Atomic, durable creation of files and folders.
 
-It is built beside its place under another name, synced, and renamed into place: a rename onto a folder that holds
-anything fails, so that nothing is ever overwritten, also when two of these run. A process that is killed on the way
-leaves at most a hidden folder `.NAME.COMMAND-…`, which nothing reads and which may be removed.
+A folder is built under a temporary name, synced and renamed. Renaming onto a non-empty folder fails, so even concurrent
+commands overwrite nothing. A killed process leaves at most a hidden `.NAME.COMMAND-…` folder, which is safe to delete.
 """
 
 import errno
@@ -19,16 +18,15 @@ _IN_USE: Final = frozenset({errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR})
 
 
 def create_whole(folder: Path, command: str, fill: Callable[[Path], None], token_hex: Callable[[int], str]) -> None:
-    """Create a folder; an existing empty one is taken as well.
+    """Create a folder atomically; it must be missing or empty.
 
     Args:
-        folder: where.
-        command: who creates it, for the draft's name and for errors.
-        fill: fills the draft and syncs what it writes.
-        token_hex: returns so many random bytes as hex.
+        command: the calling command, for the temporary name and for errors.
+        fill: populates the temporary folder and syncs what it writes.
+        token_hex: like `secrets.token_hex`.
 
     Raises:
-        Failure: the place is taken or cannot be written; nothing is changed then.
+        Failure: the path is in use or unwritable; nothing was changed.
     """
     place = Path(os.path.realpath(folder))
     check_free(place, command)
@@ -44,7 +42,7 @@ def create_whole(folder: Path, command: str, fill: Callable[[Path], None], token
 
 
 def write_new(path: Path, text: str, mode: int) -> None:
-    """Write a new file that was never open wider than its mode, and sync it."""
+    """Create and fsync a file that must not exist yet. Its permissions are never wider than `mode`."""
     with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "w", encoding="utf-8") as file:
         file.write(text)
         file.flush()
@@ -52,10 +50,9 @@ def write_new(path: Path, text: str, mode: int) -> None:
 
 
 def replace_whole(path: Path, text: str, mode: int) -> None:
-    """Write a file, whole or not at all, for whoever has the folder: root may change what another user's process reads.
+    """Replace a file atomically. Raises OSError.
 
-    Raises:
-        OSError: it is as it was.
+    The folder's owner owns the new file, because root may be writing it for a service user.
     """
     fresh = path.with_name(f".{path.name}.new")
     owner = path.parent.stat()
@@ -67,22 +64,20 @@ def replace_whole(path: Path, text: str, mode: int) -> None:
 
 
 def check_free(place: Path, command: str) -> None:
-    """Refuse, before anything is built, a place that the rename would refuse; raises Failure."""
+    """Raise Failure unless the path is missing, or an empty folder other than the working directory."""
     try:
         if place.exists() and (not place.is_dir() or any(place.iterdir())):
             raise _taken(place, command)
         if place.exists() and place.samefile(Path.cwd()):
-            raise Failure(f"{place}: this is the current folder, which {command} would replace; name it from outside")
+            raise Failure(
+                f"{place}: this is the current folder, which {command} would replace; run it from another one"
+            )
     except OSError as fault:
-        raise Failure(f"{place}: cannot be looked at: {fault.strerror}") from fault
+        raise Failure(f"{place}: cannot be accessed: {fault.strerror}") from fault
 
 
 def put_in_place(draft: Path, place: Path, command: str) -> None:
-    """Give a finished folder its name, for good.
-
-    Raises:
-        Failure: the name was taken meanwhile, or cannot be given.
-    """
+    """Durably rename a finished folder to its final path. Raises Failure if that is in use or unwritable."""
     try:
         draft.rename(place)
     except OSError as fault:
@@ -92,8 +87,8 @@ def put_in_place(draft: Path, place: Path, command: str) -> None:
     try:
         sync_folder(place.parent)
     except OSError as fault:
-        raise Failure(f"{place}: created, but its name may not outlive a power cut: {fault.strerror}") from fault
+        raise Failure(f"{place}: created, but it may not survive a power failure: {fault.strerror}") from fault
 
 
 def _taken(place: Path, command: str) -> Failure:
-    return Failure(f"{place}: is there already and not an empty folder; {command} overwrites nothing, name another one")
+    return Failure(f"{place}: already exists and is not an empty folder; {command} overwrites nothing")

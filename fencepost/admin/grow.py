@@ -1,10 +1,10 @@
-"""`fencepost grow`: a stopped cluster of one becomes one of three, offline, with all that it has on record.
+"""`fencepost grow`: converts a stopped one-voter cluster to three voters, keeping all its data.
 
-Everything new is built in a draft inside the lone voter's data folder. One rename then makes the draft its `grown`: from that
-moment the old voter never starts again, and all that is left is to bring each part to its place. So a `grow` that is cut off
-before has changed nothing, and one that is cut off after is finished by the next.
+New files are staged inside the voter's data folder. Renaming the staging folder to `grown` is the commit point: the old
+voter can never start again, and only moving the staged files into place remains. A `grow` interrupted before that point
+has changed nothing; one interrupted after it is completed by the next.
 
-Workers keep their folders, with ledger and kept commands: nothing of them moves but lines of their configuration.
+Workers keep their folders, ledgers and running commands. Only their configuration changes.
 """
 
 import os
@@ -35,19 +35,18 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 VOTERS: Final = 3
 _DRAFT: Final = ".growing"
 _FILES: Final = "files"
-"""In `grown`: what belongs into the cluster's folder. It goes last, so it tells that something is left to do."""
+"""In `grown`: files for the cluster folder. Removed last, so its presence marks an unfinished `grow`."""
 _OWN: Final = "own"
-"""In `grown`: the new data folder of the voter that was alone."""
+"""In `grown`: the original voter's new data folder."""
 
 
 @dataclass(frozen=True, slots=True)
 class Host:
-    """What `grow` needs of the machine that it runs on.
+    """The clock, randomness and port probe that `grow` uses.
 
     Attributes:
-        now_ms: its wall clock, milliseconds since the epoch.
-        token_hex: returns so many random bytes, fit for a secret, as hex.
-        is_free: whether a port can be listened on.
+        token_hex: like `secrets.token_hex`.
+        is_free: whether a port can be bound.
     """
 
     now_ms: int
@@ -56,14 +55,14 @@ class Host:
 
 
 def grow(folder: Path, hosts: Sequence[tuple[str, str]], here: Host) -> str:
-    """Make three voters of one, and return what to do next.
+    """Convert one voter to three, or resume an interrupted conversion. Return instructions for the operator.
 
     Args:
-        folder: of the cluster, as `init`, `dev` or `up` made it.
-        hosts: each voter's name and where it will be; none if all stay on this machine.
+        folder: the cluster folder created by `init`, `dev` or `up`.
+        hosts: (voter name, host) pairs; empty if all voters stay on this machine.
 
     Raises:
-        Mistake, Failure, Unfit: it was not done. Either nothing has changed, or the text says to repeat it.
+        Mistake, Failure, Unfit: either nothing has changed, or the message asks to repeat the command.
     """
     require_sqlite()
     node = None
@@ -77,7 +76,7 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], here: Host) -> str:
         if node is not None:
             with _told("nothing has changed"):
                 _build(folder, node, _seats(node, hosts, here), here)
-        with _told("repeat `fencepost grow` once that is mended"):
+        with _told("repeat `fencepost grow` after fixing this"):
             _bring(old / GROWN, folder, place)
     finally:
         lock.release()
@@ -85,13 +84,13 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], here: Host) -> str:
 
 
 def _cut_off(folder: Path) -> tuple[Path, Path] | None:
-    """Return where the lone voter's folder was, and where it is, if an earlier `grow` was cut off after its decision."""
+    """Return the original and current path of the old data folder, if a `grow` stopped after its commit point."""
     for path in sorted(folder.glob("*.toml")):
         table = TomlFile.read(path).table
         if "voters" in table and isinstance(table.get("data_dir"), str):
             place = folder / table["data_dir"]
             for old in (place, *sorted(place.parent.glob(f"{place.name}.old-*"))):
-                # What `restore` moved aside is over, even if it was to become three: another one has its place.
+                # Never resume in a folder that `restore` has moved aside and replaced.
                 is_over = old != place and place.exists() and (old / GROWN / _OWN).exists()
                 if (old / GROWN / _FILES).exists() and not is_over:
                     return place, old
@@ -99,9 +98,12 @@ def _cut_off(folder: Path) -> tuple[Path, Path] | None:
 
 
 def _lone_voter(folder: Path) -> NodeConfig:
+    """Return the cluster's only voter. Raises Failure if it has several, and Unfit if the data folder is missing."""
     node, *others = voters_in(folder).values()
     if others or len(node.voters) > 1:
-        raise Failure(f"{folder}: this cluster has {len(node.voters)} voters already; only one that is alone grows")
+        raise Failure(
+            f"{folder}: this cluster has {len(node.voters)} voters already; only a one-voter cluster can grow"
+        )
     require_disk(node.data_dir)
     return node
 
@@ -115,6 +117,7 @@ def _told(what_now: str) -> Iterator[None]:
 
 
 def _seats(node: NodeConfig, hosts: Sequence[tuple[str, str]], here: Host) -> dict[str, Seat]:
+    """Name the new voters, and choose a host and a non-overlapping port offset for each of the three."""
     names = [node.name, *islice((name for n in count(1) if (name := f"node{n}") != node.name), VOTERS - 1)]
     if hosts and sorted(name for name, _ in hosts) != sorted(names):
         raise Mistake(f"--host: name each of {', '.join(names)} once, or none if all stay on this machine")
@@ -132,11 +135,11 @@ def _seats(node: NodeConfig, hosts: Sequence[tuple[str, str]], here: Host) -> di
     return {name: Seat(dict(hosts).get(name), further) for name, further in zip(names, found, strict=True)}
 
 
-# ---- until the decision, nothing changes
+# ---- before the commit point: nothing changes
 
 
 def _build(folder: Path, node: NodeConfig, seats: Mapping[str, Seat], here: Host) -> None:
-    """Put everything new into the old voter's folder, and end that voter for ever."""
+    """Stage all new files in the old voter's data folder, then commit, which retires that folder permanently."""
     identity = read_identity(node.data_dir)
     check_identity(identity, node.data_dir, name=node.name, cluster_id=node.cluster_id, members=node.voters.keys())
     others = seats.keys() - {node.name}
@@ -148,9 +151,9 @@ def _build(folder: Path, node: NodeConfig, seats: Mapping[str, Seat], here: Host
     new = [*(f"{name}.toml" for name in others), *((CA, CA_KEY) if growth.gets_tls else ())]
     for name in new:
         if (folder / name).exists():
-            raise Failure(f"{folder / name}: is there already; grow overwrites nothing, move it away")
+            raise Failure(f"{folder / name}: already exists; grow overwrites nothing, so move it away")
     draft = node.data_dir / _DRAFT
-    shutil.rmtree(draft, ignore_errors=True)  # of a `grow` that was cut off
+    shutil.rmtree(draft, ignore_errors=True)  # left by an interrupted `grow`
     try:
         tables = fully_applied_tables(node.data_dir, identity, Checkpoint(node.cluster_id))
         draft.mkdir(mode=0o700)
@@ -170,7 +173,7 @@ def _build(folder: Path, node: NodeConfig, seats: Mapping[str, Seat], here: Host
 
 
 def _texts(growth: Growth, files: Iterable[TomlFile]) -> dict[str, str]:
-    """Return each configuration file that is new or changes, by its name."""
+    """Return the text of each new or changed configuration file, by file name."""
     texts = {f"{name}.toml": growth.voter_text(name) for name in growth.seats if name != growth.node.name}
     for file in files:
         if file is growth.file:
@@ -182,16 +185,16 @@ def _texts(growth: Growth, files: Iterable[TomlFile]) -> dict[str, str]:
     return texts
 
 
-# ---- after it, each step may come twice
+# ---- after the commit point: every step is idempotent
 
 
 def _bring(grown: Path, folder: Path, place: Path) -> None:
-    """Bring each part to its place, the lone voter's own new folder last."""
+    """Move the staged files into place, the original voter's new data folder last. Idempotent."""
     sync_folder(grown.parent)
     for part in sorted(grown.iterdir()):
         if part.name not in {_OWN, _FILES}:
             put_in_place(part, place.with_name(part.name), "grow")
-    for above, _, names in os.walk(grown / _FILES, topdown=False):  # what the configuration names comes first
+    for above, _, names in os.walk(grown / _FILES, topdown=False):  # credentials before the files that use them
         for name in names:
             file = Path(above, name)
             target = folder / file.relative_to(grown / _FILES)
@@ -207,11 +210,11 @@ def _bring(grown: Path, folder: Path, place: Path) -> None:
 
 
 def _next_steps(folder: Path, place: Path) -> str:
-    """Return what was done and what to do now, for a person."""
+    """Return the summary and instructions printed after `grow`."""
     nodes = voters_in(folder)
     own = next(node for node in nodes.values() if node.data_dir == place)
     hosts = {name: urlsplit(url).hostname or "" for name, url in own.voters.items()}
-    lines = [f"{own.name} has grown into {', '.join(hosts)}, with all that it had on record", "next:"]
+    lines = [f"{own.name} has grown into {', '.join(hosts)}, keeping all its data", "next:"]
     if len(set(hosts.values())) == 1:
         return "\n".join([*lines, "  start them: `fencepost dev` and `up` run all three"])
     moves = [
@@ -223,7 +226,7 @@ def _next_steps(folder: Path, place: Path) -> str:
         [
             *lines,
             *moves,
-            f"  have firewalls let the voters through to {', '.join(own.voters.values())}",
+            f"  in your firewall, allow the voters to connect to {', '.join(own.voters.values())}",
             f"  and the workers to {', '.join(own.admission_urls)}",
             "  start all three voters: the first election needs each of them",
         ]

@@ -1,6 +1,6 @@
-"""The files of a cluster of one as they are once it has three voters; decides, writes nothing.
+"""Rewrites a one-voter cluster's configuration for three voters, without I/O.
 
-Only the lines that must change do: what a person has written there since `init` stays, comments too.
+Only the necessary lines change; the operator's edits and comments are preserved.
 """
 
 import json
@@ -14,16 +14,16 @@ from fencepost.config.files import NodeConfig
 from fencepost.config.layout import CA, CA_KEY, tls_line
 from fencepost.config.toml_file import TomlFile
 
-_ANY_HOST = frozenset({"0.0.0.0", "::"})  # noqa: S104 -- where it is, the voter listens as it did
+_ANY_HOST = frozenset({"0.0.0.0", "::"})  # noqa: S104 -- compared, not bound
 
 
 @dataclass(frozen=True, slots=True)
 class Seat:
-    """Where a voter is.
+    """A voter's host and ports.
 
     Attributes:
-        host: None for that of the lone voter.
-        further: how much higher its ports are than those of the lone voter.
+        host: None for the original voter's host.
+        port_offset: added to each of the original voter's ports.
     """
 
     host: str | None
@@ -32,12 +32,12 @@ class Seat:
 
 @dataclass(frozen=True, slots=True)
 class Growth:
-    """What a cluster of one becomes.
+    """Renders the configuration files of the grown cluster.
 
     Attributes:
-        node: the lone voter as it was.
-        file: its configuration.
-        seats: of all voters, by name.
+        node: the original voter.
+        file: its configuration file.
+        placements: every voter's placement, by name.
     """
 
     node: NodeConfig
@@ -46,12 +46,12 @@ class Growth:
 
     @property
     def gets_tls(self) -> bool:
-        """Whether it needs an authority, and did not before."""
+        """Whether growing enables TLS, and therefore needs a new CA."""
         is_spread = any(seat.host is not None for seat in self.seats.values())
         return is_spread and not {"tls", "insecure_network"} & self.file.table.keys()
 
     def voter_text(self, name: str) -> str:
-        """Return the file of one voter, made from that of the lone one."""
+        """Return a voter's configuration, derived from the original voter's."""
         file = self.file
         seat, listen = self.seats[name], self.node.listen
         own_url = self.node.voters[self.node.name]
@@ -78,7 +78,7 @@ class Growth:
         return file.with_lines(lines)
 
     def worker_text(self, file: TomlFile) -> str:
-        """Return the file of a worker, which finds all voters."""
+        """Return a worker's configuration with every voter's URL, and TLS if it is being enabled."""
         lines: dict[tuple[str, ...], str] = {("admission_urls",): f"admission_urls = {self._admission_urls()}"}
         if self.gets_tls and "tls" not in file.table:
             own = json.dumps(file.table["credential"], ensure_ascii=False)
@@ -86,16 +86,17 @@ class Growth:
         return file.with_lines(lines)
 
     def client_text(self, file: TomlFile) -> str:
-        """Return the file of a person, which finds the management of all voters: each on its own host."""
+        """Return a client configuration with every voter's management URL, each reachable only on that voter's host."""
         own = self.node.listen.management
         urls = [f"http://{Address(own.host, own.port + seat.further)}" for seat in self.seats.values()]
         return file.with_lines({("management_urls",): f"management_urls = {json.dumps(urls)}"})
 
     def _admission_urls(self) -> str:
+        """Return every voter's admission URLs as a TOML array."""
         return json.dumps([self._url(url, name) for url in self.node.admission_urls for name in self.seats])
 
     def _url(self, url: str, name: str) -> str:
-        """Return where a voter is, from where the lone one was."""
+        """Translate a URL of the original voter into the corresponding URL of voter `name`."""
         parts, seat = urlsplit(url), self.seats[name]
         port = "" if parts.port is None else f":{parts.port + seat.further}"
         scheme = "https" if self.gets_tls else parts.scheme
@@ -103,5 +104,6 @@ class Growth:
 
 
 def _bound(address: Address, seat: Seat, *, moves: bool) -> str:
+    """Return a voter's listen address as a TOML string. The host changes only with `moves`, and never a wildcard."""
     host = seat.host if moves and seat.host is not None and address.host not in _ANY_HOST else address.host
     return json.dumps(str(Address(host, address.port + seat.further)))

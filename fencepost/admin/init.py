@@ -1,4 +1,4 @@
-"""`fencepost init`: a new cluster's folder, whole or not at all."""
+"""`fencepost init`: creates a cluster folder atomically."""
 
 import os
 from collections.abc import Callable, Iterable
@@ -16,15 +16,14 @@ TOKEN_BYTES: Final = 32
 
 
 def create(folder: Path, layout: Layout, token_hex: Callable[[int], str]) -> None:
-    """Create a cluster's folder: configurations, credentials and keys (0600), and data folders with genesis identity.
-
-    An existing empty folder is taken as well.
+    """Create a cluster folder with configuration files, credentials (0600) and initialized data folders.
 
     Args:
-        token_hex: returns so many random bytes, fit for a secret, as hex.
+        folder: must be missing or empty.
+        token_hex: like `secrets.token_hex`.
 
     Raises:
-        Failure: the place is taken or cannot be written; nothing is changed then.
+        Failure: the folder is in use or unwritable, or SQLite is too old; nothing was changed.
     """
     require_sqlite()
     create_whole(folder, "init", lambda draft: _fill(draft, layout, token_hex), token_hex)
@@ -50,7 +49,7 @@ def _fill(draft: Path, layout: Layout, token_hex: Callable[[int], str]) -> None:
 
 
 def certify(draft: Path, cluster_id: str, workers: Iterable[str], now_ms: int) -> None:
-    """Write an authority, and a certificate for each worker; voters make their own with the authority's key."""
+    """Write a new CA and a certificate for each worker. Voters issue their own with the CA key."""
     from fencepost.tls.authority import Authority, new_request  # noqa: PLC0415 - a cluster on one machine needs none
 
     ca, ca_key = Authority.create(cluster_id, now_ms=now_ms)

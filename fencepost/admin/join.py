@@ -1,7 +1,7 @@
-"""`fencepost join`: the folder of a worker or of a person on a new host, whole or not at all.
+"""`fencepost join`: atomically creates the folder of an invited worker or user on a new host.
 
-The host draws a seed, and presents the hash of seed and invitation from then on. So a repeat with the same invitation
-presents the same value, wherever the one before it was cut off, and no other host can.
+The host generates a random seed, and its token is the HMAC of the invitation under that seed. A retry with the same
+invitation therefore derives the same token, wherever the first try was interrupted, and no other host can derive it.
 """
 
 import hashlib
@@ -23,25 +23,24 @@ from fencepost.errors import Failure
 SEED_BYTES: Final = 32
 
 TakeUp = Callable[[str], str | None]
-"""Has a voter put the digest of a new value on record; returns the host's certificate with its key, in PEM, if it gets one.
+"""Registers a token's digest with a voter. Returns the host's certificate and key in PEM, if one is issued.
 
-Raises Failure if that is certainly not done, and Uncertain if that is not known.
+Raises Failure if the token was definitely not registered, and Uncertain if the outcome is unknown.
 """
 
 
 def join(folder: Path, invitation: Invitation, take_up: TakeUp, token_hex: Callable[[int], str]) -> Path:
-    """Take up a credential, and return the configuration that uses it.
+    """Redeem an invitation and return the path of the configuration file that uses the credential.
 
-    A folder that has joined as this credential before keeps everything but the credential's value.
+    If the folder has joined with this credential before, rotate its token and keep its data.
 
     Args:
-        folder: must not exist, be empty, or have joined as the same credential.
-        take_up: as `TakeUp` says.
-        token_hex: returns so many random bytes, fit for a secret, as hex.
+        folder: must be missing, empty, or joined with the same credential.
+        token_hex: like `secrets.token_hex`.
 
     Raises:
-        Failure: certainly not joined; the folder is as it was.
-        Uncertain: not known; a repeat with the same invitation completes it.
+        Failure: definitely not joined; the folder is unchanged.
+        Uncertain: outcome unknown; retry with the same invitation.
     """
     place = Path(os.path.realpath(folder))
     if (place / _seed_of(invitation)).exists():
@@ -56,7 +55,7 @@ def join(folder: Path, invitation: Invitation, take_up: TakeUp, token_hex: Calla
     try:
         certificate = take_up(_digest(_value(draft, invitation)))
     except Failure:
-        if is_new:  # one that was there already may stand for a credential that was taken up
+        if is_new:  # an earlier draft may hold the seed of a token that is already registered
             shutil.rmtree(draft, ignore_errors=True)
         raise
     _certify(draft, invitation, certificate)
@@ -65,7 +64,7 @@ def join(folder: Path, invitation: Invitation, take_up: TakeUp, token_hex: Calla
 
 
 def _renew(place: Path, invitation: Invitation, take_up: TakeUp) -> None:
-    """Put a new value in the place of the one before, which goes on for a while: whoever uses it reads it in time."""
+    """Register and store a new token. The old one stays valid long enough for running processes to reload it."""
     text = None
     if invitation.role == "worker":
         text = _led_to_voters(TomlFile.read(place / "worker.toml"), invitation)
@@ -77,7 +76,7 @@ def _renew(place: Path, invitation: Invitation, take_up: TakeUp) -> None:
 
 
 def _led_to_voters(file: TomlFile, invitation: Invitation) -> str:
-    """Return a worker's configuration as it finds the voters by now: there may be more, and they may speak TLS since."""
+    """Return the text of `worker.toml` with the invitation's voter URLs, and with TLS if the cluster now uses it."""
     lines = dict[tuple[str, ...], str]()
     if file.table["admission_urls"] != invitation.admission_urls:
         lines["admission_urls",] = f"admission_urls = {json.dumps(invitation.admission_urls)}"
@@ -88,13 +87,14 @@ def _led_to_voters(file: TomlFile, invitation: Invitation) -> str:
 
 
 def _certify(folder: Path, invitation: Invitation, certificate: str | None) -> None:
-    """Write whom a worker trusts, and its certificate."""
+    """Write the CA and worker certificates; do nothing for other roles or without TLS."""
     if invitation.ca is not None and certificate is not None and invitation.role == "worker":
         _replace(folder / CA, invitation.ca, 0o644)
         _replace(folder / certificate_file(invitation.name), certificate, 0o600)
 
 
 def _replace(file: Path, text: str, mode: int) -> None:
+    """Replace a file atomically. Raises Failure with advice to retry."""
     try:
         replace_whole(file, text, mode)
     except OSError as fault:

@@ -1,4 +1,4 @@
-"""`fencepost voter prepare`: an empty data folder in the place of a voter's lost one, on its own host."""
+"""`fencepost voter prepare`: creates an empty data folder to replace a voter's lost one."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -12,23 +12,20 @@ from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 
 UNTOLD: Final = (
-    "no other voter answered, so this disk is of generation 1. If the cluster was ever restored, the others refuse it: then"
+    "no other voter answered, so generation 1 is assumed. If the cluster was ever restored, this disk will be rejected:"
     " remove its folder, and prepare it again once another voter runs"
 )
 
 
 def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int = 1) -> str:
-    """Create the data folder that a configuration names, with a disk that no voter has accepted yet.
+    """Create the voter's data folder with a new disk ID, which the cluster has yet to accept. Return that ID.
 
     Args:
-        token_hex: returns so many random bytes as hex.
-        generation: of the cluster; each restore begins a later one.
-
-    Returns:
-        The new disk's identity.
+        token_hex: like `secrets.token_hex`.
+        generation: the cluster's generation, which each restore increases.
 
     Raises:
-        Failure: the folder holds anything, or cannot be written; nothing is changed then.
+        Failure: the folder is not empty or cannot be written; nothing was changed.
     """
     require_sqlite()
     disk_id = token_hex(16)
@@ -42,7 +39,7 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
         sync_folder(draft)
 
     above = config.data_dir.parent
-    if not above.exists():  # a host that takes the place of a lost one has nothing yet
+    if not above.exists():  # as on a replacement host
         try:
             above.mkdir(mode=0o700, parents=True)
             sync_folder(above.parent)
@@ -53,7 +50,7 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
 
 
 def next_steps(config: NodeConfig, path: Path, disk_id: str) -> str:
-    """Return what to do with a prepared folder, for a person."""
+    """Return the instructions for adding a prepared folder to the cluster."""
     return "\n".join(
         [
             f"prepared {config.data_dir}: disk {disk_id}, which the cluster has not accepted as {config.name} yet",

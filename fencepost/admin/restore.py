@@ -1,7 +1,7 @@
-"""`fencepost restore`: a backup becomes the data folders of all voters, in a new generation, offline.
+"""`fencepost restore`: builds every voter's data folder from a backup, offline, in a new generation.
 
-All is built beside its place first. Then the old folders are moved aside, and only then the new ones get their names. So a
-restore that is cut off leaves voters without a folder, and without them the others elect nobody: it is repeated as a whole.
+All folders are staged first. The old ones are then moved aside, and only then are the new ones renamed into place. An
+interrupted restore thus leaves some voter without a folder, which prevents any election; it must be repeated in full.
 """
 
 import shutil
@@ -34,19 +34,18 @@ from fencepost.runner.checkpoint.tables.cursors import EventMark
 from fencepost.runner.ids import instant_text
 
 MAX_SKEW_MS: Final = 3_600_000
-"""An old voter whose clock was not further ahead is believed: what it has run must not be due again."""
+"""How far ahead an old voter's clock is still trusted, so that occurrences it ran do not become due again."""
 
 
 @dataclass(frozen=True, slots=True)
 class Wish:
-    """What a human wants restored.
+    """The operator's arguments to `restore`.
 
     Attributes:
-        backup: the file.
-        folder: of the cluster, with the configuration of one voter at least.
-        attester: states that no voter of an earlier generation is left.
-        statement: in these words, which go on the trail.
-        generation: the one to begin; None if what is left of the old voters tells it.
+        folder: the cluster folder, with at least one voter's configuration.
+        attester: who attests that no voter of an earlier generation remains.
+        statement: the attestation, for the audit log.
+        generation: the new generation; None to derive it from the old data folders.
     """
 
     backup: Path
@@ -57,13 +56,11 @@ class Wish:
 
 
 class OldVoter(NamedTuple):
-    """What is left of a voter.
+    """A surviving data folder of the cluster being restored.
 
     Attributes:
-        folder: its own.
-        generation: of its disk.
-        worked_ms: until when it knows that it has worked.
-        knows: what it says of generations counts: a restore made it, or it has gone on from what the backup holds.
+        active_until_ms: the latest cluster time that it recorded.
+        proves_generation: a later restore created it, or its history continues the backup's.
     """
 
     folder: Path
@@ -73,7 +70,7 @@ class OldVoter(NamedTuple):
 
 
 class Begun(NamedTuple):
-    """A new generation in the tables of a backup: whose they are, what was declared, and what they held."""
+    """The backup's header, the restore operation applied to its tables, and statistics for the report."""
 
     origin: image.Origin
     declared: Restore
@@ -84,18 +81,17 @@ class Begun(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Restored:
-    """What became of a backup.
+    """The result of a restore.
 
     Attributes:
-        taken_ms: when it was taken, milliseconds since the epoch.
-        changed_ms: when the newest change in it was made.
-        schedules: how many it holds.
-        restored_ms: what is due after this instant runs.
-        generation: the one that begins.
-        runs: how many had not ended, by the state that they are in now.
-        places: the new data folder of each voter.
-        elsewhere: the voters that have no configuration here.
-        aside: the old data folders.
+        taken_ms: when the backup was taken.
+        changed_ms: time of the latest change in the backup.
+        schedules: number of schedules restored.
+        restored_ms: occurrences due after this time will run.
+        runs: number of unfinished runs, by their state after the restore.
+        data_dirs: each voter's new data folder.
+        elsewhere: voters with no configuration on this host.
+        aside: where the old data folders were moved.
     """
 
     taken_ms: int
@@ -112,16 +108,15 @@ class Restored:
 def restore_backup(
     wish: Wish, now_ms: int, token_hex: Callable[[int], str], answers: Callable[[str], bool]
 ) -> Restored:
-    """Make the data folders of all voters out of a backup, and move the old ones aside.
+    """Create every voter's data folder from a backup, and move the old folders aside.
 
     Args:
-        now_ms: this host's wall clock, milliseconds since the epoch.
-        token_hex: returns so many random bytes as hex.
-        answers: whether anything takes a connection at a base URL.
+        token_hex: like `secrets.token_hex`.
+        is_reachable: whether a base URL accepts connections.
 
     Raises:
-        Failure, Mistake, Unfit: the backup, the configuration or a folder cannot be used, or a voter still answers; nothing
-            is changed then.
+        Failure, Mistake, Unfit: the backup, configuration or a folder is unusable, or a voter is still reachable;
+            nothing was changed.
     """
     require_sqlite()
     nodes = voters_in(wish.folder)
@@ -157,32 +152,32 @@ def restore_backup(
 def _refuse_living(voters: Mapping[str, str], answers: Callable[[str], bool]) -> None:
     if living := [f"{name} ({url})" for name, url in sorted(voters.items()) if answers(url)]:
         raise Failure(
-            f"still answering: {', '.join(living)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
-            " them, and replace the disk of each other one (docs/how-to/replace-a-voter.md). If not, stop what answers, and say"
-            " this again. Nothing was changed"
+            f"voters still reachable: {', '.join(living)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
+            " them, and replace the disk of each other one (docs/how-to/replace-a-voter.md). If not, stop these voters and"
+            " retry. Nothing was changed"
         )
 
 
 def _demand_room(parent: Path, backup: Path, voters: int) -> None:
-    """Raise a Failure if the disk cannot take the tables of each voter and those that they are copied from."""
+    """Raise Failure unless the disk can hold one copy of the tables per voter, plus a working copy."""
     needed = 2 * backup.stat().st_size * (voters + 1) + LOW_BYTES  # indexes take as much as rows at most
     if (free := free_bytes_of(parent)()) < needed:
         raise Failure(
-            f"{parent}: {free >> 20} MiB are free, and restoring takes {needed >> 20} MiB; make room, and say this again."
+            f"{parent}: {free >> 20} MiB are free, and restoring takes {needed >> 20} MiB; free disk space and retry."
             " Nothing was changed"
         )
 
 
 def _begun(wish: Wish, node: NodeConfig, places: tuple[Path, ...], path: Path, now_ms: int) -> Begun:
-    """Fill a database from the backup, and begin the new generation in it."""
+    """Load the backup into a new database at `path`, and start the new generation in it."""
     try:
         with wish.backup.open("rb") as file, closing(sqlite3.connect(path, isolation_level=None)) as db:
-            db.execute("PRAGMA journal_mode = OFF")  # nobody reads it unless all went well
+            db.execute("PRAGMA journal_mode = OFF")  # the file is discarded on any failure
             db.execute("PRAGMA synchronous = OFF")
             db.execute("BEGIN")
             origin = image.load(file, db)
             _check(wish, origin, node, now_ms)
-            schema.complete(db)  # an earlier program may have written it
+            schema.complete(db)  # an older version may have written it
             newest = next(iter(queries.events(db, run_id=None, limit=1)), None)
             old = [*_old_voters(origin, {place.parent for place in places}, newest)]
             near = (each.worked_ms for each in old if each.worked_ms < now_ms + MAX_SKEW_MS)
@@ -205,40 +200,44 @@ def _begun(wish: Wish, node: NodeConfig, places: tuple[Path, ...], path: Path, n
 
 
 def _check(wish: Wish, origin: image.Origin, node: NodeConfig, now_ms: int) -> None:
+    """Raise Failure if the backup is from another cluster, a newer version, or the future of this host's clock."""
     if origin.cluster_id != node.cluster_id:
         raise Failure(
-            f"{wish.backup}: it is of cluster {origin.cluster_id}, and {wish.folder} of {node.cluster_id}; name the"
-            f" folder of the same cluster, or make it again with `fencepost init --cluster-id {origin.cluster_id}`"
+            f"{wish.backup}: belongs to cluster {origin.cluster_id}, but {wish.folder} to {node.cluster_id}; use the"
+            f" folder of the same cluster, or recreate it with `fencepost init --cluster-id {origin.cluster_id}`"
         )
     if origin.cluster_version > VERSION:
-        raise Failure(f"{wish.backup}: a later version of fencepost wrote it; restore it with that")
+        raise Failure(f"{wish.backup}: a later version of fencepost wrote it; restore it with that version")
     if now_ms < origin.taken_ms:
         taken, now = instant_text(origin.taken_ms), instant_text(now_ms)
         raise Failure(f"{wish.backup}: taken at {taken}, and by this host's clock it is {now}; set the clock first")
 
 
 def _generation(wish: Wish, origin: image.Origin, old: Sequence[OldVoter], places: Sequence[Path]) -> int:
-    """Return the generation to begin: a backup may be restored again, and what the first restore numbered is used up.
+    """Return a generation higher than any used so far; the same backup may have been restored before.
 
-    A folder that was moved aside is older than the one that took its place, and does not know of that one's generation.
-    One that lacks what the backup holds, and that no restore made, was never a voter of this cluster: it knows of none.
+    Only a current data folder with `proves_generation` can establish that. One that was moved aside predates its
+    replacement, and one without the backup's history was never a voter of this cluster.
+
+    Raises:
+        Failure: `--generation` is needed but missing, or too low.
     """
     latest = max([origin.generation, *(each.generation for each in old)])
     if wish.generation is None:
         if not any(each.knows and each.folder in places for each in old):
             raise Failure(
-                f"{wish.folder}: nothing is left of the last voters that tells how often this cluster was restored. Add"
+                f"{wish.folder}: cannot determine the restore generation without a data folder of the last voters. Add"
                 f" --generation {latest + 1} if this backup was never restored before, else a number that is"
                 " higher than each generation since"
             )
         return latest + 1
     if wish.generation <= latest:
-        raise Failure(f"--generation {wish.generation}: there was a generation {latest} already; name a later one")
+        raise Failure(f"--generation {wish.generation}: generation {latest} is already used; choose a higher one")
     return wish.generation
 
 
 def _old_voters(origin: image.Origin, parents: set[Path], newest: Event | None) -> Iterator[OldVoter]:
-    """Yield what is left of a cluster's voters; a folder that `init` made and nobody started tells nothing."""
+    """Yield this cluster's data folders under `parents`, except those that `init` created and that never started."""
     for file in sorted(found for parent in parents for found in parent.glob(f"*/{RAFT}")):
         try:
             identity = read_identity(file.parent)
@@ -250,7 +249,7 @@ def _old_voters(origin: image.Origin, parents: set[Path], newest: Event | None) 
 
 
 def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -> tuple[int, bool]:
-    """Return up to when a voter has worked, and whether it `knows`; 0 and no if its tables cannot be read."""
+    """Return `active_until_ms` and `proves_generation` of an `OldVoter`; (0, False) if its tables are unreadable."""
     with suppress(Unfit, sqlite3.Error), open_unmodified(checkpoint) as db:
         head = queries.head(db)
         knows = head.restored_ms is not None and head.generation > origin.generation
@@ -262,17 +261,17 @@ def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -
 
 
 def next_steps(restored: Restored) -> str:
-    """Return what was done and what to do now, for a person."""
+    """Return the summary and instructions printed after `restore`."""
     runs = ", ".join(f"{count} {state}" for state, count in restored.runs.items()) or "none"
     lines = [
         f"restored the backup of {instant_text(restored.taken_ms)} as generation {restored.generation}",
         f"  schedules: {restored.schedules}; newest change: {instant_text(restored.changed_ms)}",
-        f"  runs that had not ended: {runs}",
-        f"  instants of commands up to {instant_text(restored.restored_ms)} that it does not hold are skipped",
+        f"  unfinished runs: {runs}",
+        f"  commands due between the backup and {instant_text(restored.restored_ms)} are skipped",
         *(f"  moved aside: {old}" for old in restored.aside),
-        "next (restore on no other host: voters of two restores elect nobody):",
+        "next (do not restore on another host: voters from separate restores cannot elect a leader):",
         *(f"  move {restored.places[name]} to the host of {name}" for name in restored.elsewhere),
         "  start all voters: the first election needs each of them",
-        "  fencepost unknown    # what a human has to look at",
+        "  fencepost unknown    # lists the runs that need attention",
     ]
     return "\n".join(lines)

@@ -1,4 +1,4 @@
-"""The voters that a cluster's folder has, and their data folders when all of them begin anew with tables that are there."""
+"""Finds a cluster folder's voters, and recreates their data folders from existing tables."""
 
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -21,18 +21,18 @@ def voters_in(folder: Path) -> dict[str, NodeConfig]:
     nodes = {node.name: node for node in map(load_node, files)}
     if not nodes:
         raise Mistake(
-            f"{folder}: no configuration of a voter; name the folder that `fencepost init` or `dev` made. If it is lost with"
-            " all voters, make it again with --cluster-id (docs/how-to/disaster-recovery.md)"
+            f"{folder}: no voter configuration found; use the folder that `fencepost init` or `dev` made. If it is lost with"
+            " all voters, recreate it with --cluster-id (docs/how-to/disaster-recovery.md)"
         )
     if len({(node.cluster_id, *sorted(node.voters)) for node in nodes.values()}) > 1:
-        raise Mistake(f"{folder}: its files are of several clusters; name a folder of one")
+        raise Mistake(f"{folder}: contains files of several clusters; use one folder per cluster")
     return nodes
 
 
 def create_disks(
     folders: Mapping[str, Path], tables: Tables, cluster_id: str, generation: int, token_hex: Callable[[int], str]
 ) -> None:
-    """Make the data folder of each voter of a genesis, which begins with the same tables; raises Unfit and OSError."""
+    """Create all voters' data folders with new disk IDs and identical tables. Raises Unfit or OSError."""
     members = {name: token_hex(16) for name in folders}
     for name, folder in folders.items():
         folder.mkdir(mode=0o700)
@@ -40,7 +40,7 @@ def create_disks(
 
 
 def move_aside(place: Path) -> Path:
-    """Rename an old folder, durably, to the first free name; raises OSError."""
+    """Durably rename a folder to the first free `NAME.old-N`, and return that path. Raises OSError."""
     n = 1
     while (aside := place.with_name(f"{place.name}.old-{n}")).exists():
         n += 1

@@ -1,4 +1,4 @@
-"""Addresses as configuration files state them: what to listen on (`host:port`) and where to call (URLs)."""
+"""Parses the listen addresses (`host:port`) and base URLs of configuration files."""
 
 import ipaddress
 import re
@@ -12,7 +12,7 @@ _HOST_NAME: Final = re.compile(r"[A-Za-z0-9]([A-Za-z0-9.-]{0,251}[A-Za-z0-9])?")
 
 
 class BadAddress(ValueError):
-    """The text is no address that we take. The message never repeats it: a URL can hold a password."""
+    """Invalid address. The message never includes it, because a URL can contain a password."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,18 +35,18 @@ def listening(text: str) -> Address:
     host, colon, port = text.rpartition(":")
     bare = host[1:-1] if host.startswith("[") and host.endswith("]") else host
     if not colon or not _is_port(port) or not is_host(bare) or bracketed(bare) != host:
-        raise BadAddress('an address to listen on is a host and a port, such as "127.0.0.1:7101" or "[::1]:7101"')
+        raise BadAddress('expected a host and a port, such as "127.0.0.1:7101" or "[::1]:7101"')
     return Address(bare, int(port))
 
 
 def calling(text: str) -> str:
-    """Return a base URL without a slash at its end.
+    """Validate a base URL and return it without a trailing slash.
 
     Raises:
         BadAddress: not http or https, no host, a user name, a path, a query, or a port out of range.
     """
-    wrong = BadAddress('an address to call is http:// or https://, a host and a port, such as "http://127.0.0.1:7101"')
-    if not text.isprintable() or " " in text:  # urlsplit would drop some of these without a word
+    wrong = BadAddress('expected http:// or https://, a host and a port, such as "http://127.0.0.1:7101"')
+    if not text.isprintable() or " " in text:  # urlsplit silently drops some of these
         raise wrong
     try:
         parts = urlsplit(text)
@@ -59,7 +59,7 @@ def calling(text: str) -> str:
 
 
 def is_host(text: str) -> bool:
-    """Return whether a text can stand for a host: an IP address (no brackets) or a host name."""
+    """Return whether the text is an IP address (without brackets) or a host name."""
     try:
         ipaddress.ip_address(text)
     except ValueError:
@@ -68,7 +68,7 @@ def is_host(text: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """Return whether only this machine can reach a host, as far as its text says."""
+    """Return whether the host is a loopback address or `localhost`, without a DNS lookup."""
     try:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -76,7 +76,7 @@ def is_loopback(host: str) -> bool:
 
 
 def bracketed(host: str) -> str:
-    """Return a host as it stands before a port."""
+    """Return the host for use in `host:port`: in brackets if it is an IPv6 address."""
     return f"[{host}]" if ":" in host else host
 
 

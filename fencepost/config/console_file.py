@@ -1,4 +1,4 @@
-"""console.toml as a plain record: where the web page of a cluster is served, and how people know it."""
+"""Loads and validates console.toml."""
 
 import re
 import ssl
@@ -16,20 +16,20 @@ from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
 
 Colour = Literal["violet", "magenta", "teal", "brown", "slate"]
-"""None of them is the colour of a state, and white can be read on each."""
+"""Accent colours: distinct from the run state colours, and dark enough for white text."""
 _PATH: Final = re.compile(r"(/[A-Za-z0-9._~-]+)*/?")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ConsoleConfig:
-    """The console of one cluster. It holds no credential: everybody signs in with their own.
+    """The console of one cluster. It holds no credential: users sign in with their own.
 
     Attributes:
-        cluster: what every page calls the cluster.
-        stage: stands beside that on the cluster's colour, such as `production`.
-        public: host and port by which people reach it through a proxy, in lower case; None if they do not.
-        encrypted: a proxy speaks TLS with the browser.
-        tls: the context in which it speaks TLS itself.
+        cluster: the cluster's display name.
+        stage: an environment label shown next to the name, such as `production`.
+        public: the reverse proxy's host and port, in lower case; None without a proxy.
+        encrypted: a proxy terminates TLS.
+        tls: set if the console terminates TLS itself.
     """
 
     management_urls: tuple[str, ...]
@@ -61,7 +61,7 @@ def load_console(path: Path) -> ConsoleConfig:
     """Read a console's configuration.
 
     Raises:
-        Mistake: the file is not as it must be; the line says what would be right.
+        Mistake: the file is invalid.
     """
     file = TomlFile.read(path)
     form = file.convert(_ConsoleForm)
@@ -76,7 +76,7 @@ def load_console(path: Path) -> ConsoleConfig:
         raise file.mistake(
             ("listen",),
             "credentials would cross the network in clear text: add tls = { certificate = …, key = … },"
-            ' or listen on 127.0.0.1 and name the proxy that others come through: url = "https://…"',
+            ' or listen on 127.0.0.1 behind a reverse proxy and set its URL: url = "https://…"',
         )
     public = None if form.url is None else _public(file, form.url)
     return ConsoleConfig(
@@ -92,9 +92,9 @@ def load_console(path: Path) -> ConsoleConfig:
 
 
 def _public(file: TomlFile, url: str) -> str:
-    """Return the host and port of the address that a proxy serves the console under."""
+    """Validate the console's public HTTPS URL and return its host and port as in a Host header."""
     wrong = file.mistake(
-        ("url",), f'url = {quoted(url)} is not how people reach a proxy, such as "https://jobs.example.org/fencepost/"'
+        ("url",), f'url = {quoted(url)} is invalid; expected an HTTPS URL such as "https://jobs.example.org/fencepost/"'
     )
     try:
         parts = urlsplit(url)
@@ -114,8 +114,8 @@ def _tls(file: TomlFile, form: _TlsForm) -> ssl.SSLContext:
     )
     try:
         context.load_cert_chain(certificate, key)
-    except OSError as fault:  # an SSLError is one
+    except OSError as fault:  # includes SSLError
         raise file.mistake(
-            ("tls",), f"{certificate} and {key} are no certificate and its key: {fault.strerror or fault}"
+            ("tls",), f"{certificate} and {key} are not a valid certificate and key: {fault.strerror or fault}"
         ) from None
     return context

@@ -1,6 +1,6 @@
-"""node.toml, worker.toml, operator.toml and recovery.toml as plain records.
+"""Loads and validates node.toml, worker.toml, operator.toml and recovery.toml.
 
-Paths are relative to the file they stand in. Credentials are read here and kept out of every text and repr.
+Paths are relative to the file that contains them. Credentials are read here, and never appear in messages or reprs.
 """
 
 import hashlib
@@ -51,8 +51,8 @@ class Listen:
     """The addresses that a runner binds.
 
     Attributes:
-        probes: where other machines see whether this voter does well; None for nowhere.
-        hosts: the names of management beside `localhost`, in lower case.
+        probes: the listener for health checks and metrics; None if disabled.
+        hosts: host names that the management listener accepts besides `localhost`, in lower case.
     """
 
     cluster: Address
@@ -63,7 +63,7 @@ class Listen:
 
     @property
     def addresses(self) -> dict[str, Address]:
-        """Return the address of each listener that there is, by its name."""
+        """Return the address of each enabled listener, by name."""
         found = {"cluster": self.cluster, "admission": self.admission, "management": self.management}
         return found if self.probes is None else {**found, "probes": self.probes}
 
@@ -74,9 +74,9 @@ class NodeConfig:
 
     Attributes:
         voters: name of each voter, this one's included → base URL of its cluster listener.
-        admission_urls: base URLs of all admission listeners, as workers are told them.
-        cluster_tokens: what voters present to each other; they present the first one, and take all.
-        principals: who may call the admission and management listeners, each with its bearer; twice with two.
+        admission_urls: base URLs of all admission listeners, as advertised to workers.
+        cluster_tokens: tokens between voters; the first is sent, and all are accepted.
+        principals: callers of the admission and management listeners, with one entry per token.
         tls: None if nothing leaves this machine, or the network encrypts.
     """
 
@@ -99,13 +99,13 @@ class WorkerConfig:
     """One worker: as many attempts at once as it has `places` for, from `pools`, recorded in the ledger under `data_dir`.
 
     Attributes:
-        users: whom commands may ask to run as, beside the worker's own user.
+        users: other OS users that commands may run as.
         serves: the kinds of work that it takes; None for all.
-        copies: several processes use this file, each as a worker of its own.
-        secrets: where the values stand that targets and endpoints name: NAMESPACE/NAME.
-        networks: where webhooks and remote jobs may go beside the public internet.
+        copies: several processes use this file, each as a separate worker instance.
+        secrets: the folder of secret files, as NAMESPACE/NAME.
+        networks: private networks that webhooks and remote jobs may connect to.
         credential: the file that `token` was read from.
-        tls: None if it speaks with voters of its own machine, or as with any web server.
+        tls: None for plain HTTP, or HTTPS with the system's CAs.
     """
 
     name: str
@@ -126,7 +126,7 @@ class WorkerConfig:
     credential: Path
 
     def present_token(self) -> bytes:
-        """Return the credential as its file holds it by now; as it was read first if the file cannot be used."""
+        """Reread the token file; return the token loaded at startup if the file is unusable."""
         try:
             return load_token(self.credential)
         except Unfit:
@@ -135,7 +135,7 @@ class WorkerConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientConfig:
-    """Where the client commands call, and as whom."""
+    """The management URLs and bearer token of a client."""
 
     management_urls: tuple[str, ...]
     token: bytes = field(repr=False)
@@ -207,7 +207,7 @@ def load_node(path: Path) -> NodeConfig:
     """Read a node's configuration and its credentials.
 
     Raises:
-        Mistake: the file is not as it must be; the line says what would be right.
+        Mistake: the file is invalid.
         Unfit: a credential file is missing, empty or open to others.
     """
     file = TomlFile.read(path)
@@ -216,7 +216,7 @@ def load_node(path: Path) -> NodeConfig:
     _cluster_id(file, form.cluster_id)
     if form.name not in form.voters:
         raise file.mistake(
-            ("name",), f"name = {quoted(form.name)} is none of [voters]: {', '.join(sorted(form.voters))}"
+            ("name",), f"name = {quoted(form.name)} is not listed in [voters]: {', '.join(sorted(form.voters))}"
         )
     for name in form.voters:
         _named(file, ("voters", name), name)
@@ -225,7 +225,7 @@ def load_node(path: Path) -> NodeConfig:
     _all_different(file, form, cluster_tokens, principals)
     raft = seconds_of(file, form.timing, RaftTiming, RunnerTiming)
     if not raft.heartbeat_s < raft.raft_min_s < raft.raft_max_s:
-        raise file.mistake(("timing",), "[timing] must hold heartbeat_s < raft_min_s < raft_max_s")
+        raise file.mistake(("timing",), "[timing] must satisfy heartbeat_s < raft_min_s < raft_max_s")
     listen = _listen(file, form.listen)
     voters = {name: _url(file, ("voters", name), url) for name, url in form.voters.items()}
     admission_urls = urls_of(file, ("admission", "urls"), form.admission.urls)
@@ -258,7 +258,7 @@ def load_worker(path: Path) -> WorkerConfig:
     if not form.pools:
         raise file.mistake(("pools",), 'pools is empty; name at least one, such as ["default"]')
     if len(form.pools) > MAX_POOLS:
-        raise file.mistake(("pools",), f"pools names {len(form.pools)}; a worker serves at most {MAX_POOLS}")
+        raise file.mistake(("pools",), f"pools has {len(form.pools)} entries; a worker serves at most {MAX_POOLS}")
     for i, pool in enumerate(form.pools):
         _named(file, ("pools", i), pool)
     if form.serves == []:
@@ -268,9 +268,11 @@ def load_worker(path: Path) -> WorkerConfig:
     places = places_of(file, form.slots, form.pools, form.serves)
     timing = seconds_of(file, form.timing, WorkerTiming)
     if timing.poll_wait_s > MAX_POLL_S:
-        raise file.mistake(("timing", "poll_wait_s"), f"timing.poll_wait_s is at most {MAX_POLL_S:g}")
+        raise file.mistake(("timing", "poll_wait_s"), f"timing.poll_wait_s must be at most {MAX_POLL_S:g}")
     if timing.grant_expiry_s > GRANT_EXPIRY_S:
-        words = f"timing.grant_expiry_s is at most {GRANT_EXPIRY_S:g}: by then voters take an unused permit for void"
+        words = (
+            f"timing.grant_expiry_s must be at most {GRANT_EXPIRY_S:g}: voters then treat an unused permit as expired"
+        )
         raise file.mistake(("timing", "grant_expiry_s"), words)
     credential = beside(file, ("credential",), form.credential)
     urls = urls_of(file, ("admission_urls",), form.admission_urls)
@@ -305,7 +307,7 @@ def load_client(path: Path) -> ClientConfig:
 
 
 def recovery_beside(path: Path) -> str | None:
-    """Return the recovery.toml beside another configuration as a word for a shell in any folder; None if none is there."""
+    """Return the shell-quoted absolute path of the recovery.toml next to `path`; None if there is none."""
     found = path.absolute().with_name("recovery.toml")
     return shlex.quote(str(found)) if found.exists() else None
 
@@ -313,7 +315,7 @@ def recovery_beside(path: Path) -> str | None:
 def _node_tls(
     file: TomlFile, form: _NodeForm, listen: Listen, voters: Mapping[str, str], admission_urls: tuple[str, ...]
 ) -> NodeTls | None:
-    """Return how a voter speaks TLS; raises a Mistake if something of it would leave the machine in clear text."""
+    """Load a voter's TLS files, if any. Raises Mistake if a listener would be exposed without encryption."""
     if form.tls is None:
         demand_encryption(file, "cluster", listen.cluster.host, form.insecure_network)
         if listen.probes is not None:
@@ -347,7 +349,7 @@ def _worker_tls(file: TomlFile, form: _WorkerForm, urls: tuple[str, ...]) -> Wor
 
 def _named(file: TomlFile, keys: Keys, name: str) -> None:
     if NAME.fullmatch(name) is None:
-        raise file.mistake(keys, f"{quoted(name)} is not a name: {NAME_FORM}")
+        raise file.mistake(keys, f"{quoted(name)} is not a valid name: {NAME_FORM}")
 
 
 def _cluster_id(file: TomlFile, text: str) -> None:
@@ -363,12 +365,12 @@ def _network(file: TomlFile, keys: Keys, text: str) -> Network:
     try:
         return ip_network(text)
     except ValueError:
-        words = f"{quoted(text)} is no network; write one such as 10.0.0.0/8, 192.0.2.7 or fd00::/8"
+        words = f"{quoted(text)} is not a valid network; examples: 10.0.0.0/8, 192.0.2.7 or fd00::/8"
         raise file.mistake(keys, words) from None
 
 
 def beside(file: TomlFile, keys: Keys, text: str) -> Path:
-    """Return a path that a file states relative to itself."""
+    """Resolve a path value relative to the file's folder. `keys` locates the value for error messages."""
     if not text or "\0" in text:
         raise file.mistake(keys, f"{keys[-1]} is not a path")
     return file.path.parent / text
@@ -392,12 +394,12 @@ def _listen(file: TomlFile, form: _ListenForm) -> Listen:
     if not is_loopback(found["management"].host):
         raise file.mistake(
             ("listen", "management"),
-            "listen.management must be a loopback address: management is for this machine only, other machines come through a proxy of yours",
+            "listen.management must be a loopback address; use a reverse proxy for remote access",
         )
     for i, host in enumerate(form.hosts):
         if not is_host(host):
             raise file.mistake(
-                ("listen", "hosts", i), f'{quoted(host)} is no name; write one such as "jobs.example.org"'
+                ("listen", "hosts", i), f'{quoted(host)} is not a valid host name; example: "jobs.example.org"'
             )
     return Listen(**found, hosts=frozenset(each.lower() for each in form.hosts))
 
@@ -410,7 +412,7 @@ def _url(file: TomlFile, keys: Keys, text: str) -> str:
 
 
 def urls_of(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
-    """Return the base URLs that a file lists; raises a Mistake if there is none, or if one is wrong."""
+    """Validate a list of base URLs. Raises Mistake if it is empty or one is invalid."""
     if not texts:
         raise file.mistake(keys, f"{keys[-1]} is empty; name at least one")
     return tuple(_url(file, (*keys, i), text) for i, text in enumerate(texts))
@@ -439,7 +441,7 @@ def _all_different(
     cluster_tokens: Iterable[bytes],
     principals: Iterable[tuple[Principal, Iterable[bytes]]],
 ) -> None:
-    """Refuse two principals of one name, and two equal credentials: a request would not tell which one sent it."""
+    """Reject duplicate principal names and tokens, which would make a request's sender ambiguous."""
     names: set[str] = set()
     holders = {hashlib.sha256(token).digest(): "the cluster" for token in cluster_tokens}
     for i, (principal, tokens) in enumerate(principals):
@@ -450,4 +452,4 @@ def _all_different(
             holder = holders.setdefault(hashlib.sha256(token).digest(), principal.name)
             if holder != principal.name:
                 words = f"the credential of {principal.name} ({quoted(form.principal[i].file)}) equals that of {holder}"
-                raise file.mistake(("principal", i, "file"), f"{words}; draw a new one")
+                raise file.mistake(("principal", i, "file"), f"{words}; generate a new one")

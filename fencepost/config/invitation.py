@@ -1,4 +1,4 @@
-"""An invitation: one line that holds all that a new host needs to take up its credential, once."""
+"""Invitations: single-use, one-line codes with everything a new host needs to obtain its credential."""
 
 import base64
 import binascii
@@ -11,18 +11,18 @@ from fencepost.models.requests import Name
 
 BEGINS: Final = "fencepost-invitation-"
 MAX_CHARS: Final = 1 << 16
-"""No invitation is longer."""
+"""Maximum length of an encoded invitation."""
 
 
 class Invitation(msgspec.Struct, frozen=True, kw_only=True):
-    """What an invitation says. No repr shows its secret.
+    """The contents of an invitation. Its repr omits the secret.
 
     Attributes:
-        secret: what `fencepost join` shows to a voter, once.
-        admission_urls: where it does so; a worker calls there from then on.
-        management_urls: where a person's commands call, on the host of a voter.
-        pools: of a worker; None for all.
-        ca: the certificates that hosts of the cluster trust, in PEM; None where they speak no TLS of their own.
+        secret: the single-use token that `fencepost join` presents.
+        admission_urls: where to join; also the URLs that a worker uses afterwards.
+        management_urls: the URLs for a user's commands on a voter host.
+        pools: the pools that a worker may serve; None for all.
+        ca: the cluster's CA certificates in PEM; None if the cluster does not terminate TLS itself.
     """
 
     name: Name
@@ -34,23 +34,22 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
     ca: str | None = None
 
     def __repr__(self) -> str:
-        """Return whom it invites."""
         return f"Invitation(name={self.name!r}, role={self.role!r})"
 
     def line(self) -> str:
-        """Return it as one word, which `read` takes back."""
+        """Encode the invitation as one word; the inverse of `read`."""
         return BEGINS + base64.urlsafe_b64encode(msgspec.msgpack.encode(self)).decode("ascii").rstrip("=")
 
     @classmethod
     def read(cls, text: str) -> Self:
-        """Return the invitation of a text; a mail program may have broken the line.
+        """Decode an invitation, ignoring whitespace such as line breaks added by a mail client.
 
         Raises:
-            Mistake: it is none. The message never repeats it.
+            Mistake: the text is invalid. The message never includes it.
         """
         word = "".join(text.split())
         if not word.startswith(BEGINS):
-            raise Mistake(f"that is no invitation; it begins with {BEGINS}, as `fencepost worker add` printed it")
+            raise Mistake(f"invalid invitation; it must begin with {BEGINS}, as `fencepost worker add` printed it")
         packed = word.removeprefix(BEGINS)
         try:
             return msgspec.msgpack.decode(base64.urlsafe_b64decode(packed + "=" * (-len(packed) % 4)), type=cls)

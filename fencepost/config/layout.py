@@ -1,4 +1,4 @@
-"""What a new cluster's folder holds, as text and names; decides, writes nothing."""
+"""The names, ports and configuration text of a new cluster folder, without I/O."""
 
 import json
 from collections.abc import Mapping
@@ -8,17 +8,17 @@ from typing import Final
 from fencepost.config.address import bracketed
 
 FOLDER: Final = ".fencepost"
-"""Where `dev` and `up` keep everything, beside the schedule file, unless another place is named."""
+"""The default cluster folder of `dev` and `up`, next to the schedule file."""
 LOOPBACK: Final = "127.0.0.1"
 VOTERS: Final = (1, 3, 5)
 MAX_WORKERS: Final = 100
 ADMISSION_OFFSET: Final = 100
 MANAGEMENT_OFFSET: Final = 200
 CONSOLE_OFFSET: Final = 400
-"""People give the place between to the probes."""
+"""Offset 300 is left free for the probes listener."""
 SLOTS: Final = 8
 MOST_CHARS: Final = 40
-"""Of what a person calls a cluster."""
+"""Maximum length of a cluster's display name."""
 CA: Final = "credentials/ca.pem"
 CA_KEY: Final = "credentials/ca.key"
 
@@ -30,9 +30,9 @@ class Layout:
     Attributes:
         hosts: host of each voter that is not on loopback.
         webhooks_to_loopback: the workers may send webhooks to their own machine.
-        tls_from_ms: since when there is an authority, so that all hosts speak TLS, milliseconds since the epoch; None for
-            a cluster on one machine, which speaks plain HTTP with itself.
-        name: what the web page calls the cluster.
+        tls_from_ms: creation time of the CA, which enables TLS on all hosts; None for
+            a cluster on one machine, which uses plain HTTP.
+        name: the display name in the console.
     """
 
     cluster_id: str
@@ -127,26 +127,28 @@ class Layout:
         return f"management_urls = {json.dumps(urls)}\n"
 
     def _url(self, index: int, offset: int) -> str:
+        """Return the URL of voter number `index` for the listener with port offset `offset`."""
         host = self.hosts.get(f"node{index}", LOOPBACK)
         scheme = "http" if self.tls_from_ms is None else "https"
         return f"{scheme}://{bracketed(host)}:{self.base_port + index + offset}"
 
     def _urls(self, offset: int) -> str:
+        """Return every voter's URL for one listener, as a TOML array."""
         return json.dumps([self._url(i, offset) for i in range(1, self.voters + 1)])
 
 
 def shown_name(text: str) -> str:
-    """Return a name for people that a folder's name makes."""
+    """Derive a cluster's display name from a folder name."""
     return "".join(filter(str.isprintable, text))[:MOST_CHARS].strip() or "fencepost"
 
 
 def certificate_file(worker: str) -> str:
-    """Return where a worker's certificate and key are."""
+    """Return the relative path of a worker's certificate and key."""
     return f"credentials/{worker}.pem"
 
 
 def tls_line(worker: str) -> str:
-    """Return the line of a worker's file that has it speak TLS with the voters."""
+    """Return the line of `worker.toml` that enables TLS to the voters."""
     return f'tls = {{ ca = "{CA}", certificate = "{certificate_file(worker)}" }}'
 
 

@@ -8,7 +8,7 @@ MAX_QUOTED_CHARS: Final = 80
 
 
 def suggestion(word: str, choices: Iterable[str]) -> str:
-    """Suggest the choice that a word probably misspells, or else list all choices."""
+    """Return "did you mean …?" with the closest valid word, or a list of the valid words if none is close."""
     known = sorted(choices)
     by_letters = {_letters(each): each for each in known}
     close = difflib.get_close_matches(_letters(word), by_letters, n=1, cutoff=0.65)
@@ -21,6 +21,6 @@ def _letters(word: str) -> str:
 
 
 def quoted(word: str) -> str:
-    """Quote user input, truncated and with control characters replaced."""
+    """Quote untrusted text for a message: truncated, and with unprintable characters replaced."""
     shown = "".join(each if each.isprintable() else "\N{REPLACEMENT CHARACTER}" for each in word[:MAX_QUOTED_CHARS])
     return f'"{shown}"' if len(word) <= MAX_QUOTED_CHARS else f'"{shown}…"'

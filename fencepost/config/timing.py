@@ -1,4 +1,4 @@
-"""The `[timing]` table: which lengths of time a file may state, and the records of the parts that keep them."""
+"""Parses the `[timing]` table into each component's `Timing` record."""
 
 import dataclasses
 import math
@@ -19,13 +19,13 @@ Timing = TypeVar("Timing", RaftTiming, RunnerTiming, WorkerTiming)
 
 
 def seconds_of(file: TomlFile, stated: Mapping[str, float | str], record: type[Timing], *others: type[Any]) -> Timing:
-    """Return one part's lengths of time: what the file states, its defaults for the rest.
+    """Build one component's timing record from the configured durations and its defaults.
 
     Args:
-        others: parts whose lengths of time stand in the same table.
+        others: timing records of other components that share the table.
 
     Raises:
-        Mistake: a key belongs to none of the parts, or a value is no length of time.
+        Mistake: a key is unknown to all components, or a duration is out of range.
     """
     right = {each.name for one in (record, *others) for each in dataclasses.fields(one)}
     seconds = {key: _to_seconds(file, key, value) for key, value in stated.items()}
@@ -37,7 +37,7 @@ def seconds_of(file: TomlFile, stated: Mapping[str, float | str], record: type[T
             raise file.mistake(("timing", key), f"unknown key {quoted(key)} in [timing]; {suggestion(key, right)}")
         if not (math.isfinite(value) and 0 < value <= LONGEST_S):
             raise file.mistake(
-                ("timing", key), f"timing.{key} is a number of seconds, more than 0, at most {LONGEST_S:.0f}"
+                ("timing", key), f"timing.{key} must be a number of seconds, more than 0, at most {LONGEST_S:.0f}"
             )
     mine = {each.name for each in dataclasses.fields(record)}
     renamed = {deprecated.TIMING_KEYS.get(key, key): value for key, value in seconds.items()}

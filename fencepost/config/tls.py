@@ -1,4 +1,4 @@
-"""The `[tls]` of a voter's and of a worker's file, and what a voter's listeners may do without it."""
+"""The `[tls]` settings of voters and workers, and the rules for listeners without TLS."""
 
 import os
 import stat
@@ -27,9 +27,9 @@ class NodeTlsForm(Struct, forbid_unknown_fields=True):
     """`[tls]` of a voter.
 
     Attributes:
-        ca: file of the certificates that the cluster trusts, among them that of its own authority.
-        key: file of that authority's key.
-        admission: False if a proxy on this host speaks TLS with the workers.
+        ca: path of the trusted CA certificates, including the cluster's own.
+        key: path of the cluster CA's key.
+        admission: False if a local proxy terminates TLS for workers.
     """
 
     ca: str
@@ -41,8 +41,8 @@ class WorkerTlsForm(Struct, forbid_unknown_fields=True):
     """`tls` of a worker.
 
     Attributes:
-        ca: file of the certificates that it trusts.
-        certificate: file of its own certificate and key, which it renews; left out behind a proxy that asks for none.
+        ca: path of the trusted CA certificates.
+        certificate: path of the certificate and key that it renews; omitted if a proxy requires no client certificate.
     """
 
     ca: str
@@ -51,7 +51,7 @@ class WorkerTlsForm(Struct, forbid_unknown_fields=True):
 
 @dataclass(frozen=True, slots=True)
 class NodeTls:
-    """What a voter makes its own certificates with; the key shows in no repr."""
+    """The CA certificates and key with which a voter issues certificates. The repr omits the key."""
 
     ca: bytes
     key: bytes = field(repr=False)
@@ -60,17 +60,17 @@ class NodeTls:
 
 @dataclass(frozen=True, slots=True)
 class WorkerTls:
-    """Whom a worker trusts, and where its own certificate is."""
+    """A worker's trusted CA certificates and the path of its own certificate."""
 
     ca: bytes
     certificate: Path | None
 
 
 def read_pem(path: Path, *, secret: bool = False) -> bytes:
-    """Read a file of certificates, or with `secret` one that holds a key.
+    """Read a PEM file. Pass `secret` if it contains a private key.
 
     Raises:
-        Unfit: it cannot be read, or others on this host may read or write a secret one; names the file only.
+        Unfit: it is unreadable, or secret and accessible to other users. The message includes no contents.
     """
     try:
         with os.fdopen(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
@@ -84,40 +84,28 @@ def read_pem(path: Path, *, secret: bool = False) -> bytes:
 
 
 def demand_https(file: TomlFile, urls: Mapping[Keys, str]) -> None:
-    """Hold addresses that are called against `[tls]`.
-
-    Raises:
-        Mistake: one of them is called without TLS, although the file has it.
-    """
+    """Raise Mistake unless every URL uses HTTPS, as `[tls]` requires."""
     for keys, url in urls.items():
         if not url.startswith("https://"):
-            raise file.mistake(keys, f"{quoted(url)}: with [tls] it begins with https://")
+            raise file.mistake(keys, f"{quoted(url)}: with [tls] it must begin with https://")
 
 
 def demand_names(file: TomlFile, voters: Mapping[str, str]) -> None:
-    """Hold the voters' names against what a certificate can prove.
-
-    Raises:
-        Mistake: one is no host name.
-    """
+    """Raise Mistake unless every voter name can serve as a DNS name in a certificate."""
     for name in voters:
         if not all(0 < len(label) <= LONGEST_LABEL for label in name.split(".")):
             raise file.mistake(
                 ("voters", name),
-                f"with [tls] a voter's name is one of a host: between its dots stand 1 to {LONGEST_LABEL} characters",
+                f"with [tls] a voter's name must be a host name, with labels of 1 to {LONGEST_LABEL} characters",
             )
 
 
 def demand_encryption(file: TomlFile, name: str, host: str, insecure_network: InsecureNetwork | None) -> None:
-    """Hold a listener that speaks plain HTTP against where it listens.
-
-    Raises:
-        Mistake: others can reach it, and nobody says that their network encrypts.
-    """
+    """Raise Mistake if a plain HTTP listener is not on loopback, unless `insecure_network` is set."""
     if not is_loopback(host) and insecure_network is None:
         raise file.mistake(
             ("listen", name),
-            f"listen.{name} leaves this machine in clear text; "
+            f"listen.{name} would be exposed to the network in clear text; "
             "`fencepost init --host …` makes a cluster with TLS, and docs/how-to/tls.md shows how to add [tls] to this one. "
-            f'If the network itself encrypts, such as WireGuard, say so at the top of the file: insecure_network = "{OWN_ENCRYPTION}"',
+            f'If the network itself encrypts, such as WireGuard, add this at the top of the file: insecure_network = "{OWN_ENCRYPTION}"',
         )

@@ -1,11 +1,11 @@
-"""The two serving processes, and what they need of their host."""
+"""Assembles and runs the runner and worker processes, and `dev` and `up`."""
 
 import sys
 from importlib import import_module
 
 
 def _load_structlog() -> None:
-    """Load it without `rich`, which it takes along where it is installed, to colour what no server prints."""
+    """Import structlog without `rich`, which it would load only for coloured output that servers never print."""
     loaded = sys.modules.pop("rich", None)
     sys.modules["rich"] = None  # type: ignore[assignment]  # an import of it fails as if it were not installed
     try:

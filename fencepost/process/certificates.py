@@ -1,4 +1,4 @@
-"""How a voter and a worker speak TLS, as their files say it; where they say nothing, nothing of it is loaded."""
+"""Sets up TLS for voters and workers. The cryptography modules are imported only if TLS is configured."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -18,13 +18,10 @@ if TYPE_CHECKING:
 
 
 async def tls_of(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | None":
-    """Return how a voter speaks TLS, with a fresh certificate; None if it does not.
-
-    Args:
-        now_ms: this host's wall clock, milliseconds since the epoch.
+    """Issue the voter's certificate and return its TLS state; None without `[tls]`.
 
     Raises:
-        Unfit: the authority's files cannot be used.
+        Unfit: the CA files are unusable.
     """
     if config.tls is None:
         return None
@@ -37,17 +34,17 @@ async def tls_of(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | N
         tls = VoterTls(config.tls.ca, config.tls.key, name=config.name, hosts=hosts, now_ms=now_ms)
         await tls.renewal.renew()
     except Unusable as fault:
-        raise Unfit(f"[tls] of {config.name}: {fault}; take ca.pem and ca.key of another voter") from None
+        raise Unfit(f"[tls] of {config.name}: {fault}; copy ca.pem and ca.key from another voter") from None
     return tls
 
 
 def admission_of(config: WorkerConfig, copy: str, clock: Clock) -> AbstractAsyncContextManager[HttpAdmission]:
-    """Return a worker's way to the voters; while it is open, a certificate of the worker's own is renewed.
+    """Return a context manager for a worker's admission client, which renews the worker's certificate while open.
 
-    Entering it raises Unfit if the files of `tls` cannot be used.
+    Entering it raises Unfit if the TLS files are unusable.
 
     Args:
-        copy: tells workers apart that share a credential; "" for one alone.
+        copy: the instance name among workers that share a credential; "" for a single worker.
     """
     if config.tls is None:
         return HttpAdmission(config.admission_urls, config.token, copy, config.present_token)
@@ -75,7 +72,7 @@ async def _encrypted(config: WorkerConfig, tls: WorkerTls, copy: str, clock: Clo
             content = read_pem(tls.certificate, secret=True)
             renewal = renewal_of(tls.certificate, content, contexts, issue, clock.wall_ms)
     except Unusable as fault:
-        raise Unfit(f"tls of {config.name}: {fault}; take its files from where `fencepost init` ran") from None
+        raise Unfit(f"tls of {config.name}: {fault}; copy its files from where `fencepost init` ran") from None
     async with admission:
         renewing = None if renewal is None else asyncio.get_running_loop().create_task(renewal.run())
         try:

@@ -1,4 +1,4 @@
-"""An address of the console that signs its reader in: no credential is copied, and none is shown."""
+"""One-time sign-in links for the console, so that no credential has to be shown or copied."""
 
 import http.client
 from collections.abc import Callable
@@ -13,9 +13,9 @@ ANSWER_S: Final = 5.0
 
 
 def address_for(console: str, config: ClientConfig, pause: Callable[[float], None]) -> str | None:
-    """Return an address that lets whoever opens it first in as the holder of a credential; None if the console gives none.
+    """Return a single-use URL that signs in with the client's credential; None if the console provides none.
 
-    Blocks: until the console is there, for about 10 s.
+    Waits about 10 s for the console to start.
     """
     for _ in range(TRIES):
         connection = http.client.HTTPConnection(urlsplit(console).netloc, timeout=ANSWER_S)

@@ -42,14 +42,14 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
         fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.
     """
     if platform.system() != "Linux":
-        raise Unfit(f"workers run on Linux alone, and this is {platform.system()}")
+        raise Unfit(f"workers require Linux, but this is {platform.system()}")
     _add_fallback_handler()
     settings = load_worker(Path(config))
     clock, randomness = SystemClock(), SystemRandom()
     try:
         tasks = signatures(registered())
         if not tasks:
-            raise Unfit("this program has no task: import the modules with `@task` before")
+            raise Unfit("this program has no task: import the modules that use `@task` first")
         check_importable(tasks)
         ledger, folder = open_copy(settings.data_dir, credential=settings.name, clock=clock, randomness=randomness)
     except errors.Unfit as unfit:
@@ -90,7 +90,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
     finally:
         if engine.calls:
             _log.warning("tasks_still_run", worker=ledger.worker, attempts=sorted(map(str, engine.calls)))
-        ledger.close(keep_lock=bool(engine.calls))  # while they run, no other life may say that they have ended
+        ledger.close(keep_lock=bool(engine.calls))  # while they run, no other incarnation may report them stopped
 
 
 async def _wait_drained(running: "asyncio.Task[None]") -> None:

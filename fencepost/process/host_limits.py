@@ -1,4 +1,4 @@
-"""What this host lets a runner or a worker have: open files and processes, looked at before anything starts."""
+"""Checks and raises the limits on open files and processes before a runner or worker starts."""
 
 import os
 import pwd
@@ -12,18 +12,18 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
 from fencepost.worker.protocol.slots import Kind, Places
 
-_OWN_FILES: Final = 100  # ledger, links to the voters, log, and what the interpreter opens for a moment
-# The way to the keeper of a command, or a request's connections by both families of addresses; a task opens its own.
+_OWN_FILES: Final = 100  # ledger, links to the voters, log, and the interpreter's temporary descriptors
+# Per attempt: the connection to a command's keeper, or a request's IPv4 and IPv6 sockets. Tasks manage their own.
 _FILES: Final[dict[Kind, int]] = {"command": 2, "webhook": 2, "task": 0, "remote": 2}
 _PROCESSES: Final[dict[Kind, int]] = {"command": 2}  # a keeper, and a command that starts no other
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 _LISTENERS: Final = 3
-_RUNNERS_OWN_FILES: Final = 256  # stores, links, what is relayed, and connections just accepted or dropped
+_RUNNERS_OWN_FILES: Final = 256  # stores, links, relayed requests, and connections just accepted or dropped
 _FEWEST_CONNECTIONS: Final = 16
 
 
 def listener_connections() -> int:
-    """Return how many connections each listener of a runner may have, after asking for as many files as it can use."""
+    """Raise the soft limit of open files as needed, and return the connection limit for each runner listener."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     granted = wanted = _LISTENERS * DEFAULT_LIMITS.connections + _RUNNERS_OWN_FILES
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -33,10 +33,10 @@ def listener_connections() -> int:
 
 
 def make_room(places: Places, serves: Collection[Kind]) -> None:
-    """Raise this process's soft limit of open files as far as so many attempts at once of these kinds need it.
+    """Raise the soft limit of open files to cover all slots, and check the process limits.
 
     Raises:
-        Unfit: a hard limit cannot bear them.
+        Unfit: a hard limit is too low.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     files = _OWN_FILES + _needed(places, serves, _FILES)
@@ -46,45 +46,43 @@ def make_room(places: Places, serves: Collection[Kind]) -> None:
     processes = _needed(places, serves, _PROCESSES)
     if processes == 0:
         return
-    if os.geteuid() != 0:  # root may have as many as the host and its group of processes bear
+    if os.geteuid() != 0:  # RLIMIT_NPROC does not apply to root
         _, most = resource.getrlimit(resource.RLIMIT_NPROC)
         _must_bear(places, processes, most, "processes", "LimitNPROC=, ulimit -Hu")
     _must_bear(places, processes, _most_tasks(), "processes", "TasksMax=, --pids-limit")
 
 
 def may_run_as(users: Collection[str]) -> None:
-    """Return if this process can start commands as each of these users.
+    """Check that this process can start commands as each of the users.
 
     Raises:
-        Unfit: there is no such user, or this process is not root's.
+        Unfit: a user does not exist, or this process is not running as root.
     """
     for user in users:
         try:
             pwd.getpwnam(user)
         except KeyError:
-            raise Unfit(f"users names {user}, and this host knows no such user: take it out, or make it") from None
+            raise Unfit(f"users lists {user}, but there is no such user on this host; create or remove it") from None
     if users and os.geteuid() != 0:
-        raise Unfit(
-            f"users names {', '.join(sorted(users))}, and only a worker that runs as root can start commands so"
-        )
+        raise Unfit(f"users lists {', '.join(sorted(users))}, but only a worker that runs as root can switch users")
 
 
 def _needed(places: Places, serves: Collection[Kind], each: Mapping[Kind, int]) -> int:
-    """Return how much is needed at most: places that kinds share may all go to the one that needs most."""
+    """Return the peak use of a resource, given its cost per attempt of each kind. Shared slots count at the highest cost."""
     own = sum(places.kinds[kind] * each.get(kind, 0) for kind in serves if kind in places.kinds)
     return own + places.other * max((each.get(kind, 0) for kind in serves if kind not in places.kinds), default=0)
 
 
 def _must_bear(places: Places, needed: int, limit: int, what: str, where: str) -> None:
+    """Raise Unfit if `limit` is below `needed`. `what` names the resource, and `where` the settings that raise it."""
     if limit != resource.RLIM_INFINITY and limit < needed:
         raise Unfit(
-            f"slots has {places.in_all} places, which need {needed} {what}, and this process may have {limit}:"
-            f" give it fewer, or raise {where}"
+            f"{places.in_all} slots need {needed} {what}, but the limit is {limit}: reduce slots, or raise {where}"
         )
 
 
 def _most_tasks() -> int:
-    """Return how many tasks the control group of this process may have, as far as it says so."""
+    """Return `pids.max` of this process's cgroup; RLIM_INFINITY if unlimited or unknown."""
     with suppress(OSError, ValueError):
         for line in Path("/proc/self/cgroup").read_text(encoding="utf-8").splitlines():
             _, controllers, path = line.split(":", 2)

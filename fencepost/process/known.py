@@ -1,4 +1,4 @@
-"""Whom the listeners of one voter let in: what stands in its files, read anew at SIGHUP."""
+"""A voter's file-based credentials, reloaded on SIGHUP."""
 
 import asyncio
 import signal
@@ -22,45 +22,39 @@ _log = structlog.get_logger("fencepost.runner")
 
 
 class Known:
-    """The credentials that a voter takes, and the one that it presents to other voters.
+    """The tokens that a voter accepts, and the one it sends to other voters.
 
     Attributes:
-        callers: of people and workers.
-        voters: of the voters.
+        callers: tokens of users and workers.
+        voters: cluster tokens.
     """
 
     def __init__(
         self, config: NodeConfig, load: Callable[[], NodeConfig], relay: RelayClient, peers: PeerLinks
     ) -> None:
-        """Take what stands in the files.
-
-        Args:
-            load: reads the configuration anew.
-            relay: presents the voter's credential to other voters.
-            peers: do so too.
-        """
+        """Start with the credentials in `config`. A reload calls `load`, and updates the token of `relay` and `peers`."""
         self._config, self._load, self._relay, self._peers = config, load, relay, peers
         self.callers = Bearers(config.principals)
         self.voters = Bearers((VOTER, token) for token in config.cluster_tokens)
 
     def renew_at_hangup(self) -> None:
-        """Have SIGHUP renew the credentials; call it in the event loop.
+        """Install the SIGHUP handler; call this in the event loop.
 
-        At a terminal the signal says that the terminal is gone. Then the voter ends with it, as it always did.
+        Skipped at a terminal, where SIGHUP means that the terminal has closed and the voter should exit.
         """
         if sys.stdin is None or not sys.stdin.isatty():
             asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self.renew)
 
     def renew(self) -> None:
-        """Take up what stands in the files now; a mistake in them is logged, and changes nothing."""
+        """Reread the credential files. If they are invalid, log the error and keep the current credentials."""
         try:
             config = self._load()
             self.callers.keep(config.principals)
         except (Mistake, Unfit) as fault:
-            _log.error("credentials not read anew; those in force stay", why=str(fault))
+            _log.error("credential reload failed; keeping the current credentials", why=str(fault))
             return
         self.voters.keep((VOTER, token) for token in config.cluster_tokens)
         self._relay.token = self._peers.token = config.cluster_tokens[0]
         others = replace(config, principals=self._config.principals, cluster_tokens=self._config.cluster_tokens)
         names = sorted({principal.name for principal, _ in config.principals})
-        _log.info("credentials read anew", names=names, needs_restart=others != self._config)
+        _log.info("credentials reloaded", names=names, needs_restart=others != self._config)

@@ -1,4 +1,4 @@
-"""A line of a runner's standard input, carried out as the command that a shell would carry out; the answer is for programs."""
+"""Executes a line of a runner's standard input as a CLI command, and builds a machine-readable response."""
 
 import shlex
 from argparse import Namespace
@@ -30,27 +30,27 @@ from fencepost.runner.management.api.plain_line import is_one_plain_line
 MAX_PLAIN_BYTES: Final = 16 << 10  # room for the longest statement; shlex reads letter by letter
 _TROUBLE: Final = MappingProxyType(
     {
-        Trouble.TOO_LONG: f"the line is longer than {MAX_LINE_BYTES} bytes; nothing of it was acted on",
-        Trouble.CUT_OFF: "the input ended before the line did; nothing of it was acted on",
+        Trouble.TOO_LONG: f"the line is longer than {MAX_LINE_BYTES} bytes; it was not executed",
+        Trouble.CUT_OFF: "the input ended before the line did; it was not executed",
     }
 )
 _BODY: Final = ("calendars", "pools", "schedules")  # members of an `apply` in JSON that names no file
 
 
 class Answer(msgspec.Struct, omit_defaults=True, kw_only=True):
-    """What became of one line.
+    """The response to one line; see docs/reference/stdin.md.
 
     Attributes:
-        line: its number, from 1.
-        command: the command, if the line was understood.
-        certainty: `done`, `not_done`, or `unknown`: a change that may be done now, later, or never.
-        key: of a change: with it, the same command is the same change.
-        repeat: of a change that is not known to be done: what makes the same command the same change, by option.
-        stale_index: the applied index of this voter's own checkpoint, where the owner did not answer.
-        more: of a list that goes on: what makes the same command ask for the next page, by option.
-        answer: what was asked for, in the forms of the management listener.
-        problem: why there is no such answer, in the members of an HTTP problem.
-        text: what a shell would have shown; of a line in plain words only.
+        line: the line number, from 1.
+        command: the command name, if the line could be parsed.
+        certainty: `done`, `not_done`, or `unknown` for a change that may take effect now, later or never.
+        key: the idempotency key of a change.
+        repeat: options for safely retrying a change whose outcome is unknown.
+        stale_index: this voter's applied index, if it served a read without reaching the owner.
+        more: options that request the next page of a list.
+        answer: the result, as the management API returns it.
+        problem: the error, as HTTP problem details.
+        text: the CLI's output; only for lines in shell syntax.
         deprecated: a warning for each deprecated alias that the line uses.
     """
 
@@ -68,29 +68,21 @@ class Answer(msgspec.Struct, omit_defaults=True, kw_only=True):
 
 
 class LineCommands:
-    """Carries out one line after the other; keeps nothing between them."""
+    """Executes lines, keeping no state between them."""
 
     def __init__(self, client: Callable[[Path | None], Client], now_ms: Callable[[], int]) -> None:
-        """Keep both.
-
-        Args:
-            client: returns the client of the configuration that a line names, or of a line that names none.
-            now_ms: wall clock, milliseconds since the epoch.
-        """
+        """`client` returns a client for a line's `--config`, or for None if the line has no such option."""
         self._client = client
         self._now_ms = now_ms
         self._parser = parser()
 
     def carry_out(self, line: Line, *, accept_aliases: bool = True) -> Answer:
-        """Return what became of a line; call it in a thread of its own.
-
-        Blocks: as the same command of a shell does. Idempotent: a change is, by its key.
-        """
+        """Execute a line and return its result or error. Blocks like the CLI command, so call it off the event loop."""
         answer, said = Answer(line=line.number, certainty="done"), list[str]()
         aliases = StdinAliases() if accept_aliases else None
         try:
             self._run(line, answer, said, aliases)
-            answer.problem = None  # of a voter that did not answer, where the next one did
+            answer.problem = None  # clear the error of a request that succeeded on retry
         except Help as wanted:
             answer.answer = str(wanted).splitlines()
             said.append(str(wanted))
@@ -106,14 +98,15 @@ class LineCommands:
         return answer
 
     def _run(self, line: Line, answer: Answer, said: list[str], aliases: StdinAliases | None) -> None:
+        """Parse and run the command, storing its result in `answer` and appending its text to `printed`."""
         if line.trouble is not None:
             raise Mistake(_TROUBLE[line.trouble])
         arguments, body = understood(self._parser, line.raw, aliases)
         answer.command = arguments.command
         if "do" not in arguments:
-            raise Mistake(f"{arguments.command} is for a shell; a runner's standard input has no use for it")
+            raise Mistake(f"{arguments.command} is not available on a runner's standard input; run it in a shell")
         if is_json(line.raw):
-            arguments.json = True  # a program takes an answer in whatever form the owner gives it
+            arguments.json = True  # pass the owner's response through unchanged
 
         def write(text: str, content: object) -> None:
             said.append(text)
@@ -133,7 +126,7 @@ class LineCommands:
             answer.key = answer.key or arguments.key or shell.key(arguments)
 
     def _noted(self, config: Path | None, answer: Answer, aliases: StdinAliases) -> Client:
-        """Return the client of one line; the answer keeps what its requests and their responses say in headers."""
+        """Return a client that copies the idempotency key, paging headers and errors of its requests into `answer`."""
         bearer = {}
         if aliases.credential is not None:
             if config is not None or not is_one_plain_line(aliases.credential):
@@ -154,16 +147,16 @@ def _add_old_members(answer: Answer, aliases: StdinAliases) -> None:
 
 
 def is_json(raw: bytes) -> bool:
-    """Return whether a line is meant as JSON and not as plain words, whatever is wrong with it."""
+    """Return whether a line starts like a JSON object, even an invalid one."""
     return raw.lstrip(b" \t\r").startswith(b"{")
 
 
 def understood(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
-    """Return the arguments that a line means, and the body that an `apply` in JSON brings along.
+    """Return a line's parsed arguments, and the inline body of a JSON `apply`.
 
     Raises:
-        Mistake: it means nothing that a shell would take.
-        Help: it asks for help.
+        Mistake: the line is not a valid command.
+        Help: the line requests help.
     """
     if is_json(raw):
         return _from_json(top, raw, aliases)
@@ -174,7 +167,7 @@ def understood(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> 
     except UnicodeDecodeError:
         raise Mistake("the line is not UTF-8 text") from None
     if not is_one_plain_line(text.replace("\t", " ")):
-        raise Mistake("the line holds control characters, or others that cannot be seen")
+        raise Mistake("the line contains control characters or invisible characters")
     try:
         words = shlex.split(text)
     except ValueError:
@@ -184,7 +177,7 @@ def understood(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> 
 
 
 def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
-    """Return what `{"command": "cancel", "run": "R"}` means."""
+    """Parse a line such as `{"command": "cancel", "run": "R"}`; see `understood`."""
     try:
         named = msgspec.json.decode(raw, type=dict[str, object])
         named = named if aliases is None else aliases.translate_json(named)
@@ -194,13 +187,13 @@ def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[N
         raise Mistake(f"the line is not one JSON object: {fault}") from None
     name = named.pop("command", None)
     if not isinstance(name, str):
-        raise Mistake('the object has no member "command" that is a text; {"command": "help"} lists the commands')
+        raise Mistake('the object has no member "command" that is a string; {"command": "help"} lists the commands')
     words, found = name.split(), top
     for word in words:
         below = found.command(word)
         if below is None:
             top.parse_words(words)  # raises the error that a shell would show
-            raise Mistake('"command" names the command alone; every argument is a member of its own')
+            raise Mistake('"command" must contain only the command name; pass arguments as separate members')
         found = below
     if body:
         named["file"] = "-"
@@ -208,6 +201,7 @@ def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[N
 
 
 def _noting(connect: Connect, answer: Answer, bearer: Mapping[str, str]) -> Exchange | None:
+    """Connect, and wrap the exchange so that it sends `bearer` and records each request's metadata in `answer`."""
     exchange = connect()
     if exchange is None:
         return None
@@ -222,7 +216,7 @@ def _noting(connect: Connect, answer: Answer, bearer: Mapping[str, str]) -> Exch
 
 
 def _note(answer: Answer, response: Response) -> None:
-    """Keep the headers and the refusal of a response; those of a command's last response count."""
+    """Copy a response's paging cursor, stale index and error into `answer`; the last response wins."""
     following, stale = response.headers.get(NEXT), response.headers.get(STALE)
     answer.more = None if following is None else {"before": following}
     answer.stale_index = answer.stale_index if stale is None else int(stale)

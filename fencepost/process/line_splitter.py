@@ -1,4 +1,4 @@
-"""From bytes as they arrive to numbered lines, in bounded memory; pure."""
+"""Splits a byte stream into numbered lines, in bounded memory and without I/O."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -6,11 +6,11 @@ from enum import Enum
 from typing import Final
 
 MAX_LINE_BYTES: Final = 1 << 20
-"""As long as a request body may be."""
+"""The same as the limit on a request body."""
 
 
 class Trouble(Enum):
-    """Why a line is refused without reading it."""
+    """Why a line is rejected without being parsed."""
 
     TOO_LONG = "too_long"
     CUT_OFF = "cut_off"
@@ -22,7 +22,7 @@ class Line:
 
     Attributes:
         number: counted from 1, blank lines included.
-        raw: its bytes without the line end; of a line in trouble the beginning that was kept.
+        raw: its bytes without the line end; only the beginning if it was too long.
     """
 
     number: int
@@ -36,17 +36,17 @@ class Line:
 
 
 class LineSplitter:
-    """Parts a stream at its newlines; how the stream was cut into chunks makes no difference."""
+    """Splits a stream at newlines, independently of chunk boundaries."""
 
     def __init__(self, most: int = MAX_LINE_BYTES) -> None:
-        """Begin before the first byte; of a line longer than `most` bytes only so many are kept."""
+        """Lines longer than `max_bytes` are truncated and marked TOO_LONG."""
         self._most = most
         self._kept = bytearray()
         self._is_over = False
         self._number = 0
 
     def feed(self, chunk: bytes) -> Iterator[Line]:
-        """Yield the lines that a chunk completes; take all of them before the next chunk."""
+        """Yield the lines that a chunk completes. Exhaust the iterator before feeding the next chunk."""
         *ended, rest = chunk.split(b"\n")
         for piece in ended:
             self._keep(piece)
@@ -54,10 +54,7 @@ class LineSplitter:
         self._keep(rest)
 
     def end(self) -> Line | None:
-        """Return what stands without a line end when the input is over, or None.
-
-        It may be half of what was meant, so it is never a command.
-        """
+        """Return the unterminated last line, if any, marked CUT_OFF: it may be half a command and must not run."""
         return self._line(Trouble.CUT_OFF) if self._kept else None
 
     def _keep(self, piece: bytes) -> None:

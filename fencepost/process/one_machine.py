@@ -1,6 +1,6 @@
-"""`fencepost dev` and `fencepost up`: a voter, a worker and the console on this machine, which follow one schedule file.
+"""`fencepost dev` and `fencepost up`: run a voter, a worker and the console locally, and watch one schedule file.
 
-Once `fencepost grow` has made three voters of the one, all that are still in the folder run here.
+After `fencepost grow`, they run every voter whose configuration is still in the folder.
 """
 
 import concurrent.futures
@@ -41,9 +41,9 @@ from fencepost.process.own_thread import OwnThread
 from fencepost.process.schedule_follower import ScheduleFollower, load_followed
 
 FOLLOWED: Final = "followed"
-"""In that folder: the names that the schedule file held last."""
+"""File in the cluster folder that lists the names last applied from the schedule file."""
 BASE_PORTS: Final = range(20_000, 30_000, 10)
-"""Below those that the system gives to who dials; one of them by chance, since several may be started at once."""
+"""Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
 LOOK_S: Final = 0.3
 READY_S: Final = 30.0
 DIAL_S: Final = 2.0
@@ -51,23 +51,23 @@ PORTS: Final = {"http": 80, "https": 443}
 
 
 def run(file: Path, data: Path | None, say: Callable[[str], None], *, live: bool, modules: Sequence[str] = ()) -> Exit:
-    """Run everything until SIGINT, SIGTERM or SIGHUP.
+    """Run the local cluster until SIGINT, SIGTERM or SIGHUP.
 
     Args:
-        file: the schedules; taken up again whenever it is saved.
-        data: the cluster's folder, which is made if it is not there; None for `FOLDER` beside the file.
-        say: gives the person some lines.
-        live: also say what becomes of each run.
-        modules: have the Python functions that schedules call.
+        file: the schedule file, applied again whenever it is saved.
+        data: the cluster folder, created if missing; None for `FOLDER` next to the file.
+        write: prints to the user.
+        live: also print each run's result.
+        modules: modules with Python tasks.
 
     Raises:
-        Mistake: the file is not right as it stands now; nothing was made.
-        Unfit: a voter's data folder is not there.
-        Failure: the folder cannot be made or used, or the voter or the worker does not stay alive.
+        Mistake: the schedule file is invalid; nothing was created.
+        Unfit: a voter's data folder is missing.
+        Failure: the folder is unusable, or a process keeps crashing.
     """
     require_sqlite()
     load_followed(file)
-    folder = (file.parent / FOLDER if data is None else data).absolute()  # also for `ps`, and for who goes elsewhere
+    folder = (file.parent / FOLDER if data is None else data).absolute()  # shown in `ps`, and usable from any folder
     if not (folder / "operator.toml").exists():
         _create(folder)
     with _until_told() as ended, _processes(folder, modules, say) as keep_all:
@@ -77,9 +77,9 @@ def run(file: Path, data: Path | None, say: Callable[[str], None], *, live: bool
             ended.wait(length_s)
 
         def let(look: Callable[[], object]) -> object:
-            """Return what a look at the voter comes to, or None once it is time to end.
+            """Run a call in the background thread and return its result; None on shutdown.
 
-            An answer may take as long as a worker is silent: a signal, and the end of a process, do not wait for it.
+            A request can block on an unresponsive worker, so signals and restarts are handled meanwhile.
             """
             answer = own_thread.begin(look)
             while not ended.is_set():
@@ -106,21 +106,17 @@ def run(file: Path, data: Path | None, say: Callable[[str], None], *, live: bool
                 let(follower.tell_runs)
                 let(follower.tell_calls)
             ended.wait(LOOK_S)
-        say("\n".join(["ending; Ctrl-C does it at once", *follower.goes_on()]))
+        say("\n".join(["stopping; press Ctrl-C again to force it", *follower.goes_on()]))
     return Exit.DONE
 
 
 def _whom_it_waits_for(folder: Path) -> str:
-    """Return which voters on other hosts are still to come.
-
-    Raises:
-        Failure: there are none.
-    """
+    """Return a message naming the remote voters needed for a quorum. Raises Failure if all voters are local."""
     own = _voters(folder)
     elsewhere = sorted(load_node(folder / f"{own[0]}.toml").voters.keys() - own)
     if not elsewhere:
         raise Failure(f"the voter does not answer; its log is {folder / f'{own[0]}.log'}")
-    return f"{', '.join(own)} cannot decide alone, and waits for {' and '.join(elsewhere)} on other hosts"
+    return f"{', '.join(own)} has no quorum and is waiting for {' and '.join(elsewhere)} on other hosts"
 
 
 def _create(folder: Path) -> None:
@@ -149,7 +145,7 @@ def _free_base_port() -> int:
 
 
 def is_free(port: int) -> bool:
-    """Return whether a port can be listened on now, on loopback."""
+    """Return whether a port can currently be bound on loopback."""
     with socket.socket() as probe:
         probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
@@ -160,7 +156,7 @@ def is_free(port: int) -> bool:
 
 
 def answers(url: str) -> bool:
-    """Return whether anything takes a connection at a base URL; a host that is off does not."""
+    """Return whether the URL's host and port accept a TCP connection."""
     parts = urlsplit(url)
     try:
         with socket.create_connection((parts.hostname, parts.port or PORTS[parts.scheme]), timeout=DIAL_S):
@@ -188,19 +184,19 @@ def _until_told() -> Iterator[Event]:
 
 
 def _voters(folder: Path) -> list[str]:
-    """Return the voters that a folder has the files of."""
+    """Return the names of the voters configured in a folder."""
     return sorted(file.stem for file in folder.glob("node*.toml"))
 
 
 @contextmanager
 def _processes(folder: Path, modules: Sequence[str], say: Callable[[str], None]) -> Iterator[Callable[[], None]]:
-    """Run the voter and the worker, and yield what starts again those that have ended; leave none behind.
+    """Run the voters, worker and console, and stop them all on exit. Raises Unfit if a data folder is missing.
 
-    What is yielded raises a Failure if one of them does not stay alive. Entering it raises Unfit if a voter has no disk.
+    Yields a function that restarts exited processes, and raises Failure on a crash loop.
     """
     started: list[KeptProcess] = []
     voters = _voters(folder)
-    for name in voters:  # else whichever process ends first names the loss, and that may be the worker
+    for name in voters:  # check first, or the worker might report the missing folder misleadingly
         require_disk(load_node(folder / f"{name}.toml").data_dir)
 
     def keep_all() -> None:
@@ -209,7 +205,7 @@ def _processes(folder: Path, modules: Sequence[str], say: Callable[[str], None])
 
     try:
         programs = {name: ["runner"] for name in voters}
-        # Commands outlive the worker, and its next life takes them up again.
+        # Commands outlive the worker, and its next incarnation reattaches to them.
         programs["worker"] = ["worker", "--hand-over", *(word for module in modules for word in ("--tasks", module))]
         programs["console"] = ["console"]
         for name, words in programs.items():
@@ -218,8 +214,8 @@ def _processes(folder: Path, modules: Sequence[str], say: Callable[[str], None])
         yield keep_all
     except Failure:
         for each in started[: len(voters)]:
-            each.kill()  # told to end, a voter would wait for reports of a worker that may be gone
+            each.kill()  # on SIGTERM, a voter would wait for reports from a worker that may be gone
         raise
     finally:
-        for each in reversed(started):  # the worker first: the voter takes its last reports
+        for each in reversed(started):  # the worker first: the voter must receive its final reports
             each.end()

@@ -1,4 +1,4 @@
-"""Calls that may block for ever, kept away from the event loop and from the end of the process."""
+"""Runs calls that may block forever, without blocking the event loop or process exit."""
 
 import asyncio
 import threading
@@ -11,24 +11,20 @@ T = TypeVar("T")
 
 
 class OwnThread:
-    """One thread that makes one call at a time; a daemon, so that no exit waits for what never returns."""
+    """A single-thread executor. The thread is a daemon, so exit does not wait for a blocked call."""
 
     def __init__(self, name: str) -> None:
-        """Start it; it idles until it is asked."""
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]] = SimpleQueue()
         threading.Thread(target=self._work, name=name, daemon=True).start()
 
     def begin(self, function: Callable[[], T]) -> Future[T]:
-        """Make a call once those before it have ended; its result, or what it raises, is the future's."""
+        """Queue a call behind earlier ones, and return a future for its result."""
         future: Future[T] = Future()
         self._calls.put((function, future))
         return future
 
     async def call(self, function: Callable[[], T]) -> T:
-        """Return what the function returns, or raise what it raises.
-
-        Blocks: as long as it does; cancelling the wait leaves the call to itself.
-        """
+        """Run a function in the thread and await its result. Cancellation does not interrupt a running call."""
         return await asyncio.wrap_future(self.begin(function))
 
     def _work(self) -> None:

@@ -1,4 +1,4 @@
-"""The way of a runner's standard input to the voter in its process: requests as over HTTP, without a socket."""
+"""In-process transport from a runner's standard input to its management API."""
 
 import asyncio
 import concurrent.futures
@@ -20,10 +20,10 @@ _log = structlog.get_logger("fencepost.stdin")
 
 
 class OwnVoter:
-    """Has the event loop answer requests that come from other threads, one at a time."""
+    """Passes requests from another thread to the voter's event loop, one at a time."""
 
     def __init__(self, name: str, end: LocalEnd) -> None:
-        """Begin in the event loop that the voter lives in; its name is for errors."""
+        """Bind to the running event loop, which must be the voter's. `name` appears in errors."""
         self._name = name
         self._end = end
         self._loop = asyncio.get_running_loop()
@@ -31,13 +31,13 @@ class OwnVoter:
         self._is_over = False
 
     def client(self, config: Path | None) -> Client:
-        """Return a client whose requests carry the credential of a configuration, or none."""
+        """Return a client that authenticates with the credential in `config`; without a token if that is None."""
         token = None if config is None else load_client(config).token
         bearer = {} if token is None else {"authorization": f"Bearer {token.decode('ascii')}"}
         return Client({self._name: partial(self._connect, bearer)}, AT_ONCE)
 
     def break_off(self) -> None:
-        """Wait no longer for what is asked now, and ask for nothing more."""
+        """Cancel the request in flight and refuse further ones."""
         self._is_over = True
         if self._asked is not None:
             self._asked.cancel()
@@ -48,7 +48,7 @@ class OwnVoter:
     def _ask(
         self, bearer: Mapping[str, str], method: str, target: str, body: bytes, headers: Mapping[str, str]
     ) -> Response:
-        """Have the event loop answer a request, and wait for it."""
+        """Run a request on the event loop and block for the response. Raises ResponseLost if the outcome is unknown."""
         named = {**{name.lower(): value for name, value in headers.items()}, **bearer}
         self._asked = asyncio.run_coroutine_threadsafe(self._end.answer(method, target, body, named), self._loop)
         if self._is_over:
@@ -57,7 +57,7 @@ class OwnVoter:
             reply = self._asked.result()
         except concurrent.futures.CancelledError:
             raise ResponseLost("this voter stopped before it answered") from None
-        except Exception as error:  # noqa: BLE001 - as in a listener: a fault in one command must not end the voter
+        except Exception as error:  # noqa: BLE001 - as in a listener: a fault in one command must not stop the voter
             _log.error("a command on standard input failed", target=target, error=type(error).__name__)
-            raise ResponseLost("the command failed inside; see this voter's log") from None
+            raise ResponseLost("internal error; see this voter's log") from None
         return Response(reply.status, {name.lower(): value for name, value in reply.headers.items()}, reply.body)

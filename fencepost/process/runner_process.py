@@ -1,4 +1,4 @@
-"""`fencepost runner`: one voter, its runner and its three listeners, wired and run until asked to stop."""
+"""`fencepost runner`: assembles and runs a voter, its runner and its listeners."""
 
 import asyncio
 import dataclasses
@@ -50,18 +50,17 @@ if TYPE_CHECKING:
     from fencepost.tls.voter import VoterTls
 
 MAX_MANAGEMENT_BODY_BYTES: Final = 1 << 20
-PROBE_CONNECTIONS: Final = 64  # of the spare ones
+PROBE_CONNECTIONS: Final = 64  # taken from the reserve of descriptors
 READY_LOOK_S: Final = 0.02
 LEADERLESS_S: Final = 5.0
 SWITCH_S: Final = 0.0005
-"""How long a busy loop may keep a thread from going on: at Python's own 5 ms a slow disk's flush would often wait longer
-for the interpreter than for the disk."""
+"""The GIL switch interval. At Python's default of 5 ms, the flush thread often waits longer for the GIL than the disk."""
 
 _log = structlog.get_logger("fencepost.runner")
 
 
 def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
-    """Serve until SIGTERM or SIGINT; returns the exit code. At SIGHUP it takes up the credentials that `load` reads.
+    """Serve until SIGTERM or SIGINT; returns the exit code. SIGHUP reloads credentials through `load`.
 
     Raises:
         Unfit: a data folder or an address cannot be used; nothing on disk was changed.
@@ -80,7 +79,7 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
 
 
 async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends | None) -> None:
-    """Bind first, open the folder second: an address in use leaves the folder as it was."""
+    """Assemble and run all components. Ports are bound first, so an address in use leaves the data folder untouched."""
     async with AsyncExitStack() as stack:
         sockets = {
             name: stack.enter_context(bound(name, address.host, address.port))
@@ -138,7 +137,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends 
 
 
 def _terms(config: NodeConfig, tls: "VoterTls | None") -> Terms:
-    """Return what hosts that join are told: behind a proxy that speaks TLS with workers, nothing of our own authority."""
+    """Return the URLs and CA offered to joining hosts; no CA if a proxy terminates TLS for workers."""
     if tls is None or config.tls is None or not config.tls.admission:
         return Terms(config.admission_urls)
     return Terms(config.admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
@@ -201,10 +200,10 @@ def _listeners(
 
 
 def _contexts(config: NodeConfig, tls: "VoterTls | None") -> dict[str, ssl.SSLContext]:
-    """Return in which context each listener speaks TLS, by its name; those that are left out speak plain HTTP."""
+    """Return the TLS context of each listener, by name. Omitted listeners use plain HTTP."""
     if config.tls is None or tls is None:
         return {}
-    # Where a proxy speaks TLS with the workers, it is on this host.
+    # A proxy that terminates TLS for workers runs on this host.
     admission = {"admission": tls.contexts.for_workers} if config.tls.admission else {}
     return {"cluster": tls.contexts.for_voters, "probes": tls.contexts.for_anybody, **admission}
 
@@ -220,19 +219,19 @@ async def _run(
     stdin: StandardInput | None,
     tls: "VoterTls | None",
 ) -> None:
-    """Run every part until a signal; a part that ends before that ends the process, all but standard input."""
+    """Run all components until a signal. If any but standard input stops early, the process exits."""
     stopping = asyncio.Event()
     on_signal(stopping.set)
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         running = {
             "the voter": node.run(),
-            "its links": peers.run(),
+            "the peer links": peers.run(),
             "the runner": runner.run(),
-            "its trail of refusals": refusals.run(),
-            "its callers": shared.run(),
+            "the audit log of denied requests": refusals.run(),
+            "the credential cache": shared.run(),
         }
         parts = [group.create_task(or_end_now(endless(name, part), FailStop)) for name, part in running.items()]
-        await shared.known.wait()  # before that, a credential that is good would be refused
+        await shared.known.wait()  # before that, valid credentials would be rejected
         for each in listeners:
             await each.start()
             stack.push_async_callback(each.close)
@@ -268,7 +267,7 @@ class Voter(Protocol):
 
 
 async def until_leader(voter: Voter, clock: Clock, stopping: asyncio.Event) -> None:
-    """Return once the voter sees a leader, or a signal came; after `LEADERLESS_S`, log the voters that are not connected."""
+    """Wait for a leader or for `stopping`. After `LEADERLESS_S`, log which voters are not connected."""
     began_s, is_said = clock.mono_s(), False
     while (status := voter.status()).leader is None and not stopping.is_set():
         if not is_said and clock.mono_s() - began_s >= LEADERLESS_S:

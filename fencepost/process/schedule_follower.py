@@ -1,4 +1,4 @@
-"""Keeps a cluster at what one schedule file says, and tells a person what becomes of the runs."""
+"""Keeps a cluster in sync with one schedule file, and prints the results of its runs."""
 
 from base64 import b64decode
 from collections.abc import Callable, Collection, Iterator, Mapping
@@ -23,23 +23,19 @@ from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
 
 MOST_LINES: Final = 5
-"""Of what a run wrote; `fencepost logs` has all of it."""
+"""Output lines shown per stream; `fencepost logs` has the rest."""
 MOST_RUNS: Final = 200
 BEGUN: Final = "+"
-"""Marks a name in the memory that an apply under way may have taken up."""
+"""In the state file, marks a name whose apply has started but may not have completed."""
 
 
 T = TypeVar("T")
 
 
 def load_followed(file: Path) -> ApplyBody:
-    """Read the file that is followed.
-
-    Raises:
-        Mistake: it is not right, or can be read only once, as a pipe can.
-    """
+    """Load the watched schedule file. Raises Mistake if it is invalid, or cannot be reread, like a pipe."""
     if file.exists() and not file.is_file():
-        raise Mistake(f"{file}: is no regular file, which alone can be followed; save its text to one")
+        raise Mistake(f"{file}: not a regular file, so it cannot be watched; save its contents to a file")
     return load_schedules(file)
 
 
@@ -53,15 +49,15 @@ def _stamp(file: Path) -> tuple[int, ...] | None:
 
 
 class ScheduleFollower:
-    """One file, the cluster that follows it, and the person who watches."""
+    """Applies a schedule file when it changes, and reports runs to the user."""
 
     def __init__(
         self, file: Path, memory: Path, client: Client, say: Callable[[str], None], now_ms: Callable[[], int]
     ) -> None:
-        """Nothing of the file is taken yet; runs are told from now on.
+        """Report runs from now on; nothing is applied yet.
 
         Args:
-            memory: the file that holds the names that `file` had last, so that what others applied is left alone.
+            state_file: records the names that came from `file`, so that schedules applied by others are left alone.
         """
         self._file, self._memory, self._client, self._say, self._now_ms = file, memory, client, say, now_ms
         self._seen: dict[Path, tuple[int, ...] | None] = {}
@@ -71,7 +67,7 @@ class ScheduleFollower:
         self._uncalled: set[str] = set()
 
     def is_there(self) -> bool:
-        """Return whether the cluster can decide."""
+        """Return whether the cluster is reachable and has an owner."""
         try:
             return self._client.read(api.status()).value.owner is not None
         except Failure:
@@ -87,19 +83,20 @@ class ScheduleFollower:
             self._follow(load_followed(self._file))
         except (Mistake, Unfitting) as fault:
             lines = fault.lines if isinstance(fault, Mistake) else (str(fault),)
-            self._say("\n".join([*lines, "the schedules stay as they were"]))
-        except (Failure, Uncertain) as fault:  # the voter could not just then, or may have: the next look asks again
+            self._say("\n".join([*lines, "the schedules are unchanged"]))
+        except (Failure, Uncertain) as fault:  # transient or unknown: retry at the next poll
             if str(fault) != self._trouble:
-                self._say(f"{fault}\n{self._file} is not taken up yet")
+                self._say(f"{fault}\n{self._file} has not been applied yet")
             self._trouble = str(fault)
             return
         self._seen, self._trouble = seen, ""
 
     def _follow(self, body: ApplyBody) -> None:
+        """Apply the definitions, disable those removed from the file, enable those added back, and print the changes."""
         names = {f"{each.namespace}/{each.name}" for each in body.schedules}
         names |= {f"{each.home}/{each.name}" for each in body.notify}
         before, begun = self._remembered()
-        self._remember(before, begun | names)  # whatever ends this process next, what leaves the file is disabled
+        self._remember(before, begun | names)  # first, so that removals are detected even after a crash
         try:
             done = self._change(api.apply(body))
         except Failure:  # others may have applied the same names
@@ -117,23 +114,23 @@ class ScheduleFollower:
         changed = [
             f"{row.namespace}/{row.name} {row.outcome}" for row in done.value.schedules if row.outcome != "unchanged"
         ]
-        told = [*changed, *(f"{name} enabled" for name in on), *(f"{name} disabled: it left the file" for name in off)]
-        self._say(f"{self._file}: {', '.join(map(cell, told)) or 'nothing new'}")
+        told = [
+            *changed,
+            *(f"{name} enabled" for name in on),
+            *(f"{name} disabled: removed from the file" for name in off),
+        ]
+        self._say(f"{self._file}: {', '.join(map(cell, told)) or 'no changes'}")
         for warning in done.value.warnings or ():
             self._say(cell(warning))
 
     def _remembered(self) -> tuple[set[str], set[str]]:
-        """Return the names of the file as it was taken up last, and those that may have been taken up since."""
+        """Return the names of the last completed apply, and those of interrupted applies since."""
         words = self._memory.read_text().split() if self._memory.exists() else []
         begun = {each.removeprefix(BEGUN) for each in words if each.startswith(BEGUN)}
         return {each for each in words if not each.startswith(BEGUN)}, begun
 
     def _remember(self, names: Collection[str], begun: Collection[str] = ()) -> None:
-        """Write down what `_remembered` returns.
-
-        Raises:
-            Failure: the disk does not take it; what was there before stays.
-        """
+        """Atomically store the names for `_remembered`. Raises Failure, leaving the old file, if that fails."""
         draft = self._memory.with_suffix(".draft")
         try:
             draft.write_text("\n".join([*sorted(names), *(BEGUN + each for each in sorted(begun))]))
@@ -142,10 +139,10 @@ class ScheduleFollower:
             raise Failure(f"{self._memory} cannot be written: {fault.strerror}") from fault
 
     def goes_on(self) -> list[str]:
-        """Return a line for each command that still runs, and will when its worker has ended."""
+        """Return a message for each running command, which will outlive the worker."""
         with suppress(Failure):
             return [
-                f"{row.namespace}/{row.schedule} goes on by itself, and the next start takes it up again;"
+                f"{row.namespace}/{row.schedule} keeps running, and the next start reattaches to it;"
                 f" its run is {row.run_id}"
                 for row in self._client.read(api.runs(state="Active", limit=MOST_RUNS)).value
                 if isinstance(row, RunForm) and not row.endpoint
@@ -156,12 +153,12 @@ class ScheduleFollower:
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
     def tell_runs(self) -> None:
-        """Tell of each run that has ended since the last look, and of those that nobody can tell the end of."""
-        with suppress(Failure):  # the next look tells
+        """Print each run that has finished or become Unknown since the last call."""
+        with suppress(Failure):  # retried at the next poll
             rows = self._client.read(api.runs(since=self._since, limit=MOST_RUNS)).value
             events = self._client.read(api.events(limit=MOST_RUNS)).value
             moved = {row.run_id for row in events if row.run_id is not None and row.at >= self._heard}
-            earlier = sorted(moved - {row.run_id for row in rows})  # caught up, backfilled, or going on since then
+            earlier = sorted(moved - {row.run_id for row in rows})  # caught up, backfilled, or started earlier
             for row in [*map(self._run, earlier), *reversed(rows)]:
                 key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
                 if row.state not in IN_PROGRESS and key not in self._told:
@@ -170,7 +167,7 @@ class ScheduleFollower:
             self._heard = max([self._heard, *(row.at for row in events)])
 
     def tell_calls(self) -> None:
-        """Tell of each schedule whose call no program can make, once as long as that is so."""
+        """Print each schedule that no worker can run, once for as long as the cause lasts."""
         with suppress(Failure):
             uncalled = self._client.read(api.status()).value.uncalled or ()
             says = {f"{each.name} cannot run: {each.says}" for each in uncalled}
@@ -182,7 +179,7 @@ class ScheduleFollower:
         return self._client.read(api.run(run_id)).value
 
     def _output(self, row: AnyRun) -> Iterator[str]:
-        """Yield the first lines that a run's command wrote; else what is known of its failure."""
+        """Yield the first lines of a run's output or, without any, its stored failure tail."""
         if isinstance(row, RangeForm) or not row.attempts:
             return
         wrote = False
@@ -193,7 +190,7 @@ class ScheduleFollower:
                 wrote = wrote or bool(lines)
                 yield from (f"          {cell(line)}" for line in lines[:MOST_LINES])
                 if len(lines) > MOST_LINES:
-                    yield f"          … `fencepost logs {row.run_id}` has all of it"
+                    yield f"          … `fencepost logs {row.run_id}` shows the full output"
         if not wrote and row.state != "Succeeded":
             with suppress(Failure):
                 last = self._client.read(api.run(row.run_id)).value.attempts[-1]
@@ -203,15 +200,15 @@ class ScheduleFollower:
 def moves(
     names: Collection[str], before: Collection[str], begun: Collection[str], on_record: Mapping[str, bool]
 ) -> tuple[list[str], list[str]]:
-    """Return what is to be disabled, since it left the file, and what is to be enabled, since it came back.
+    """Return the names to disable because they left the file, and those to enable because they returned.
 
-    What was never in the file is left alone; so is what somebody disabled by hand, as long as it stays in the file.
+    Schedules that were never in the file are left alone, as are manually disabled ones that stay in it.
 
     Args:
-        names: of the file.
-        before: of the file as it was taken up last.
-        begun: of what may have been taken up since, by a process that did not get to the end.
-        on_record: all that the cluster has, and whether it is enabled.
+        names: names now in the file.
+        before: names in the last completed apply.
+        pending: names in interrupted applies since.
+        enabled_by_name: all schedules and rules in the cluster.
     """
     off = [name for name in sorted({*before, *begun}) if on_record.get(name, False) and name not in names]
     on = [name for name in sorted(names) if name not in before and not on_record.get(name, True)]
@@ -219,7 +216,7 @@ def moves(
 
 
 def line_of(row: AnyRun) -> str:
-    """Return a run that has ended as one line, with this machine's time of day."""
+    """Format a finished run as one line, in local time."""
     last = last_attempt(row)
     at = (last and last.ended_at) or first_due(row)
     clock = datetime.fromisoformat(at).astimezone().strftime("%H:%M:%S")

@@ -1,4 +1,4 @@
-"""How a serving process ends: asked by a signal, by a fault of its own, or at once."""
+"""Shutdown of a runner or worker: graceful on a signal, immediate on a fatal error."""
 
 import asyncio
 import os
@@ -16,9 +16,9 @@ _log = structlog.get_logger("fencepost")
 
 
 def on_signal(stop: Callable[[], None]) -> None:
-    """Call `stop` at the first SIGTERM or SIGINT; a second one ends the process like a crash, which is as safe.
+    """Call `stop` on the first SIGTERM or SIGINT. A second signal exits immediately, which is as safe as a crash.
 
-    The second one needs no turn of the event loop, which may be what does not end.
+    The second handler bypasses the event loop, which may be the thing that hangs.
     """
     loop = asyncio.get_running_loop()
 
@@ -33,14 +33,14 @@ def on_signal(stop: Callable[[], None]) -> None:
 
 
 def _crash(number: int, _: FrameType | None) -> NoReturn:
-    """Write one line past every lock and buffer, which whatever was interrupted may hold, and end."""
+    """Log one line and exit, bypassing locks and buffers that the interrupted code may hold."""
     name = signal.Signals(number).name
     os.write(2, b'{"event": "process ended", "level": "critical", "why": "%s while stopping"}\n' % name.encode())
     os._exit(1)
 
 
 async def or_end_now(part: Coroutine[object, object, object], *fatal: type[BaseException]) -> None:
-    """Await a part of the process; a fault of a fatal kind ends the process before anything more is answered."""
+    """Await a coroutine. If it raises one of the `fatal` types, exit before any further response is sent."""
     try:
         await part
     except fatal as fault:
@@ -48,20 +48,20 @@ async def or_end_now(part: Coroutine[object, object, object], *fatal: type[BaseE
 
 
 async def endless(name: str, part: Coroutine[object, object, object]) -> NoReturn:
-    """Await a part that only ever ends by being cancelled: without it the process would look alive and do nothing."""
+    """Await a coroutine that must run until cancelled. Exit if it returns, or the process would only appear alive."""
     await part
-    end_now(f"{name} ended by itself")
+    end_now(f"{name} stopped unexpectedly")
 
 
 def end_now(why: str) -> NoReturn:
-    """Log one line and end the process at once, without cleanup and without a further answer."""
+    """Log the reason and exit with status 1, without cleanup or further responses."""
     _log.critical("process ended", why=why)
     sys.stderr.flush()
     os._exit(1)
 
 
 def report(faults: BaseExceptionGroup[BaseException]) -> None:
-    """Log what made a part of the process fail, one line each, with where it was raised."""
+    """Log each exception in a group, with its last stack frames."""
     for fault in _leaves(faults):
         trace, where = fault.__traceback__, []
         while trace is not None:

@@ -1,7 +1,7 @@
-"""The commands on a runner's standard input: lines are read, and one answer is written for each.
+"""Reads commands from a runner's standard input and writes one response for each.
 
-A line is read once the answer to the line before it was taken, so nothing piles up on either side. A reader that takes
-no answers holds up the next lines alone; the voter goes on.
+The next line is processed only after the previous response is written, so buffers stay bounded. An unread standard
+output blocks further commands, but never the voter.
 """
 
 import asyncio
@@ -26,10 +26,9 @@ _log = structlog.get_logger("fencepost.stdin")
 
 
 class StandardInput:
-    """Ends with its input, its output or the runner; the runner does not end with it."""
+    """The command loop. It stops when input or output closes, without stopping the runner."""
 
     def __init__(self, voter: OwnVoter, now_ms: Callable[[], int], ends: Ends) -> None:
-        """Keep all; nothing is read before `run`."""
         self._voter = voter
         self._lines = LineCommands(voter.client, now_ms)
         self._ends = ends
@@ -37,7 +36,7 @@ class StandardInput:
         self._is_held = False
 
     def hold(self) -> None:
-        """Begin no further line; the one under way still gets its answer."""
+        """Start no further command; the current one still gets its response."""
         self._is_held = True
 
     async def run(self) -> None:
@@ -45,17 +44,17 @@ class StandardInput:
 
         If it is cancelled during a command, it still answers, within a second, that the outcome is unknown.
         """
-        _log.info("standard input", hint="commands are read from it, one a line; `help` lists them")
+        _log.info("standard input", hint="commands are read from it, one per line; `help` lists them")
         try:
             await self._answer_all()
         except OSError as fault:
             _log.warning(
-                "standard input is read no more; this runner goes on", why=fault.strerror or type(fault).__name__
+                "stopped reading standard input; the runner keeps running", why=fault.strerror or type(fault).__name__
             )
-        except Exception as error:  # noqa: BLE001 - a fault in this adapter ends it, and never its voter
-            _log.error("reading standard input failed; this runner goes on", error=type(error).__name__)
+        except Exception as error:  # noqa: BLE001 - a bug here must not stop the voter
+            _log.error("reading standard input failed; the runner keeps running", error=type(error).__name__)
         else:
-            _log.info("standard input ended; this runner goes on")
+            _log.info("standard input ended; the runner keeps running")
 
     async def _answer_all(self) -> None:
         splitter = LineSplitter()
@@ -81,13 +80,13 @@ class StandardInput:
         await self._say(line, answer)
 
     async def _say(self, line: Line, answer: Answer) -> None:
-        """Write an answer, however long the reader takes."""
+        """Write a response without a timeout, logging a warning if that is slow or fails."""
         waits = asyncio.get_running_loop().call_later(SLOW_S, _waits, line, answer)
         try:
             await self._ends.write(self._written(line, answer))
         except OSError:
             _log.warning(
-                "an answer on standard output was not taken",
+                "could not write a response to standard output",
                 line=line.number,
                 command=answer.command,
                 certainty=answer.certainty,
@@ -98,6 +97,7 @@ class StandardInput:
             waits.cancel()
 
     def _written(self, line: Line, answer: Answer) -> bytes:
+        """Encode a response as a JSON line, or as plain text for shell syntax at a terminal."""
         if is_json(line.raw):
             answer.text = None
         elif self._ends.is_terminal:
@@ -106,6 +106,4 @@ class StandardInput:
 
 
 def _waits(line: Line, answer: Answer) -> None:
-    _log.warning(
-        "nobody reads the answers on standard output; the next command waits", line=line.number, key=answer.key
-    )
+    _log.warning("standard output is not being read; the next command waits", line=line.number, key=answer.key)

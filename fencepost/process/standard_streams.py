@@ -1,7 +1,7 @@
-"""This process's standard input and output as the two ends of its line commands: pipes, files and terminals alike.
+"""Asynchronous access to standard input and output, whether they are pipes, files or terminals.
 
-Both are read and written by threads. Their descriptors stay as they came: they are shared with whoever started this
-process, so that to make them non-blocking would change them for a shell, or for our own log.
+Threads do the I/O. The descriptors are shared with the parent process, so making them non-blocking would also affect
+the user's shell or this process's log.
 """
 
 import errno
@@ -23,11 +23,7 @@ BACKGROUND_LOOK_S: Final = 0.5
 
 
 class Ends(Protocol):
-    """What line commands are read from, and answered on.
-
-    Attributes:
-        is_terminal: whether a person reads the answers.
-    """
+    """The input and output of line commands."""
 
     @property
     def is_terminal(self) -> bool:
@@ -39,13 +35,13 @@ class Ends(Protocol):
         ...
 
     async def write(self, text: bytes) -> None:
-        """Return once all bytes were taken. Raises OSError."""
+        """Write all bytes. Raises OSError."""
         ...
 
 
 @dataclass(frozen=True, slots=True)
 class StandardStreams:
-    """Descriptors of our own for both, whatever becomes of 0 and 1."""
+    """Implements `Ends` on duplicates of descriptors 0 and 1."""
 
     source: int
     sink: int
@@ -54,19 +50,17 @@ class StandardStreams:
     writing: OwnThread
 
     async def read(self) -> bytes:
-        """Return some bytes; implements `Ends`."""
         return await self.reading.call(lambda: _read(self.source))
 
     async def write(self, text: bytes) -> None:
-        """Return once all bytes were taken; implements `Ends`."""
         await self.writing.call(lambda: _write_all(self.sink, text))
 
 
 def standard_streams() -> StandardStreams | None:
-    """Return both ends, or None if the input is the null device or either end is closed.
+    """Return the streams, or None if the input is /dev/null or either stream is closed.
 
-    Call it before anything is opened: a closed descriptor's number is given to the next file.
-    From here on a process in the background of its terminal waits for its turn to read instead of being stopped.
+    Call this before opening any file, which would reuse the number of a closed descriptor. At a terminal it ignores
+    SIGTTIN and SIGTTOU, so that a background process waits to read instead of being stopped.
     """
     if sys.stdin is None or sys.stdout is None or _is_null(0):
         return None
@@ -82,6 +76,7 @@ def _is_null(descriptor: int) -> bool:
 
 
 def _read(source: int) -> bytes:
+    """Block until input arrives, also while in the background of a terminal. Return b"" at the end of input."""
     while True:
         try:
             return os.read(source, CHUNK_BYTES)

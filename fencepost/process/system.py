@@ -1,4 +1,4 @@
-"""This host's clocks and logs, and the interpreter's settings, for the two composition roots."""
+"""The system clock, log configuration and garbage collector settings of runners and workers."""
 
 import gc
 import select
@@ -12,23 +12,23 @@ import structlog
 _BOOT_CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
 NEW_OBJECTS: Final = 100_000
-"""Made between two looks for reference cycles: at Python's own 700 a busy process spends a fifth of its time on them."""
+"""Allocations between cycle collections. At Python's default of 700, a busy process spends a fifth of its time there."""
 
 
 class SystemClock:
-    """Both clocks of this host: implements the Clock of each package."""
+    """The real monotonic and wall clocks; implements each package's `Clock`."""
 
     def mono_s(self) -> float:
         """Return seconds since the host started, time spent suspended included."""
         return time.clock_gettime(_BOOT_CLOCK)
 
     def wall_ms(self) -> int:
-        """Return milliseconds since the Unix epoch, UTC, as this host believes."""
+        """Return milliseconds since the Unix epoch."""
         return time.time_ns() // 1_000_000
 
 
 def log_to_stderr(*, never_block: bool = False, **same: str) -> None:
-    """Write every log event as one JSON line to stderr, with the words that are the same on each."""
+    """Configure structlog to write JSON lines to standard error, adding the given fields to every event."""
     structlog.configure(
         processors=[
             *([_drop_if_stderr_is_full] if never_block else []),
@@ -53,5 +53,5 @@ def _drop_if_stderr_is_full(_: object, __: str, event: structlog.typing.EventDic
 
 
 def collect_rarely() -> None:
-    """Have this process look for reference cycles only after `NEW_OBJECTS` new objects."""
+    """Run the cycle collector only once per `NEW_OBJECTS` allocations."""
     gc.set_threshold(NEW_OBJECTS)

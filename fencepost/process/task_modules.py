@@ -1,4 +1,4 @@
-"""Finds the Python functions that schedules may call: in modules that are named, and in installed programs."""
+"""Discovers Python tasks in named modules and in the entry points of installed packages."""
 
 import os
 import sys
@@ -16,13 +16,13 @@ GROUP: Final = "fencepost.tasks"
 
 
 def found_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
-    """Import these modules, and those of installed programs; return every task that is there then.
+    """Import these modules and all task entry points, and return every registered task.
 
-    Modules are also looked for in the working directory.
+    The working directory is added to `sys.path` if any module is named.
 
     Raises:
-        Mistake: one cannot be imported.
-        fencepost.worker.errors.Unfit: a task takes something that no schedule can write.
+        Mistake: a module cannot be imported.
+        fencepost.worker.errors.Unfit: a task has a parameter that a schedule cannot supply.
     """
     named = [*modules]
     if named and os.getcwd() not in sys.path:  # noqa: PTH109 -- as sys.path has it

@@ -1,4 +1,4 @@
-"""`fencepost worker`: one worker, wired and run until asked to stop."""
+"""`fencepost worker`: assembles and runs a worker."""
 
 import asyncio
 import os
@@ -41,18 +41,18 @@ _log = structlog.get_logger("fencepost.worker")
 def run(
     config: WorkerConfig, *, modules: Sequence[str] = (), hands_over: bool = False, own_cgroup: bool = False
 ) -> int:
-    """Work until SIGTERM or SIGINT; returns the exit code.
-
-    It waits for running work then, or `hands_over` what runs to its next life. As process 1 it waits all the same: its
-    commands end with it. With `own_cgroup` it works in a new cgroup below its own, together with all its commands.
+    """Run a worker until SIGTERM or SIGINT, drain it, and return the exit code.
 
     Args:
-        modules: have tasks, beside those of installed programs.
+        modules: modules with tasks, in addition to installed entry points.
+        hands_over: leave running commands to the next incarnation instead of waiting. Ignored as PID 1, whose exit
+            kills them.
+        own_cgroup: run the worker and its commands in a new child cgroup.
 
     Raises:
         Mistake: a module cannot be imported.
-        Unfit: the data folder cannot be used, or no schedule can call a task, or this host does not bear so many slots, or its cgroup is not its own to
-            divide; nothing on disk was changed.
+        Unfit: the data folder or a task is unusable, resource limits are too low, or the cgroup is not delegated;
+            nothing on disk was changed.
     """
     if not structlog.is_configured():  # under manage.py, the project may have configured it
         log_to_stderr(worker=config.name, never_block=config.log_output)
@@ -95,7 +95,7 @@ def _own_cgroup() -> str | None:
 
 
 def _opened(config: WorkerConfig, clock: SystemClock, randomness: SystemRandom) -> tuple[Ledger, Path]:
-    """Return the ledger and the folder of this process; raises as `Ledger.open`."""
+    """Open this instance's ledger, and return it with its data folder. Raises like `Ledger.open`."""
     if config.copies:
         return open_copy(config.data_dir, credential=config.name, clock=clock, randomness=randomness)
     return Ledger.open(config.data_dir, worker=config.name, clock=clock, randomness=randomness), config.data_dir
@@ -112,6 +112,7 @@ async def _work(
     *,
     hands_over: bool,
 ) -> None:
+    """Assemble the engines and the worker, and run it until it has drained."""
     secrets = SecretFiles(config.secrets)
     pace = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     calls = TaskEngine(tasks, clock, folder)
@@ -145,5 +146,5 @@ async def _work(
             on_signal(worker.drain)
             _log.info("working", incarnation=worker.incarnation, slots=config.places.in_all)
             await or_end_now(worker.run(), LedgerBroken)
-    if calls.calls:  # the loop would wait for their threads, for ever perhaps
-        end_now(f"tasks do not end, and are cut off: {', '.join(sorted(map(str, calls.calls)))}")
+    if calls.calls:  # the loop would wait for their threads, possibly forever
+        end_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, calls.calls)))}")

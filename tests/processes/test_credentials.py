@@ -37,7 +37,7 @@ def test_what_stands_in_the_files_is_renewed_at_a_signal(tmp_path: Path) -> None
         old, new = file.read_text(), "n" * 64 + "\n"
         file.write_text(new + old)
         assert not works(cluster), "the voter does not know it yet"
-        reload(cluster, "credentials read anew")
+        reload(cluster, "credentials reloaded")
         assert works(cluster)
         mine = cluster.dir / "mine.toml"
         mine.write_text((cluster.dir / "operator.toml").read_text().replace("operator.token", "mine.token"))
@@ -48,11 +48,11 @@ def test_what_stands_in_the_files_is_renewed_at_a_signal(tmp_path: Path) -> None
         assert works(cluster, "mine.toml"), "both are taken during a rotation"
 
         file.write_text("short\n")
-        reload(cluster, "credentials not read anew; those in force stay")
+        reload(cluster, "credential reload failed; keeping the current credentials")
         assert works(cluster, "mine.toml"), "a mistake in the files locks nobody out"
 
         file.write_text(new)
-        reload(cluster, "credentials read anew")
+        reload(cluster, "credentials reloaded")
         assert works(cluster)
         assert not works(cluster, "mine.toml")
         assert new.strip() not in cluster.log("node1").read_text()

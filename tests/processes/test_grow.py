@@ -80,7 +80,7 @@ def test_nothing_of_one_machine_is_lost(tmp_path: Path, monkeypatch: pytest.Monk
     assert "has grown into node1, node2, node3" in person.says(*grow.split()[1:])
     assert again == "fencepost dev schedules.toml"
     with dev(tmp_path) as (_, said):
-        wait_for("the file", lambda: "nothing new" in said.read_text())
+        wait_for("the file", lambda: "no changes" in said.read_text())
         assert parts(tmp_path / ".fencepost").keys() == {"node1", "node2", "node3", "worker", "console"}
         with go.open("w") as pipe:
             pipe.write("go\n")
@@ -134,7 +134,7 @@ def test_one_machine_becomes_three_hosts(tmp_path: Path, monkeypatch: pytest.Mon
                         (tmp_path / at).mkdir()
                     there = re.sub(r"ssh (\S+) tar -C /etc/fencepost", r"tar -C \1", here)
                     subprocess.run(["sh", "-ec", there], cwd=tmp_path, check=True)
-        wait_for("the file", lambda: "nothing new" in said.read_text())
+        wait_for("the file", lambda: "no changes" in said.read_text())
         assert parts(tmp_path / ".fencepost").keys() == {"node1", "worker", "console"}
         assert {each["connected"] for each in person.json("status")["voters"]} == {True}
         assert person.token() > token
@@ -154,7 +154,7 @@ def test_up_waits_for_the_voters_of_other_hosts(tmp_path: Path, monkeypatch: pyt
     monkeypatch.setattr(one_machine, "READY_S", 0.0)
 
     def say(text: str) -> None:
-        if text == "node1 cannot decide alone, and waits for node2 and node3 on other hosts":
+        if text == "node1 has no quorum and is waiting for node2 and node3 on other hosts":
             os.kill(os.getpid(), signal.SIGINT)
 
     assert one_machine.run(tmp_path / "schedules.toml", tmp_path / "c", say, live=False) == 0

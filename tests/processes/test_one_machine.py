@@ -35,10 +35,10 @@ def test_a_file_is_run_followed_and_picked_up_again(tmp_path: Path) -> None:
         assert "          this is hello\n" in said.read_text()
         assert waited_for(tmp_path, "demo/hello")[:2] == (0, "this is hello\n")
         file.write_text("[[schedule]\n")
-        wait_for("the mistake", lambda: "the schedules stay as they were" in said.read_text())
+        wait_for("the mistake", lambda: "the schedules are unchanged" in said.read_text())
         file.write_text(SCHEDULE.format(name="breaks", code=3))
         wait_for("the other one", lambda: "exit code 3" in said.read_text())
-        assert "demo/breaks created, demo/hello disabled: it left the file" in said.read_text()
+        assert "demo/breaks created, demo/hello disabled: removed from the file" in said.read_text()
         assert waited_for(tmp_path, "demo/breaks")[:2] == (1, "this is breaks\n")
     said.write_text("")
     file.write_text(SCHEDULE.format(name="breaks", code=0))
@@ -64,7 +64,7 @@ def test_a_command_outlives_the_end_and_is_taken_up_again(tmp_path: Path) -> Non
         asked("trigger", "demo/long")
         wait_for("its command", lambda: "Active" in asked("runs"))
         wait_for("what it wrote", lambda: "begun" in asked("logs", "demo/long"))
-    assert "demo/long goes on by itself" in said.read_text()
+    assert "demo/long keeps running" in said.read_text()
     with dev(tmp_path) as (_, said):
         with go.open("w") as pipe:
             pipe.write("go\n")
@@ -91,7 +91,7 @@ def test_killed_it_leaves_commands_alone_and_the_next_start_takes_them_up(tmp_pa
     with pipe:
         wait_for("both to be gone", lambda: not parts(tmp_path / ".fencepost"))
         with dev(tmp_path) as (_, said):
-            wait_for("the file", lambda: "nothing new" in said.read_text())
+            wait_for("the file", lambda: "no changes" in said.read_text())
             address = wait_for("the web page", lambda: re.search(r"web page: (\S+)", said.read_text()))
             visitor = build_opener(HTTPCookieProcessor())
             assert "Signed in as <b>operator</b>" in visitor.open(address[1]).read().decode()
@@ -114,14 +114,14 @@ def test_a_dead_worker_is_started_again_while_the_voter_says_nothing(
             began.update(parts(tmp_path / ".fencepost"))
             os.kill(began["node1"], signal.SIGSTOP)
             os.kill(began["worker"], signal.SIGKILL)
-        elif "worker was killed by SIGKILL, and is started again" in text:
+        elif "worker was killed by SIGKILL, and was restarted" in text:
             os.kill(began["node1"], signal.SIGCONT)
         elif "demo/hello Succeeded" in text and len(parts(tmp_path / ".fencepost")) == len(began):
             began.clear()  # a second one would end it at once
             os.kill(os.getpid(), signal.SIGINT)
 
     assert one_machine.run(tmp_path / "schedules.toml", None, say, live=True) == 0
-    assert sum("started again" in each for each in said) == 1
+    assert sum("was restarted" in each for each in said) == 1
 
 
 @pytest.mark.host
@@ -169,7 +169,7 @@ def test_without_its_data_folder_it_names_the_lost_voter_and_what_helps(tmp_path
 def test_a_pipe_cannot_be_followed(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     done = refused(tmp_path, "pipe")
-    assert (done.returncode, "no regular file" in done.stderr) == (2, True)
+    assert (done.returncode, "not a regular file" in done.stderr) == (2, True)
 
 
 def test_a_file_that_is_not_right_makes_nothing(tmp_path: Path) -> None:

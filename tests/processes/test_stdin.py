@@ -71,7 +71,7 @@ def test_lines_on_standard_input_enter_the_same_loop_and_never_half_do_anything(
         assert at_other.output.read(0) == b""
         at_third.output.close()
         at_third.write(b"status\nstatus\n")
-        for name, word in ((other, "standard input ended"), (third, "standard input is read no more")):
+        for name, word in ((other, "standard input ended"), (third, "stopped reading standard input")):
             wait_for(f"{name} to say so", lambda name=name, word=word: word in cluster.log(name).read_text())
 
         # Answers that nobody reads hold up the next commands alone: the input fills up, and the owner goes on.

@@ -179,7 +179,7 @@ def deaf(run: Run, name: str) -> None:
         wait_for("its receipt", lambda: newest(made, "test/deaf")["attempts"][0]["state"] == "Accepted")
         running.send_signal(signal.SIGTERM)
         assert running.wait(30) == 1
-        assert "tasks do not end, and are cut off" in (tmp_path / "worker.log").read_text()
+        assert "killing tasks that did not stop" in (tmp_path / "worker.log").read_text()
         assert newest(made, "test/deaf")["attempts"][0]["state"] == "Accepted", "nobody can say yet that it has ended"
         running = worker()
         wait_for("what is known", lambda: newest(made, "test/deaf")["state"] == "Unknown")

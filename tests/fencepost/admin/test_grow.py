@@ -202,7 +202,7 @@ def test_a_fault_after_the_decision_says_to_repeat_it(tmp_path: Path, capsys: py
     folder = lone(tmp_path / "c", base=free_base_port(3))
     (folder / ".worker.toml.new").mkdir()  # in the way of what it writes there
     code, line = told(capsys, str(folder))
-    assert (code, "repeat `fencepost grow` once that is mended" in line) == (1, True), line
+    assert (code, "repeat `fencepost grow` after fixing this" in line) == (1, True), line
     assert may_start(folder) != {"node1": 1}
     assert "rerun `fencepost grow` if it was interrupted" in refusal(folder / "node1.toml")
     (folder / ".worker.toml.new").rmdir()
@@ -215,7 +215,7 @@ def test_each_refusal_is_one_line_and_changes_nothing(tmp_path: Path, capsys: py
     assert main(["init", str(tmp_path / "three")]) == 0
     before = names_in(folder)
     assert "3 voters already" in told(capsys, str(tmp_path / "three"))[1]
-    assert "no configuration of a voter" in told(capsys, str(tmp_path))[1]
+    assert "no voter configuration" in told(capsys, str(tmp_path))[1]
     assert "name each of node1, node2, node3" in told(capsys, str(folder), HOSTS[0])[1]
     assert "name each of node1, node2, node3" in told(capsys, str(folder), *HOSTS, HOSTS[0])[1]
     lock = FolderLock.take(folder / "data" / "node1")
@@ -228,7 +228,7 @@ def test_each_refusal_is_one_line_and_changes_nothing(tmp_path: Path, capsys: py
         else:
             (taken / "mine").mkdir(parents=True)
         code, line = told(capsys, str(folder), *HOSTS)
-        assert (code, f"{taken}: is there already" in line) == (1, True), line
+        assert (code, f"{taken}: already exists" in line) == (1, True), line
         taken.unlink() if taken.suffix else (taken / "mine").rmdir()
     assert names_in(folder) == before | {"data/node2"}
     node = folder / "node1.toml"

@@ -159,7 +159,7 @@ def test_where_nothing_is_left_of_the_old_voters_somebody_has_to_say_the_generat
     assert restore(backup, cluster, "--generation", "5") == 0
     assert generations(cluster) == dict.fromkeys(NAMES, 5)
     assert restore(backup, cluster, "--generation", "5") == 1
-    assert "there was a generation 5 already" in capsys.readouterr().err
+    assert "generation 5 is already used" in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("unchanged")
@@ -208,7 +208,7 @@ def test_while_a_voter_on_another_host_answers_nothing_is_restored(
         assert restore(backup, cluster) == 1
         assert contents(cluster) == held
     said = capsys.readouterr().err
-    assert f"still answering: node2 ({url})" in said
+    assert f"voters still reachable: node2 ({url})" in said
     assert "nothing is lost: start them" in said
     assert restore(backup, cluster) == 0, "hosts that are off are what it is for"
 

@@ -39,13 +39,13 @@ def test_a_proxy_is_known_by_the_name_that_browsers_send(tmp_path: Path, url: st
 @pytest.mark.parametrize(
     ("line", "says"),
     [
-        ('url = "http://jobs.example.org"', 'url = "http://jobs.example.org" is not how people reach a proxy'),
-        ('url = "https://olga:secret@jobs.example.org"', "is not how people reach a proxy"),
-        ('url = "https://jobs.example.org/?a=b"', "is not how people reach a proxy"),
-        ('url = "https://[jobs"', "is not how people reach a proxy"),
-        ('colour = "red"', 'colour = "red"; right would be'),
+        ('url = "http://jobs.example.org"', 'url = "http://jobs.example.org" is invalid; expected an HTTPS URL'),
+        ('url = "https://olga:secret@jobs.example.org"', "is invalid; expected an HTTPS URL"),
+        ('url = "https://jobs.example.org/?a=b"', "is invalid; expected an HTTPS URL"),
+        ('url = "https://[jobs"', "is invalid; expected an HTTPS URL"),
+        ('colour = "red"', 'colour = "red"; expected one of'),
         ('stage = ""', 'stage = "" is not one line of 1 to 40 characters'),
-        ('tls = { certificate = "no.pem", key = "no.key" }', "are no certificate and its key: No such file"),
+        ('tls = { certificate = "no.pem", key = "no.key" }', "are not a valid certificate and key: No such file"),
     ],
 )
 def test_a_slip_is_answered_with_its_line(tmp_path: Path, line: str, says: str) -> None:

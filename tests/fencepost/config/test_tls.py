@@ -42,7 +42,7 @@ PROXY = ("[tls]\n", "[tls]\nadmission = false\n")
 def test_without_tls_nothing_leaves_the_machine_unless_somebody_says_so(folder: Path) -> None:
     path = altered(folder / "node1.toml", NO_TLS, ("https:", "http:"))
     with pytest.raises(
-        Mistake, match=r"listen\.cluster leaves this machine in clear text; `fencepost init --host"
+        Mistake, match=r"listen\.cluster would be exposed to the network in clear text; `fencepost init --host"
     ) as no:
         load_node(path)
     assert 'insecure_network = "I have my own encryption"' in str(no.value)
@@ -57,7 +57,7 @@ def test_a_word_in_passing_is_not_enough(folder: Path) -> None:
 
 def test_a_proxy_that_speaks_tls_with_workers_is_on_the_same_machine(folder: Path) -> None:
     path = altered(folder / "node1.toml", PROXY)
-    with pytest.raises(Mistake, match=r"listen\.admission leaves this machine in clear text"):
+    with pytest.raises(Mistake, match=r"listen\.admission would be exposed to the network in clear text"):
         load_node(path)
     tls = load_node(altered(path, ('admission = "10.0.0.1:7201"', 'admission = "127.0.0.1:7201"'))).tls
     assert tls is not None
@@ -67,9 +67,12 @@ def test_a_proxy_that_speaks_tls_with_workers_is_on_the_same_machine(folder: Pat
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        (('node2 = "https:', 'node2 = "http:'), r':12: "http://10.0.0.2:7102": with \[tls\] it begins with https://'),
-        (('urls = ["https:', 'urls = ["http:'), r"with \[tls\] it begins with https://"),
-        (("node3 =", f"{'n' * 64} ="), r"with \[tls\] a voter's name is one of a host"),
+        (
+            ('node2 = "https:', 'node2 = "http:'),
+            r':12: "http://10.0.0.2:7102": with \[tls\] it must begin with https://',
+        ),
+        (('urls = ["https:', 'urls = ["http:'), r"with \[tls\] it must begin with https://"),
+        (("node3 =", f"{'n' * 64} ="), r"with \[tls\] a voter's name must be a host name"),
         (('key = "credentials/ca.key"\n', ""), '"key" is missing'),
     ],
 )
@@ -79,7 +82,7 @@ def test_a_mistake_is_told_with_its_place(folder: Path, change: tuple[str, str],
 
 
 def test_a_worker_with_tls_calls_no_address_without_it(folder: Path) -> None:
-    with pytest.raises(Mistake, match=r"with \[tls\] it begins with https://"):
+    with pytest.raises(Mistake, match=r"with \[tls\] it must begin with https://"):
         load_worker(altered(folder / "worker.toml", ("https:", "http:")))
 
 

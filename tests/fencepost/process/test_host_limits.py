@@ -56,7 +56,7 @@ def test_slots_that_a_hard_limit_cannot_bear_are_refused(
 ) -> None:
     narrow(limits, monkeypatch)
     host_limits.make_room(Places(20), KINDS)
-    with pytest.raises(Unfit, match=rf"slots has 200 places, which need \d+ .* give it fewer, or raise .*{raised}"):
+    with pytest.raises(Unfit, match=rf"200 slots need \d+ .* reduce slots, or raise .*{raised}"):
         host_limits.make_room(Places(200), KINDS)
 
 
@@ -72,7 +72,7 @@ def test_a_worker_for_webhooks_alone_needs_no_processes(limits: Limits, monkeypa
 def test_users_that_no_command_could_run_as_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
     host_limits.may_run_as({"nobody"})
-    with pytest.raises(Unfit, match="users names no-such-user, and this host knows no such user"):
+    with pytest.raises(Unfit, match="users lists no-such-user, but there is no such user"):
         host_limits.may_run_as({"no-such-user"})
     monkeypatch.setattr("os.geteuid", lambda: 1000)
     host_limits.may_run_as(())

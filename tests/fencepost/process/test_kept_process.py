@@ -19,16 +19,16 @@ def kept(folder: Path, script: str, said: list[str], life_s: float) -> KeptProce
 def test_one_that_ends_right_after_each_start_is_given_up_with_its_reason(tmp_path: Path) -> None:
     said = list[str]()
     process = kept(tmp_path, "exit 4", said, 0.0)
-    with pytest.raises(Failure, match=r"worker has ended, exit code 4; its log is .*/log"):
+    with pytest.raises(Failure, match=r"worker exited with code 4; its log is .*/log"):
         wait_for("the end", process.keep)
     assert len(said) == 2
-    assert all("worker has ended, exit code 4, and is started again" in each for each in said)
+    assert all("worker exited with code 4, and was restarted" in each for each in said)
 
 
 def test_one_that_says_at_once_why_it_cannot_run_is_not_started_again(tmp_path: Path) -> None:
     said = list[str]()
     process = kept(tmp_path, "echo 'fencepost: the folder is in use' >&2; exit 1", said, 0.0)
-    with pytest.raises(Failure, match="exit code 1: the folder is in use"):
+    with pytest.raises(Failure, match="exited with code 1: the folder is in use"):
         wait_for("the end", process.keep)
     assert said == []
 
@@ -38,4 +38,4 @@ def test_one_that_lived_a_while_is_always_started_again(tmp_path: Path) -> None:
     process = kept(tmp_path, "kill -9 $$", said, SHORT_S)
     wait_for("many lives", lambda: process.keep() or len(said) > 5)
     process.end()
-    assert "worker was killed by SIGKILL, and is started again" in said[-1]
+    assert "worker was killed by SIGKILL, and was restarted" in said[-1]

@@ -112,7 +112,7 @@ async def test_c86_garbage_a_huge_line_and_an_end_in_mid_line_do_nothing_and_the
     said = answers(ends)
     assert [each["certainty"] for each in said] == ["not_done"] * 5 + ["done", "not_done"]
     assert [type(op).__name__ for op in voter.owner.ops] == ["Trigger"]
-    assert logs[-1]["event"] == "standard input ended; this runner goes on"
+    assert logs[-1]["event"] == "standard input ended; the runner keeps running"
 
 
 async def test_a_terminal_gets_text_for_plain_words_and_json_for_json() -> None:
@@ -183,7 +183,7 @@ async def test_output_that_takes_nothing_holds_up_the_next_lines_and_nothing_els
                 await asyncio.sleep(0)
             assert len(voter.owner.ops) == 1, "a line was read before the answer to the one before it was taken"
             room.set()
-    assert "nobody reads the answers on standard output; the next command waits" in [each["event"] for each in logs]
+    assert "standard output is not being read; the next command waits" in [each["event"] for each in logs]
     assert [each["line"] for each in answers(ends)] == [1, 2]
 
 
@@ -200,7 +200,7 @@ async def test_output_that_is_gone_ends_the_commands_and_what_was_done_is_in_the
     (op,) = voter.owner.ops
     assert (logs[-2]["certainty"], logs[-2]["key"]) == ("done", op.operation.key)
     assert (logs[-1]["event"], logs[-1]["why"]) == (
-        "standard input is read no more; this runner goes on",
+        "stopped reading standard input; the runner keeps running",
         "Broken pipe",
     )
 
