@@ -12,20 +12,20 @@ _PIDFD_OPEN: Final = 434
 
 def memfd_create(name: str) -> int:
     """Return a close-on-exec descriptor of a new in-memory file. Raises OSError."""
-    return _checked(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
+    return _raise_on_errno(_libc.memfd_create(name.encode(), _MFD_CLOEXEC))
 
 
 def pidfd_open(pid: int) -> int:
     """Return a close-on-exec descriptor of a process, which is immune to PID reuse. Raises OSError."""
-    return _checked(_libc.syscall(_PIDFD_OPEN, pid, 0))
+    return _raise_on_errno(_libc.syscall(_PIDFD_OPEN, pid, 0))
 
 
 def pidfd_send_signal(handle: int, number: int) -> None:
     """Send signal `number` to the process behind a pidfd. Raises OSError."""
-    _checked(_libc.syscall(_PIDFD_SEND_SIGNAL, handle, number, None, 0))
+    _raise_on_errno(_libc.syscall(_PIDFD_SEND_SIGNAL, handle, number, None, 0))
 
 
-def _checked(result: int) -> int:
+def _raise_on_errno(result: int) -> int:
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result

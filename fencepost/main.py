@@ -32,7 +32,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.config.console_file import load_console
 from fencepost.config.files import ClientConfig, load_client, load_node, load_worker, recovery_beside
 from fencepost.config.invitation import MAX_CHARS, Invitation
-from fencepost.config.layout import FOLDER, LOOPBACK, Layout, shown_name
+from fencepost.config.layout import FOLDER, LOOPBACK, Layout, display_name
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
 from fencepost.runner.ids import uuid7
 from fencepost.schedules.json_schema import schedule_file_schema
@@ -159,7 +159,7 @@ def _init(arguments: Namespace) -> Exit:
         base_port=arguments.base_port,
         hosts=_hosts(arguments),
         tls_from_ms=time.time_ns() // 1_000_000 if arguments.host else None,
-        name=shown_name(arguments.folder.absolute().name),
+        name=display_name(arguments.folder.absolute().name),
     )
     init.create(arguments.folder, layout, secrets.token_hex)
     try:
@@ -177,7 +177,7 @@ def _prepare(arguments: Namespace) -> Exit:
     generation = arguments.generation or peer_generation(config, clocks)
     disk_id = prepare.prepare(config, secrets.token_hex, generation or 1)
     if generation is None:
-        _warn(prepare.UNTOLD)
+        _warn(prepare.UNKNOWN_GENERATION_WARNING)
     try:
         _say(prepare.next_steps(config, arguments.config, disk_id))
     except Unwritten as fault:
@@ -187,11 +187,13 @@ def _prepare(arguments: Namespace) -> Exit:
 
 def _restore(arguments: Namespace) -> Exit:
     from fencepost.admin import restore  # noqa: PLC0415 - no other command waits for it
-    from fencepost.process.one_machine import answers  # noqa: PLC0415 - the same
+    from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
 
     statement = f"{arguments.statement} ({arguments.evidence})"
-    wish = restore.Wish(arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation)
-    restored = restore.restore_backup(wish, time.time_ns() // 1_000_000, secrets.token_hex, answers)
+    wish = restore.RestoreRequest(
+        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation
+    )
+    restored = restore.restore_backup(wish, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
     try:
         _say(restore.next_steps(restored))
     except Unwritten as fault:
@@ -214,9 +216,9 @@ def _grow(arguments: Namespace) -> Exit:
 
 def _migrate(arguments: Namespace) -> Exit:
     from fencepost.admin.migrate import migrate  # noqa: PLC0415 - keeps other commands fast
-    from fencepost.process.one_machine import answers  # noqa: PLC0415 - the same
+    from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
 
-    report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, answers)
+    report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
     try:
         _say(report)
     except Unwritten as fault:

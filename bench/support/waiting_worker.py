@@ -20,7 +20,7 @@ from typing import Final
 import structlog
 from aiohttp import web
 
-from fencepost.process.host_limits import make_room
+from fencepost.process.host_limits import ensure_limits
 from fencepost.process.system import SystemClock, collect_rarely
 from fencepost.worker.engine.engines import Engines
 from fencepost.worker.engine.remote import RemoteEngine
@@ -149,7 +149,7 @@ def main() -> None:
         return
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     collect_rarely()
-    make_room(Places(int(rest[0])), KINDS[1:])
+    ensure_limits(Places(int(rest[0])), KINDS[1:])
     asyncio.run(_work(kind, int(rest[0]), rest[1]))
 
 

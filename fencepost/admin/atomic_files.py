@@ -17,7 +17,7 @@ from fencepost.errors import Failure
 _IN_USE: Final = frozenset({errno.EEXIST, errno.ENOTEMPTY, errno.ENOTDIR})
 
 
-def create_whole(folder: Path, command: str, fill: Callable[[Path], None], token_hex: Callable[[int], str]) -> None:
+def create_folder(folder: Path, command: str, fill: Callable[[Path], None], token_hex: Callable[[int], str]) -> None:
     """Create a folder atomically; it must be missing or empty.
 
     Args:
@@ -28,15 +28,15 @@ def create_whole(folder: Path, command: str, fill: Callable[[Path], None], token
     Raises:
         Failure: the path is in use or unwritable; nothing was changed.
     """
-    place = Path(os.path.realpath(folder))
-    check_free(place, command)
-    draft = place.parent / f".{place.name}.{command}-{token_hex(4)}"
+    target = Path(os.path.realpath(folder))
+    check_free(target, command)
+    draft = target.parent / f".{target.name}.{command}-{token_hex(4)}"
     try:
         draft.mkdir(mode=0o777 if command == "init" else 0o700)
         fill(draft)
-        put_in_place(draft, place, command)
+        rename_into_place(draft, target, command)
     except OSError as fault:
-        raise Failure(f"{place}: cannot be created: {fault.strerror}") from fault
+        raise Failure(f"{target}: cannot be created: {fault.strerror}") from fault
     finally:
         shutil.rmtree(draft, ignore_errors=True)  # gone by now if it was renamed
 
@@ -49,7 +49,7 @@ def write_new(path: Path, text: str, mode: int) -> None:
         os.fsync(file.fileno())
 
 
-def replace_whole(path: Path, text: str, mode: int) -> None:
+def replace_file(path: Path, text: str, mode: int) -> None:
     """Replace a file atomically. Raises OSError.
 
     The folder's owner owns the new file, because root may be writing it for a service user.
@@ -63,32 +63,32 @@ def replace_whole(path: Path, text: str, mode: int) -> None:
     sync_folder(path.parent)
 
 
-def check_free(place: Path, command: str) -> None:
+def check_free(target: Path, command: str) -> None:
     """Raise Failure unless the path is missing, or an empty folder other than the working directory."""
     try:
-        if place.exists() and (not place.is_dir() or any(place.iterdir())):
-            raise _taken(place, command)
-        if place.exists() and place.samefile(Path.cwd()):
+        if target.exists() and (not target.is_dir() or any(target.iterdir())):
+            raise _exists_error(target, command)
+        if target.exists() and target.samefile(Path.cwd()):
             raise Failure(
-                f"{place}: this is the current folder, which {command} would replace; run it from another one"
+                f"{target}: this is the current folder, which {command} would replace; run it from another one"
             )
     except OSError as fault:
-        raise Failure(f"{place}: cannot be accessed: {fault.strerror}") from fault
+        raise Failure(f"{target}: cannot be accessed: {fault.strerror}") from fault
 
 
-def put_in_place(draft: Path, place: Path, command: str) -> None:
+def rename_into_place(draft: Path, target: Path, command: str) -> None:
     """Durably rename a finished folder to its final path. Raises Failure if that is in use or unwritable."""
     try:
-        draft.rename(place)
+        draft.rename(target)
     except OSError as fault:
         if fault.errno in _IN_USE:
-            raise _taken(place, command) from fault
-        raise Failure(f"{place}: cannot be created: {fault.strerror}") from fault
+            raise _exists_error(target, command) from fault
+        raise Failure(f"{target}: cannot be created: {fault.strerror}") from fault
     try:
-        sync_folder(place.parent)
+        sync_folder(target.parent)
     except OSError as fault:
-        raise Failure(f"{place}: created, but it may not survive a power failure: {fault.strerror}") from fault
+        raise Failure(f"{target}: created, but it may not survive a power failure: {fault.strerror}") from fault
 
 
-def _taken(place: Path, command: str) -> Failure:
-    return Failure(f"{place}: already exists and is not an empty folder; {command} overwrites nothing")
+def _exists_error(target: Path, command: str) -> Failure:
+    return Failure(f"{target}: already exists and is not an empty folder; {command} overwrites nothing")

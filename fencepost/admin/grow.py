@@ -17,11 +17,11 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
 
-from fencepost.admin.atomic_files import check_free, put_in_place, replace_whole, write_new
-from fencepost.admin.grown_config import Growth, Seat
-from fencepost.admin.init import certify
+from fencepost.admin.atomic_files import check_free, rename_into_place, replace_file, write_new
+from fencepost.admin.grown_config import GrownConfig, Placement
+from fencepost.admin.init import write_certificates
 from fencepost.admin.requirements import require_sqlite
-from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
+from fencepost.admin.voter_folders import create_disks, load_voters, move_aside
 from fencepost.cluster.snapshot.lone_voter import fully_applied_tables
 from fencepost.cluster.storage.disk_identity import GROWN, FolderLock, check_identity, read_identity, require_disk
 from fencepost.cluster.storage.fsync import sync_folder
@@ -66,40 +66,40 @@ def grow(folder: Path, hosts: Sequence[tuple[str, str]], here: Host) -> str:
     """
     require_sqlite()
     node = None
-    if (begun := _cut_off(folder)) is not None:
-        place, old = begun
+    if (interrupted := _find_interrupted(folder)) is not None:
+        data_dir, old = interrupted
     else:
-        node = _lone_voter(folder)
-        place = old = node.data_dir
+        node = _load_only_voter(folder)
+        data_dir = old = node.data_dir
     lock = FolderLock.take(old)
     try:
         if node is not None:
-            with _told("nothing has changed"):
-                _build(folder, node, _seats(node, hosts, here), here)
-        with _told("repeat `fencepost grow` after fixing this"):
-            _bring(old / GROWN, folder, place)
+            with _os_errors_as_failure("nothing has changed"):
+                _stage_and_commit(folder, node, _place_voters(node, hosts, here), here)
+        with _os_errors_as_failure("repeat `fencepost grow` after fixing this"):
+            _install_staged(old / GROWN, folder, data_dir)
     finally:
         lock.release()
-    return _next_steps(folder, place)
+    return _next_steps(folder, data_dir)
 
 
-def _cut_off(folder: Path) -> tuple[Path, Path] | None:
+def _find_interrupted(folder: Path) -> tuple[Path, Path] | None:
     """Return the original and current path of the old data folder, if a `grow` stopped after its commit point."""
     for path in sorted(folder.glob("*.toml")):
         table = TomlFile.read(path).table
         if "voters" in table and isinstance(table.get("data_dir"), str):
-            place = folder / table["data_dir"]
-            for old in (place, *sorted(place.parent.glob(f"{place.name}.old-*"))):
+            data_dir = folder / table["data_dir"]
+            for old in (data_dir, *sorted(data_dir.parent.glob(f"{data_dir.name}.old-*"))):
                 # Never resume in a folder that `restore` has moved aside and replaced.
-                is_over = old != place and place.exists() and (old / GROWN / _OWN).exists()
-                if (old / GROWN / _FILES).exists() and not is_over:
-                    return place, old
+                is_superseded = old != data_dir and data_dir.exists() and (old / GROWN / _OWN).exists()
+                if (old / GROWN / _FILES).exists() and not is_superseded:
+                    return data_dir, old
     return None
 
 
-def _lone_voter(folder: Path) -> NodeConfig:
+def _load_only_voter(folder: Path) -> NodeConfig:
     """Return the cluster's only voter. Raises Failure if it has several, and Unfit if the data folder is missing."""
-    node, *others = voters_in(folder).values()
+    node, *others = load_voters(folder).values()
     if others or len(node.voters) > 1:
         raise Failure(
             f"{folder}: this cluster has {len(node.voters)} voters already; only a one-voter cluster can grow"
@@ -109,45 +109,45 @@ def _lone_voter(folder: Path) -> NodeConfig:
 
 
 @contextmanager
-def _told(what_now: str) -> Iterator[None]:
+def _os_errors_as_failure(advice: str) -> Iterator[None]:
     try:
         yield
     except OSError as fault:
-        raise Failure(f"{fault.filename}: {fault.strerror}; {what_now}") from fault
+        raise Failure(f"{fault.filename}: {fault.strerror}; {advice}") from fault
 
 
-def _seats(node: NodeConfig, hosts: Sequence[tuple[str, str]], here: Host) -> dict[str, Seat]:
+def _place_voters(node: NodeConfig, hosts: Sequence[tuple[str, str]], here: Host) -> dict[str, Placement]:
     """Name the new voters, and choose a host and a non-overlapping port offset for each of the three."""
     names = [node.name, *islice((name for n in count(1) if (name := f"node{n}") != node.name), VOTERS - 1)]
     if hosts and sorted(name for name, _ in hosts) != sorted(names):
         raise Mistake(f"--host: name each of {', '.join(names)} once, or none if all stay on this machine")
     ports = {address.port for address in node.listen.addresses.values()}
     taken, found = set(ports), [0]
-    for further in range(1, HIGHEST_PORT - max(ports) + 1):
-        wanted = {port + further for port in ports}
+    for offset in range(1, HIGHEST_PORT - max(ports) + 1):
+        wanted = {port + offset for port in ports}
         if not wanted & taken and (hosts or all(map(here.is_free, wanted))):
             taken |= wanted
-            found.append(further)
+            found.append(offset)
             if len(found) == VOTERS:
                 break
     else:
         raise Failure(f"no ports above {max(ports)} are free for two more voters; give {node.name} lower ones")
-    return {name: Seat(dict(hosts).get(name), further) for name, further in zip(names, found, strict=True)}
+    return {name: Placement(dict(hosts).get(name), offset) for name, offset in zip(names, found, strict=True)}
 
 
 # ---- before the commit point: nothing changes
 
 
-def _build(folder: Path, node: NodeConfig, seats: Mapping[str, Seat], here: Host) -> None:
+def _stage_and_commit(folder: Path, node: NodeConfig, placements: Mapping[str, Placement], here: Host) -> None:
     """Stage all new files in the old voter's data folder, then commit, which retires that folder permanently."""
     identity = read_identity(node.data_dir)
     check_identity(identity, node.data_dir, name=node.name, cluster_id=node.cluster_id, members=node.voters.keys())
-    others = seats.keys() - {node.name}
+    others = placements.keys() - {node.name}
     for name in others:
         check_free(node.data_dir.with_name(name), "grow")
     files = [TomlFile.read(path) for path in sorted(folder.glob("*.toml"))]
     (own,) = (file for file in files if "voters" in file.table)
-    growth = Growth(node, own, seats)
+    growth = GrownConfig(node, own, placements)
     new = [*(f"{name}.toml" for name in others), *((CA, CA_KEY) if growth.gets_tls else ())]
     for name in new:
         if (folder / name).exists():
@@ -157,14 +157,14 @@ def _build(folder: Path, node: NodeConfig, seats: Mapping[str, Seat], here: Host
     try:
         tables = fully_applied_tables(node.data_dir, identity, Checkpoint(node.cluster_id))
         draft.mkdir(mode=0o700)
-        disks = {name: draft / (_OWN if name == node.name else name) for name in seats}
+        disks = {name: draft / (_OWN if name == node.name else name) for name in placements}
         create_disks(disks, tables, node.cluster_id, identity.generation, here.token_hex)
         (draft / _FILES / "credentials").mkdir(mode=0o700, parents=True)
-        for name, text in _texts(growth, files).items():
+        for name, text in _config_texts(growth, files).items():
             write_new(draft / _FILES / name, text, 0o644)
         if growth.gets_tls:
             workers = [file.table["name"] for file in files if "admission_urls" in file.table]
-            certify(draft / _FILES, node.cluster_id, workers, here.now_ms)
+            write_certificates(draft / _FILES, node.cluster_id, workers, here.now_ms)
         for made, _, _ in os.walk(draft):
             sync_folder(Path(made))
         draft.rename(node.data_dir / GROWN)
@@ -172,9 +172,9 @@ def _build(folder: Path, node: NodeConfig, seats: Mapping[str, Seat], here: Host
         shutil.rmtree(draft, ignore_errors=True)  # gone by now if it was renamed
 
 
-def _texts(growth: Growth, files: Iterable[TomlFile]) -> dict[str, str]:
+def _config_texts(growth: GrownConfig, files: Iterable[TomlFile]) -> dict[str, str]:
     """Return the text of each new or changed configuration file, by file name."""
-    texts = {f"{name}.toml": growth.voter_text(name) for name in growth.seats if name != growth.node.name}
+    texts = {f"{name}.toml": growth.voter_text(name) for name in growth.placements if name != growth.node.name}
     for file in files:
         if file is growth.file:
             texts[file.path.name] = growth.voter_text(growth.node.name)
@@ -188,31 +188,31 @@ def _texts(growth: Growth, files: Iterable[TomlFile]) -> dict[str, str]:
 # ---- after the commit point: every step is idempotent
 
 
-def _bring(grown: Path, folder: Path, place: Path) -> None:
+def _install_staged(grown: Path, folder: Path, data_dir: Path) -> None:
     """Move the staged files into place, the original voter's new data folder last. Idempotent."""
     sync_folder(grown.parent)
     for part in sorted(grown.iterdir()):
         if part.name not in {_OWN, _FILES}:
-            put_in_place(part, place.with_name(part.name), "grow")
+            rename_into_place(part, data_dir.with_name(part.name), "grow")
     for above, _, names in os.walk(grown / _FILES, topdown=False):  # credentials before the files that use them
         for name in names:
             file = Path(above, name)
             target = folder / file.relative_to(grown / _FILES)
             mode = (target if target.exists() else file).stat().st_mode & 0o777
-            replace_whole(target, file.read_text(encoding="utf-8"), mode)
+            replace_file(target, file.read_text(encoding="utf-8"), mode)
             file.unlink()
     if (grown / _OWN).exists():
-        if grown.parent == place:
-            grown = move_aside(place) / GROWN
-        put_in_place(grown / _OWN, place, "grow")
+        if grown.parent == data_dir:
+            grown = move_aside(data_dir) / GROWN
+        rename_into_place(grown / _OWN, data_dir, "grow")
     shutil.rmtree(grown / _FILES)
     sync_folder(grown)
 
 
-def _next_steps(folder: Path, place: Path) -> str:
+def _next_steps(folder: Path, data_dir: Path) -> str:
     """Return the summary and instructions printed after `grow`."""
-    nodes = voters_in(folder)
-    own = next(node for node in nodes.values() if node.data_dir == place)
+    nodes = load_voters(folder)
+    own = next(node for node in nodes.values() if node.data_dir == data_dir)
     hosts = {name: urlsplit(url).hostname or "" for name, url in own.voters.items()}
     lines = [f"{own.name} has grown into {', '.join(hosts)}, keeping all its data", "next:"]
     if len(set(hosts.values())) == 1:

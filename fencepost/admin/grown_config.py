@@ -18,7 +18,7 @@ _ANY_HOST = frozenset({"0.0.0.0", "::"})  # noqa: S104 -- compared, not bound
 
 
 @dataclass(frozen=True, slots=True)
-class Seat:
+class Placement:
     """A voter's host and ports.
 
     Attributes:
@@ -27,11 +27,11 @@ class Seat:
     """
 
     host: str | None
-    further: int
+    port_offset: int
 
 
 @dataclass(frozen=True, slots=True)
-class Growth:
+class GrownConfig:
     """Renders the configuration files of the grown cluster.
 
     Attributes:
@@ -42,28 +42,31 @@ class Growth:
 
     node: NodeConfig
     file: TomlFile
-    seats: Mapping[str, Seat]
+    placements: Mapping[str, Placement]
 
     @property
     def gets_tls(self) -> bool:
         """Whether growing enables TLS, and therefore needs a new CA."""
-        is_spread = any(seat.host is not None for seat in self.seats.values())
+        is_spread = any(placement.host is not None for placement in self.placements.values())
         return is_spread and not {"tls", "insecure_network"} & self.file.table.keys()
 
     def voter_text(self, name: str) -> str:
         """Return a voter's configuration, derived from the original voter's."""
         file = self.file
-        seat, listen = self.seats[name], self.node.listen
+        placement, listen = self.placements[name], self.node.listen
         own_url = self.node.voters[self.node.name]
         behind_proxy = self.node.tls is not None and not self.node.tls.admission
         lines = {
             ("name",): f"name = {json.dumps(name)}",
-            ("listen", "cluster"): f"cluster = {_bound(listen.cluster, seat, moves=True)}",
-            ("listen", "admission"): f"admission = {_bound(listen.admission, seat, moves=not behind_proxy)}",
-            ("listen", "management"): f"management = {_bound(listen.management, seat, moves=False)}",
+            ("listen", "cluster"): f"cluster = {_listen_value(listen.cluster, placement, moves=True)}",
+            (
+                "listen",
+                "admission",
+            ): f"admission = {_listen_value(listen.admission, placement, moves=not behind_proxy)}",
+            ("listen", "management"): f"management = {_listen_value(listen.management, placement, moves=False)}",
             ("voters", self.node.name): "\n".join(
                 f"{json.dumps(each) if '.' in each else each} = {json.dumps(self._url(own_url, each))}"
-                for each in self.seats
+                for each in self.placements
             ),
             ("admission", "urls"): f"urls = {self._admission_urls()}",
         }
@@ -71,7 +74,7 @@ class Growth:
             folder = PurePath(file.table["data_dir"]).with_name(name)
             lines["data_dir",] = f"data_dir = {json.dumps(str(folder), ensure_ascii=False)}"
         if listen.probes is not None:
-            lines["listen", "probes"] = f"probes = {_bound(listen.probes, seat, moves=True)}"
+            lines["listen", "probes"] = f"probes = {_listen_value(listen.probes, placement, moves=True)}"
         if self.gets_tls:
             token = json.dumps(file.table["credentials"]["cluster"], ensure_ascii=False)
             lines["credentials", "cluster"] = f'cluster = {token}\n\n[tls]\nca = "{CA}"\nkey = "{CA_KEY}"'
@@ -88,22 +91,24 @@ class Growth:
     def client_text(self, file: TomlFile) -> str:
         """Return a client configuration with every voter's management URL, each reachable only on that voter's host."""
         own = self.node.listen.management
-        urls = [f"http://{Address(own.host, own.port + seat.further)}" for seat in self.seats.values()]
+        urls = [
+            f"http://{Address(own.host, own.port + placement.port_offset)}" for placement in self.placements.values()
+        ]
         return file.with_lines({("management_urls",): f"management_urls = {json.dumps(urls)}"})
 
     def _admission_urls(self) -> str:
         """Return every voter's admission URLs as a TOML array."""
-        return json.dumps([self._url(url, name) for url in self.node.admission_urls for name in self.seats])
+        return json.dumps([self._url(url, name) for url in self.node.admission_urls for name in self.placements])
 
     def _url(self, url: str, name: str) -> str:
         """Translate a URL of the original voter into the corresponding URL of voter `name`."""
-        parts, seat = urlsplit(url), self.seats[name]
-        port = "" if parts.port is None else f":{parts.port + seat.further}"
+        parts, placement = urlsplit(url), self.placements[name]
+        port = "" if parts.port is None else f":{parts.port + placement.port_offset}"
         scheme = "https" if self.gets_tls else parts.scheme
-        return f"{scheme}://{bracketed(seat.host or parts.hostname or '')}{port}"
+        return f"{scheme}://{bracketed(placement.host or parts.hostname or '')}{port}"
 
 
-def _bound(address: Address, seat: Seat, *, moves: bool) -> str:
+def _listen_value(address: Address, placement: Placement, *, moves: bool) -> str:
     """Return a voter's listen address as a TOML string. The host changes only with `moves`, and never a wildcard."""
-    host = seat.host if moves and seat.host is not None and address.host not in _ANY_HOST else address.host
-    return json.dumps(str(Address(host, address.port + seat.further)))
+    host = placement.host if moves and placement.host is not None and address.host not in _ANY_HOST else address.host
+    return json.dumps(str(Address(host, address.port + placement.port_offset)))

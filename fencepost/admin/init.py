@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Final
 
-from fencepost.admin.atomic_files import create_whole, write_new
+from fencepost.admin.atomic_files import create_folder, write_new
 from fencepost.admin.requirements import require_sqlite
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk
@@ -26,17 +26,17 @@ def create(folder: Path, layout: Layout, token_hex: Callable[[int], str]) -> Non
         Failure: the folder is in use or unwritable, or SQLite is too old; nothing was changed.
     """
     require_sqlite()
-    create_whole(folder, "init", lambda draft: _fill(draft, layout, token_hex), token_hex)
+    create_folder(folder, "init", lambda draft: _populate_folder(draft, layout, token_hex), token_hex)
 
 
-def _fill(draft: Path, layout: Layout, token_hex: Callable[[int], str]) -> None:
+def _populate_folder(draft: Path, layout: Layout, token_hex: Callable[[int], str]) -> None:
     for name, text in layout.files().items():
         write_new(draft / name, text, 0o644)
     (draft / "credentials").mkdir(mode=0o700)
     for holder in layout.credentials():
         write_new(draft / "credentials" / f"{holder}.token", token_hex(TOKEN_BYTES) + "\n", 0o600)
     if layout.tls_from_ms is not None:
-        certify(draft, layout.cluster_id, layout.worker_names(), layout.tls_from_ms)
+        write_certificates(draft, layout.cluster_id, layout.worker_names(), layout.tls_from_ms)
     (draft / "data").mkdir(mode=0o700)
     for name in layout.data_folders():
         (draft / "data" / name).mkdir(mode=0o700)
@@ -48,7 +48,7 @@ def _fill(draft: Path, layout: Layout, token_hex: Callable[[int], str]) -> None:
         sync_folder(Path(folder))
 
 
-def certify(draft: Path, cluster_id: str, workers: Iterable[str], now_ms: int) -> None:
+def write_certificates(draft: Path, cluster_id: str, workers: Iterable[str], now_ms: int) -> None:
     """Write a new CA and a certificate for each worker. Voters issue their own with the CA key."""
     from fencepost.tls.authority import Authority, new_request  # noqa: PLC0415 - a cluster on one machine needs none
 

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from fencepost.admin.atomic_files import check_free, create_whole, put_in_place, replace_whole, write_new
+from fencepost.admin.atomic_files import check_free, create_folder, rename_into_place, replace_file, write_new
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.invitation import Invitation
 from fencepost.config.layout import CA, SLOTS, certificate_file, tls_line
@@ -22,14 +22,14 @@ from fencepost.errors import Failure
 
 SEED_BYTES: Final = 32
 
-TakeUp = Callable[[str], str | None]
+RegisterToken = Callable[[str], str | None]
 """Registers a token's digest with a voter. Returns the host's certificate and key in PEM, if one is issued.
 
 Raises Failure if the token was definitely not registered, and Uncertain if the outcome is unknown.
 """
 
 
-def join(folder: Path, invitation: Invitation, take_up: TakeUp, token_hex: Callable[[int], str]) -> Path:
+def join(folder: Path, invitation: Invitation, register: RegisterToken, token_hex: Callable[[int], str]) -> Path:
     """Redeem an invitation and return the path of the configuration file that uses the credential.
 
     If the folder has joined with this credential before, rotate its token and keep its data.
@@ -42,40 +42,42 @@ def join(folder: Path, invitation: Invitation, take_up: TakeUp, token_hex: Calla
         Failure: definitely not joined; the folder is unchanged.
         Uncertain: outcome unknown; retry with the same invitation.
     """
-    place = Path(os.path.realpath(folder))
-    if (place / _seed_of(invitation)).exists():
-        _renew(place, invitation, take_up)
+    target = Path(os.path.realpath(folder))
+    if (target / _seed_path(invitation)).exists():
+        _rotate_token(target, invitation, register)
         return folder / f"{invitation.role}.toml"
-    check_free(place, "join")
-    shown = hashlib.sha256(invitation.secret.encode()).hexdigest()[:16]
-    draft = place.parent / f".{place.name}.join-{shown}"
+    check_free(target, "join")
+    fingerprint = hashlib.sha256(invitation.secret.encode()).hexdigest()[:16]
+    draft = target.parent / f".{target.name}.join-{fingerprint}"
     is_new = not draft.exists()
     if is_new:
-        create_whole(draft, "join", lambda inner: _fill(inner, invitation, token_hex(SEED_BYTES)), token_hex)
+        create_folder(
+            draft, "join", lambda inner: _populate_folder(inner, invitation, token_hex(SEED_BYTES)), token_hex
+        )
     try:
-        certificate = take_up(_digest(_value(draft, invitation)))
+        certificate = register(_digest(_derive_token(draft, invitation)))
     except Failure:
         if is_new:  # an earlier draft may hold the seed of a token that is already registered
             shutil.rmtree(draft, ignore_errors=True)
         raise
-    _certify(draft, invitation, certificate)
-    put_in_place(draft, place, "join")
+    _write_certificates(draft, invitation, certificate)
+    rename_into_place(draft, target, "join")
     return folder / f"{invitation.role}.toml"
 
 
-def _renew(place: Path, invitation: Invitation, take_up: TakeUp) -> None:
+def _rotate_token(target: Path, invitation: Invitation, register: RegisterToken) -> None:
     """Register and store a new token. The old one stays valid long enough for running processes to reload it."""
     text = None
     if invitation.role == "worker":
-        text = _led_to_voters(TomlFile.read(place / "worker.toml"), invitation)
-    value = _value(place, invitation)
-    _certify(place, invitation, take_up(_digest(value)))
-    _replace(place / _token_of(invitation), value + "\n", 0o600)
+        text = _updated_worker_config(TomlFile.read(target / "worker.toml"), invitation)
+    value = _derive_token(target, invitation)
+    _write_certificates(target, invitation, register(_digest(value)))
+    _replace(target / _token_path(invitation), value + "\n", 0o600)
     if text is not None:
-        _replace(place / "worker.toml", text, 0o644)
+        _replace(target / "worker.toml", text, 0o644)
 
 
-def _led_to_voters(file: TomlFile, invitation: Invitation) -> str:
+def _updated_worker_config(file: TomlFile, invitation: Invitation) -> str:
     """Return the text of `worker.toml` with the invitation's voter URLs, and with TLS if the cluster now uses it."""
     lines = dict[tuple[str, ...], str]()
     if file.table["admission_urls"] != invitation.admission_urls:
@@ -86,7 +88,7 @@ def _led_to_voters(file: TomlFile, invitation: Invitation) -> str:
     return file.with_lines(lines)
 
 
-def _certify(folder: Path, invitation: Invitation, certificate: str | None) -> None:
+def _write_certificates(folder: Path, invitation: Invitation, certificate: str | None) -> None:
     """Write the CA and worker certificates; do nothing for other roles or without TLS."""
     if invitation.ca is not None and certificate is not None and invitation.role == "worker":
         _replace(folder / CA, invitation.ca, 0o644)
@@ -96,24 +98,24 @@ def _certify(folder: Path, invitation: Invitation, certificate: str | None) -> N
 def _replace(file: Path, text: str, mode: int) -> None:
     """Replace a file atomically. Raises Failure with advice to retry."""
     try:
-        replace_whole(file, text, mode)
+        replace_file(file, text, mode)
     except OSError as fault:
         raise Failure(f"{file}: cannot be written: {fault.strerror}; repeat this with the same invitation") from fault
 
 
-def _fill(draft: Path, invitation: Invitation, seed: str) -> None:
+def _populate_folder(draft: Path, invitation: Invitation, seed: str) -> None:
     (draft / "credentials").mkdir(mode=0o700)
-    write_new(draft / _seed_of(invitation), seed + "\n", 0o600)
-    write_new(draft / _token_of(invitation), _value(draft, invitation) + "\n", 0o600)
-    write_new(draft / f"{invitation.role}.toml", _configuration(invitation), 0o644)
+    write_new(draft / _seed_path(invitation), seed + "\n", 0o600)
+    write_new(draft / _token_path(invitation), _derive_token(draft, invitation) + "\n", 0o600)
+    write_new(draft / f"{invitation.role}.toml", _config_text(invitation), 0o644)
     if invitation.role == "worker":
         (draft / "data" / invitation.name).mkdir(mode=0o700, parents=True)
     for folder, _, _ in os.walk(draft):
         sync_folder(Path(folder))
 
 
-def _configuration(invitation: Invitation) -> str:
-    credential = f"credential = {json.dumps(str(_token_of(invitation)))}"
+def _config_text(invitation: Invitation) -> str:
+    credential = f"credential = {json.dumps(str(_token_path(invitation)))}"
     if invitation.role != "worker":
         return f"management_urls = {json.dumps(invitation.management_urls)}\n{credential}\n"
     lines = [
@@ -129,11 +131,11 @@ def _configuration(invitation: Invitation) -> str:
     return "\n".join(lines) + "\n"
 
 
-def _value(folder: Path, invitation: Invitation) -> str:
+def _derive_token(folder: Path, invitation: Invitation) -> str:
     try:
-        seed = (folder / _seed_of(invitation)).read_bytes()
+        seed = (folder / _seed_path(invitation)).read_bytes()
     except OSError as fault:
-        raise Failure(f"{folder / _seed_of(invitation)}: cannot be read: {fault.strerror}") from fault
+        raise Failure(f"{folder / _seed_path(invitation)}: cannot be read: {fault.strerror}") from fault
     return hmac.new(seed, invitation.secret.encode(), hashlib.sha256).hexdigest()
 
 
@@ -141,9 +143,9 @@ def _digest(value: str) -> str:
     return hashlib.sha256(value.encode()).hexdigest()
 
 
-def _token_of(invitation: Invitation) -> Path:
+def _token_path(invitation: Invitation) -> Path:
     return Path("credentials", f"{invitation.name}.token")
 
 
-def _seed_of(invitation: Invitation) -> Path:
+def _seed_path(invitation: Invitation) -> Path:
     return Path("credentials", f"{invitation.name}.seed")

@@ -28,7 +28,7 @@ from fencepost.admin.legacy_disks import REPAIR, LegacyDisk, is_legacy, read_dis
 from fencepost.admin.legacy_log import replay
 from fencepost.admin.legacy_tables import TargetDigests, convert_tables
 from fencepost.admin.requirements import require_sqlite
-from fencepost.admin.voter_folders import create_disks, voters_in
+from fencepost.admin.voter_folders import create_disks, load_voters
 from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION
 from fencepost.cluster.storage.disk_identity import (
     RETIRED_RAFT,
@@ -82,7 +82,7 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], answers:
         Failure, Mistake, Unfit: a voter is running, or a folder is missing or unusable. No data is lost.
     """
     require_sqlite()
-    nodes = voters_in(folder)
+    nodes = load_voters(folder)
     config = next(iter(nodes.values()))
     paths = {name: config.data_dir.parent / name for name in config.voters}
     paths |= {name: node.data_dir for name, node in nodes.items()}

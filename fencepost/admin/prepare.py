@@ -4,14 +4,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final
 
-from fencepost.admin.atomic_files import create_whole
+from fencepost.admin.atomic_files import create_folder
 from fencepost.admin.requirements import require_sqlite
 from fencepost.cluster.storage.disk_identity import create_disk, replacement_identity
 from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.config.files import NodeConfig
 from fencepost.errors import Failure
 
-UNTOLD: Final = (
+UNKNOWN_GENERATION_WARNING: Final = (
     "no other voter answered, so generation 1 is assumed. If the cluster was ever restored, this disk will be rejected:"
     " remove its folder, and prepare it again once another voter runs"
 )
@@ -38,14 +38,14 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
         create_disk(draft, identity)
         sync_folder(draft)
 
-    above = config.data_dir.parent
-    if not above.exists():  # as on a replacement host
+    parent = config.data_dir.parent
+    if not parent.exists():  # as on a replacement host
         try:
-            above.mkdir(mode=0o700, parents=True)
-            sync_folder(above.parent)
+            parent.mkdir(mode=0o700, parents=True)
+            sync_folder(parent.parent)
         except OSError as fault:
-            raise Failure(f"{above}: cannot be created: {fault.strerror}") from fault
-    create_whole(config.data_dir, "prepare", fill, token_hex)
+            raise Failure(f"{parent}: cannot be created: {fault.strerror}") from fault
+    create_folder(config.data_dir, "prepare", fill, token_hex)
     return disk_id
 
 

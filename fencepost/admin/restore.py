@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from fencepost.admin.atomic_files import put_in_place
+from fencepost.admin.atomic_files import rename_into_place
 from fencepost.admin.requirements import require_sqlite
-from fencepost.admin.voter_folders import create_disks, move_aside, voters_in
+from fencepost.admin.voter_folders import create_disks, load_voters, move_aside
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import InvalidCopy
@@ -38,7 +38,7 @@ MAX_SKEW_MS: Final = 3_600_000
 
 
 @dataclass(frozen=True, slots=True)
-class Wish:
+class RestoreRequest:
     """The operator's arguments to `restore`.
 
     Attributes:
@@ -65,11 +65,11 @@ class OldVoter(NamedTuple):
 
     folder: Path
     generation: int
-    worked_ms: int
-    knows: bool
+    active_until_ms: int
+    proves_generation: bool
 
 
-class Begun(NamedTuple):
+class LoadedBackup(NamedTuple):
     """The backup's header, the restore operation applied to its tables, and statistics for the report."""
 
     origin: image.Origin
@@ -100,13 +100,13 @@ class Restored:
     restored_ms: int
     generation: int
     runs: Mapping[str, int]
-    places: Mapping[str, Path]
+    data_dirs: Mapping[str, Path]
     elsewhere: tuple[str, ...]
     aside: tuple[Path, ...]
 
 
 def restore_backup(
-    wish: Wish, now_ms: int, token_hex: Callable[[int], str], answers: Callable[[str], bool]
+    request: RestoreRequest, now_ms: int, token_hex: Callable[[int], str], is_reachable: Callable[[str], bool]
 ) -> Restored:
     """Create every voter's data folder from a backup, and move the old folders aside.
 
@@ -119,46 +119,50 @@ def restore_backup(
             nothing was changed.
     """
     require_sqlite()
-    nodes = voters_in(wish.folder)
+    nodes = load_voters(request.folder)
     any_node = next(iter(nodes.values()))
-    places = {name: any_node.data_dir.parent / name for name in any_node.voters}
-    places |= {name: node.data_dir for name, node in nodes.items()}
-    drafts = {name: place.with_name(f".{place.name}.restore-{token_hex(4)}") for name, place in places.items()}
+    data_dirs = {name: any_node.data_dir.parent / name for name in any_node.voters}
+    data_dirs |= {name: node.data_dir for name, node in nodes.items()}
+    drafts = {
+        name: data_dir.with_name(f".{data_dir.name}.restore-{token_hex(4)}") for name, data_dir in data_dirs.items()
+    }
     with ExitStack() as undo:
-        for place in places.values():
-            if (place / RAFT).is_file():
-                undo.callback(FolderLock.take(place).release)
-        _refuse_living(any_node.voters, answers)
+        for data_dir in data_dirs.values():
+            if (data_dir / RAFT).is_file():
+                undo.callback(FolderLock.take(data_dir).release)
+        _require_voters_unreachable(any_node.voters, is_reachable)
         for draft in drafts.values():
             undo.callback(shutil.rmtree, draft, ignore_errors=True)  # gone by then if it was renamed
         try:
             any_node.data_dir.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            _demand_room(any_node.data_dir.parent, wish.backup, len(places))
-            above = undo.enter_context(tempfile.TemporaryDirectory(prefix=".restore-", dir=any_node.data_dir.parent))
-            begun = _begun(wish, any_node, tuple(places.values()), Path(above) / "tables.db", now_ms)
-            origin, declared = begun.origin, begun.declared
-            tables = Tables(Path(above) / "tables.db", origin.cluster_version)
+            _require_disk_space(any_node.data_dir.parent, request.backup, len(data_dirs))
+            scratch = undo.enter_context(tempfile.TemporaryDirectory(prefix=".restore-", dir=any_node.data_dir.parent))
+            loaded = _load_backup(request, any_node, tuple(data_dirs.values()), Path(scratch) / "tables.db", now_ms)
+            origin, declared = loaded.origin, loaded.declared
+            tables = Tables(Path(scratch) / "tables.db", origin.cluster_version)
             create_disks(drafts, tables, origin.cluster_id, declared.generation, token_hex)
-            aside = tuple(move_aside(place) for place in places.values() if place.is_dir() and any(place.iterdir()))
+            aside = tuple(
+                move_aside(data_dir) for data_dir in data_dirs.values() if data_dir.is_dir() and any(data_dir.iterdir())
+            )
         except OSError as fault:
-            raise Failure(f"{fault.filename or wish.folder}: cannot be restored: {fault.strerror}") from fault
+            raise Failure(f"{fault.filename or request.folder}: cannot be restored: {fault.strerror}") from fault
         for name, draft in drafts.items():
-            put_in_place(draft, places[name], "restore")
-    elsewhere = tuple(name for name in places if name not in nodes)
-    held = origin.taken_ms, begun.changed_ms, begun.schedules
-    return Restored(*held, declared.now_ms, declared.generation, begun.runs, places, elsewhere, aside)
+            rename_into_place(draft, data_dirs[name], "restore")
+    elsewhere = tuple(name for name in data_dirs if name not in nodes)
+    held = origin.taken_ms, loaded.changed_ms, loaded.schedules
+    return Restored(*held, declared.now_ms, declared.generation, loaded.runs, data_dirs, elsewhere, aside)
 
 
-def _refuse_living(voters: Mapping[str, str], answers: Callable[[str], bool]) -> None:
-    if living := [f"{name} ({url})" for name, url in sorted(voters.items()) if answers(url)]:
+def _require_voters_unreachable(voters: Mapping[str, str], is_reachable: Callable[[str], bool]) -> None:
+    if reachable := [f"{name} ({url})" for name, url in sorted(voters.items()) if is_reachable(url)]:
         raise Failure(
-            f"voters still reachable: {', '.join(living)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
+            f"voters still reachable: {', '.join(reachable)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
             " them, and replace the disk of each other one (docs/how-to/replace-a-voter.md). If not, stop these voters and"
             " retry. Nothing was changed"
         )
 
 
-def _demand_room(parent: Path, backup: Path, voters: int) -> None:
+def _require_disk_space(parent: Path, backup: Path, voters: int) -> None:
     """Raise Failure unless the disk can hold one copy of the tables per voter, plus a working copy."""
     needed = 2 * backup.stat().st_size * (voters + 1) + LOW_BYTES  # indexes take as much as rows at most
     if (free := free_bytes_of(parent)()) < needed:
@@ -168,52 +172,58 @@ def _demand_room(parent: Path, backup: Path, voters: int) -> None:
         )
 
 
-def _begun(wish: Wish, node: NodeConfig, places: tuple[Path, ...], path: Path, now_ms: int) -> Begun:
+def _load_backup(
+    request: RestoreRequest, node: NodeConfig, data_dirs: tuple[Path, ...], path: Path, now_ms: int
+) -> LoadedBackup:
     """Load the backup into a new database at `path`, and start the new generation in it."""
     try:
-        with wish.backup.open("rb") as file, closing(sqlite3.connect(path, isolation_level=None)) as db:
+        with request.backup.open("rb") as file, closing(sqlite3.connect(path, isolation_level=None)) as db:
             db.execute("PRAGMA journal_mode = OFF")  # the file is discarded on any failure
             db.execute("PRAGMA synchronous = OFF")
             db.execute("BEGIN")
             origin = image.load(file, db)
-            _check(wish, origin, node, now_ms)
+            _check_origin(request, origin, node, now_ms)
             schema.complete(db)  # an older version may have written it
             newest = next(iter(queries.events(db, run_id=None, limit=1)), None)
-            old = [*_old_voters(origin, {place.parent for place in places}, newest)]
-            near = (each.worked_ms for each in old if each.worked_ms < now_ms + MAX_SKEW_MS)
+            old = [*_old_voters(origin, {data_dir.parent for data_dir in data_dirs}, newest)]
+            near = (each.active_until_ms for each in old if each.active_until_ms < now_ms + MAX_SKEW_MS)
             declared = Restore(
-                _generation(wish, origin, old, places),
+                _next_generation(request, origin, old, data_dirs),
                 max(now_ms, *near, 0),
-                wish.attester,
-                wish.statement,
+                request.attester,
+                request.statement,
                 origin.cluster_version,
             )
             changed_ms = queries.head(db).now_ms
             (schedules,) = db.execute("SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL").fetchone()
-            begun = Begun(origin, declared, changed_ms, schedules, restore(db, declared))
+            loaded = LoadedBackup(origin, declared, changed_ms, schedules, restore(db, declared))
             db.execute("COMMIT")
     except InvalidCopy as fault:
-        raise Failure(f"{wish.backup}: {fault}; nothing was restored, take another backup") from fault
+        raise Failure(f"{request.backup}: {fault}; nothing was restored, take another backup") from fault
     except sqlite3.Error as fault:
-        raise Failure(f"{wish.backup}: its tables cannot be used ({fault}); use the version that wrote it") from fault
-    return begun
+        raise Failure(
+            f"{request.backup}: its tables cannot be used ({fault}); use the version that wrote it"
+        ) from fault
+    return loaded
 
 
-def _check(wish: Wish, origin: image.Origin, node: NodeConfig, now_ms: int) -> None:
+def _check_origin(request: RestoreRequest, origin: image.Origin, node: NodeConfig, now_ms: int) -> None:
     """Raise Failure if the backup is from another cluster, a newer version, or the future of this host's clock."""
     if origin.cluster_id != node.cluster_id:
         raise Failure(
-            f"{wish.backup}: belongs to cluster {origin.cluster_id}, but {wish.folder} to {node.cluster_id}; use the"
+            f"{request.backup}: belongs to cluster {origin.cluster_id}, but {request.folder} to {node.cluster_id}; use the"
             f" folder of the same cluster, or recreate it with `fencepost init --cluster-id {origin.cluster_id}`"
         )
     if origin.cluster_version > VERSION:
-        raise Failure(f"{wish.backup}: a later version of fencepost wrote it; restore it with that version")
+        raise Failure(f"{request.backup}: a later version of fencepost wrote it; restore it with that version")
     if now_ms < origin.taken_ms:
         taken, now = instant_text(origin.taken_ms), instant_text(now_ms)
-        raise Failure(f"{wish.backup}: taken at {taken}, and by this host's clock it is {now}; set the clock first")
+        raise Failure(f"{request.backup}: taken at {taken}, and by this host's clock it is {now}; set the clock first")
 
 
-def _generation(wish: Wish, origin: image.Origin, old: Sequence[OldVoter], places: Sequence[Path]) -> int:
+def _next_generation(
+    request: RestoreRequest, origin: image.Origin, old: Sequence[OldVoter], data_dirs: Sequence[Path]
+) -> int:
     """Return a generation higher than any used so far; the same backup may have been restored before.
 
     Only a current data folder with `proves_generation` can establish that. One that was moved aside predates its
@@ -223,17 +233,17 @@ def _generation(wish: Wish, origin: image.Origin, old: Sequence[OldVoter], place
         Failure: `--generation` is needed but missing, or too low.
     """
     latest = max([origin.generation, *(each.generation for each in old)])
-    if wish.generation is None:
-        if not any(each.knows and each.folder in places for each in old):
+    if request.generation is None:
+        if not any(each.proves_generation and each.folder in data_dirs for each in old):
             raise Failure(
-                f"{wish.folder}: cannot determine the restore generation without a data folder of the last voters. Add"
+                f"{request.folder}: cannot determine the restore generation without a data folder of the last voters. Add"
                 f" --generation {latest + 1} if this backup was never restored before, else a number that is"
                 " higher than each generation since"
             )
         return latest + 1
-    if wish.generation <= latest:
-        raise Failure(f"--generation {wish.generation}: generation {latest} is already used; choose a higher one")
-    return wish.generation
+    if request.generation <= latest:
+        raise Failure(f"--generation {request.generation}: generation {latest} is already used; choose a higher one")
+    return request.generation
 
 
 def _old_voters(origin: image.Origin, parents: set[Path], newest: Event | None) -> Iterator[OldVoter]:
@@ -252,11 +262,11 @@ def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -
     """Return `active_until_ms` and `proves_generation` of an `OldVoter`; (0, False) if its tables are unreadable."""
     with suppress(Unfit, sqlite3.Error), open_unmodified(checkpoint) as db:
         head = queries.head(db)
-        knows = head.restored_ms is not None and head.generation > origin.generation
-        if newest is not None and not knows:
+        proves_generation = head.restored_ms is not None and head.generation > origin.generation
+        if newest is not None and not proves_generation:
             after = EventMark(newest.revision, newest.ordinal + 1)
-            knows = queries.events(db, run_id=None, limit=1, before=after) == [newest]
-        return head.now_ms, knows
+            proves_generation = queries.events(db, run_id=None, limit=1, before=after) == [newest]
+        return head.now_ms, proves_generation
     return 0, False
 
 
@@ -270,7 +280,7 @@ def next_steps(restored: Restored) -> str:
         f"  commands due between the backup and {instant_text(restored.restored_ms)} are skipped",
         *(f"  moved aside: {old}" for old in restored.aside),
         "next (do not restore on another host: voters from separate restores cannot elect a leader):",
-        *(f"  move {restored.places[name]} to the host of {name}" for name in restored.elsewhere),
+        *(f"  move {restored.data_dirs[name]} to the host of {name}" for name in restored.elsewhere),
         "  start all voters: the first election needs each of them",
         "  fencepost unknown    # lists the runs that need attention",
     ]

@@ -11,7 +11,7 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Mistake
 
 
-def voters_in(folder: Path) -> dict[str, NodeConfig]:
+def load_voters(folder: Path) -> dict[str, NodeConfig]:
     """Return the voters whose configuration is in a folder, by name.
 
     Raises:
@@ -39,11 +39,11 @@ def create_disks(
         create_disk(folder, Identity(cluster_id, generation, name, members[name], members), tables)
 
 
-def move_aside(place: Path) -> Path:
+def move_aside(folder: Path) -> Path:
     """Durably rename a folder to the first free `NAME.old-N`, and return that path. Raises OSError."""
     n = 1
-    while (aside := place.with_name(f"{place.name}.old-{n}")).exists():
+    while (aside := folder.with_name(f"{folder.name}.old-{n}")).exists():
         n += 1
-    place.rename(aside)
-    sync_folder(place.parent)
+    folder.rename(aside)
+    sync_folder(folder.parent)
     return aside

@@ -26,7 +26,7 @@ class Address:
         return f"{bracketed(self.host)}:{self.port}"
 
 
-def listening(text: str) -> Address:
+def parse_listen_address(text: str) -> Address:
     """Return the address in `host:port` (an IPv6 host in brackets).
 
     Raises:
@@ -39,7 +39,7 @@ def listening(text: str) -> Address:
     return Address(bare, int(port))
 
 
-def calling(text: str) -> str:
+def parse_base_url(text: str) -> str:
     """Validate a base URL and return it without a trailing slash.
 
     Raises:

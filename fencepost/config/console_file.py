@@ -9,9 +9,9 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from fencepost.config.address import Address, BadAddress, is_host, is_loopback, listening
-from fencepost.config.files import beside, urls_of
-from fencepost.config.layout import MOST_CHARS
+from fencepost.config.address import Address, BadAddress, is_host, is_loopback, parse_listen_address
+from fencepost.config.files import parse_urls, resolve_path
+from fencepost.config.layout import MAX_DISPLAY_CHARS
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
 
@@ -66,10 +66,10 @@ def load_console(path: Path) -> ConsoleConfig:
     file = TomlFile.read(path)
     form = file.convert(_ConsoleForm)
     for key, text in (("cluster", form.cluster), ("stage", "-" if form.stage is None else form.stage)):
-        if not text.strip() or len(text) > MOST_CHARS or not text.isprintable():
-            raise file.mistake((key,), f"{key} = {quoted(text)} is not one line of 1 to {MOST_CHARS} characters")
+        if not text.strip() or len(text) > MAX_DISPLAY_CHARS or not text.isprintable():
+            raise file.mistake((key,), f"{key} = {quoted(text)} is not one line of 1 to {MAX_DISPLAY_CHARS} characters")
     try:
-        listen = listening(form.listen)
+        listen = parse_listen_address(form.listen)
     except BadAddress as fault:
         raise file.mistake(("listen",), f"listen: {fault}") from None
     if not is_loopback(listen.host) and form.tls is None:
@@ -78,20 +78,20 @@ def load_console(path: Path) -> ConsoleConfig:
             "credentials would cross the network in clear text: add tls = { certificate = …, key = … },"
             ' or listen on 127.0.0.1 behind a reverse proxy and set its URL: url = "https://…"',
         )
-    public = None if form.url is None else _public(file, form.url)
+    public = None if form.url is None else _public_host(file, form.url)
     return ConsoleConfig(
-        management_urls=urls_of(file, ("management_urls",), form.management_urls),
+        management_urls=parse_urls(file, ("management_urls",), form.management_urls),
         listen=listen,
         cluster=form.cluster,
         stage=form.stage,
         colour=form.colour,
         public=public,
         encrypted=public is not None,
-        tls=None if form.tls is None else _tls(file, form.tls),
+        tls=None if form.tls is None else _load_tls_context(file, form.tls),
     )
 
 
-def _public(file: TomlFile, url: str) -> str:
+def _public_host(file: TomlFile, url: str) -> str:
     """Validate the console's public HTTPS URL and return its host and port as in a Host header."""
     wrong = file.mistake(
         ("url",), f'url = {quoted(url)} is invalid; expected an HTTPS URL such as "https://jobs.example.org/fencepost/"'
@@ -107,10 +107,10 @@ def _public(file: TomlFile, url: str) -> str:
     return parts.netloc.lower().removesuffix(f":{443 if port == 443 else ''}")  # noqa: PLR2004 -- the port of https
 
 
-def _tls(file: TomlFile, form: _TlsForm) -> ssl.SSLContext:
+def _load_tls_context(file: TomlFile, form: _TlsForm) -> ssl.SSLContext:
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     certificate, key = (
-        beside(file, ("tls", name), text) for name, text in (("certificate", form.certificate), ("key", form.key))
+        resolve_path(file, ("tls", name), text) for name, text in (("certificate", form.certificate), ("key", form.key))
     )
     try:
         context.load_cert_chain(certificate, key)

@@ -17,24 +17,24 @@ from msgspec import Struct
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.auth import Principal, load_token, load_tokens
 from fencepost.cluster.ports import Timing as RaftTiming
-from fencepost.config.address import Address, BadAddress, calling, is_host, is_loopback, listening
+from fencepost.config.address import Address, BadAddress, is_host, is_loopback, parse_base_url, parse_listen_address
 from fencepost.config.nearest import quoted
 from fencepost.config.proxy import ProxyForm, load_proxy
-from fencepost.config.timing import seconds_of
+from fencepost.config.timing import parse_timing
 from fencepost.config.tls import (
     InsecureNetwork,
     NodeTls,
     NodeTlsForm,
     WorkerTls,
     WorkerTlsForm,
-    demand_encryption,
-    demand_https,
-    demand_names,
     read_pem,
+    require_dns_names,
+    require_encryption,
+    require_https,
 )
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
-from fencepost.config.worker_places import SlotsForm, places_of
+from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.forms.log_url import check_log_url
 from fencepost.runner.settings import Timing as RunnerTiming
@@ -125,7 +125,7 @@ class WorkerConfig:
     tls: WorkerTls | None = None
     credential: Path
 
-    def present_token(self) -> bytes:
+    def current_token(self) -> bytes:
         """Reread the token file; return the token loaded at startup if the file is unusable."""
         try:
             return load_token(self.credential)
@@ -212,23 +212,23 @@ def load_node(path: Path) -> NodeConfig:
     """
     file = TomlFile.read(path)
     form = file.convert(_NodeForm)
-    _named(file, ("name",), form.name)
-    _cluster_id(file, form.cluster_id)
+    _check_name(file, ("name",), form.name)
+    _check_cluster_id(file, form.cluster_id)
     if form.name not in form.voters:
         raise file.mistake(
             ("name",), f"name = {quoted(form.name)} is not listed in [voters]: {', '.join(sorted(form.voters))}"
         )
     for name in form.voters:
-        _named(file, ("voters", name), name)
-    cluster_tokens = load_tokens(beside(file, ("credentials", "cluster"), form.credentials.cluster))
-    principals = tuple(_principal(file, i, each) for i, each in enumerate(form.principal))
-    _all_different(file, form, cluster_tokens, principals)
-    raft = seconds_of(file, form.timing, RaftTiming, RunnerTiming)
+        _check_name(file, ("voters", name), name)
+    cluster_tokens = load_tokens(resolve_path(file, ("credentials", "cluster"), form.credentials.cluster))
+    principals = tuple(_load_principal(file, i, each) for i, each in enumerate(form.principal))
+    _check_unique_principals(file, form, cluster_tokens, principals)
+    raft = parse_timing(file, form.timing, RaftTiming, RunnerTiming)
     if not raft.heartbeat_s < raft.raft_min_s < raft.raft_max_s:
         raise file.mistake(("timing",), "[timing] must satisfy heartbeat_s < raft_min_s < raft_max_s")
-    listen = _listen(file, form.listen)
-    voters = {name: _url(file, ("voters", name), url) for name, url in form.voters.items()}
-    admission_urls = urls_of(file, ("admission", "urls"), form.admission.urls)
+    listen = _parse_listen(file, form.listen)
+    voters = {name: _parse_url(file, ("voters", name), url) for name, url in form.voters.items()}
+    admission_urls = parse_urls(file, ("admission", "urls"), form.admission.urls)
     if form.log_url is not None:
         try:
             check_log_url(form.log_url)
@@ -237,14 +237,14 @@ def load_node(path: Path) -> NodeConfig:
     return NodeConfig(
         name=form.name,
         cluster_id=form.cluster_id,
-        data_dir=beside(file, ("data_dir",), form.data_dir),
+        data_dir=resolve_path(file, ("data_dir",), form.data_dir),
         listen=listen,
         voters=voters,
         admission_urls=admission_urls,
         cluster_tokens=cluster_tokens,
         principals=tuple((principal, token) for principal, tokens in principals for token in tokens),
         raft=raft,
-        timing=seconds_of(file, form.timing, RunnerTiming, RaftTiming),
+        timing=parse_timing(file, form.timing, RunnerTiming, RaftTiming),
         tls=_node_tls(file, form, listen, voters, admission_urls),
         log_url=form.log_url,
     )
@@ -254,33 +254,33 @@ def load_worker(path: Path) -> WorkerConfig:
     """Read a worker's configuration and its credential; raises as `load_node`."""
     file = TomlFile.read(path)
     form = file.convert(_WorkerForm)
-    _named(file, ("name",), form.name)
+    _check_name(file, ("name",), form.name)
     if not form.pools:
         raise file.mistake(("pools",), 'pools is empty; name at least one, such as ["default"]')
     if len(form.pools) > MAX_POOLS:
         raise file.mistake(("pools",), f"pools has {len(form.pools)} entries; a worker serves at most {MAX_POOLS}")
     for i, pool in enumerate(form.pools):
-        _named(file, ("pools", i), pool)
+        _check_name(file, ("pools", i), pool)
     if form.serves == []:
         raise file.mistake(
             ("serves",), 'serves is empty; name some of "command", "webhook", "task" and "remote", or leave it out'
         )
-    places = places_of(file, form.slots, form.pools, form.serves)
-    timing = seconds_of(file, form.timing, WorkerTiming)
+    places = parse_slots(file, form.slots, form.pools, form.serves)
+    timing = parse_timing(file, form.timing, WorkerTiming)
     if timing.poll_wait_s > MAX_POLL_S:
         raise file.mistake(("timing", "poll_wait_s"), f"timing.poll_wait_s must be at most {MAX_POLL_S:g}")
     if timing.grant_expiry_s > GRANT_EXPIRY_S:
-        words = (
+        message = (
             f"timing.grant_expiry_s must be at most {GRANT_EXPIRY_S:g}: voters then treat an unused permit as expired"
         )
-        raise file.mistake(("timing", "grant_expiry_s"), words)
-    credential = beside(file, ("credential",), form.credential)
-    urls = urls_of(file, ("admission_urls",), form.admission_urls)
+        raise file.mistake(("timing", "grant_expiry_s"), message)
+    credential = resolve_path(file, ("credential",), form.credential)
+    urls = parse_urls(file, ("admission_urls",), form.admission_urls)
     return WorkerConfig(
         name=form.name,
         pools=frozenset(form.pools),
         places=places,
-        data_dir=beside(file, ("data_dir",), form.data_dir),
+        data_dir=resolve_path(file, ("data_dir",), form.data_dir),
         admission_urls=urls,
         token=load_token(credential),
         credential=credential,
@@ -289,8 +289,8 @@ def load_worker(path: Path) -> WorkerConfig:
         serves=None if form.serves is None else tuple(form.serves),
         copies=form.copies,
         log_output=form.log_output,
-        secrets=beside(file, ("secrets",), form.secrets),
-        networks=tuple(_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
+        secrets=resolve_path(file, ("secrets",), form.secrets),
+        networks=tuple(_parse_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
         proxy=None if form.proxy is None else load_proxy(file, form.proxy),
         tls=_worker_tls(file, form, urls),
     )
@@ -301,8 +301,8 @@ def load_client(path: Path) -> ClientConfig:
     file = TomlFile.read(path)
     form = file.convert(_ClientForm)
     return ClientConfig(
-        management_urls=urls_of(file, ("management_urls",), form.management_urls),
-        token=load_token(beside(file, ("credential",), form.credential)),
+        management_urls=parse_urls(file, ("management_urls",), form.management_urls),
+        token=load_token(resolve_path(file, ("credential",), form.credential)),
     )
 
 
@@ -317,21 +317,21 @@ def _node_tls(
 ) -> NodeTls | None:
     """Load a voter's TLS files, if any. Raises Mistake if a listener would be exposed without encryption."""
     if form.tls is None:
-        demand_encryption(file, "cluster", listen.cluster.host, form.insecure_network)
+        require_encryption(file, "cluster", listen.cluster.host, form.insecure_network)
         if listen.probes is not None:
-            demand_encryption(file, "probes", listen.probes.host, form.insecure_network)
+            require_encryption(file, "probes", listen.probes.host, form.insecure_network)
     else:
-        demand_names(file, voters)
-        demand_https(file, {("voters", name): url for name, url in voters.items()})
+        require_dns_names(file, voters)
+        require_https(file, {("voters", name): url for name, url in voters.items()})
     if form.tls is None or not form.tls.admission:
-        demand_encryption(file, "admission", listen.admission.host, form.insecure_network)
+        require_encryption(file, "admission", listen.admission.host, form.insecure_network)
     else:
-        demand_https(file, {("admission", "urls", i): url for i, url in enumerate(admission_urls)})
+        require_https(file, {("admission", "urls", i): url for i, url in enumerate(admission_urls)})
     if form.tls is None:
         return None
     return NodeTls(
-        ca=read_pem(beside(file, ("tls", "ca"), form.tls.ca)),
-        key=read_pem(beside(file, ("tls", "key"), form.tls.key), secret=True),
+        ca=read_pem(resolve_path(file, ("tls", "ca"), form.tls.ca)),
+        key=read_pem(resolve_path(file, ("tls", "key"), form.tls.key), secret=True),
         admission=form.tls.admission,
     )
 
@@ -339,20 +339,20 @@ def _node_tls(
 def _worker_tls(file: TomlFile, form: _WorkerForm, urls: tuple[str, ...]) -> WorkerTls | None:
     if form.tls is None:
         return None
-    demand_https(file, {("admission_urls", i): url for i, url in enumerate(urls)})
+    require_https(file, {("admission_urls", i): url for i, url in enumerate(urls)})
     own = form.tls.certificate
     return WorkerTls(
-        ca=read_pem(beside(file, ("tls", "ca"), form.tls.ca)),
-        certificate=None if own is None else beside(file, ("tls", "certificate"), own),
+        ca=read_pem(resolve_path(file, ("tls", "ca"), form.tls.ca)),
+        certificate=None if own is None else resolve_path(file, ("tls", "certificate"), own),
     )
 
 
-def _named(file: TomlFile, keys: Keys, name: str) -> None:
+def _check_name(file: TomlFile, keys: Keys, name: str) -> None:
     if NAME.fullmatch(name) is None:
         raise file.mistake(keys, f"{quoted(name)} is not a valid name: {NAME_FORM}")
 
 
-def _cluster_id(file: TomlFile, text: str) -> None:
+def _check_cluster_id(file: TomlFile, text: str) -> None:
     try:
         right = str(uuid.UUID(text)) == text
     except ValueError:
@@ -361,22 +361,22 @@ def _cluster_id(file: TomlFile, text: str) -> None:
         raise file.mistake(("cluster_id",), f"cluster_id = {quoted(text)} is not a UUID in lower case")
 
 
-def _network(file: TomlFile, keys: Keys, text: str) -> Network:
+def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
     try:
         return ip_network(text)
     except ValueError:
-        words = f"{quoted(text)} is not a valid network; examples: 10.0.0.0/8, 192.0.2.7 or fd00::/8"
-        raise file.mistake(keys, words) from None
+        message = f"{quoted(text)} is not a valid network; examples: 10.0.0.0/8, 192.0.2.7 or fd00::/8"
+        raise file.mistake(keys, message) from None
 
 
-def beside(file: TomlFile, keys: Keys, text: str) -> Path:
+def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
     """Resolve a path value relative to the file's folder. `keys` locates the value for error messages."""
     if not text or "\0" in text:
         raise file.mistake(keys, f"{keys[-1]} is not a path")
     return file.path.parent / text
 
 
-def _listen(file: TomlFile, form: _ListenForm) -> Listen:
+def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
     texts = {
         "cluster": form.cluster,
         "admission": form.admission,
@@ -388,7 +388,7 @@ def _listen(file: TomlFile, form: _ListenForm) -> Listen:
         if text is None:
             continue
         try:
-            found[name] = listening(text)
+            found[name] = parse_listen_address(text)
         except BadAddress as fault:
             raise file.mistake(("listen", name), f"listen.{name}: {fault}") from None
     if not is_loopback(found["management"].host):
@@ -404,38 +404,38 @@ def _listen(file: TomlFile, form: _ListenForm) -> Listen:
     return Listen(**found, hosts=frozenset(each.lower() for each in form.hosts))
 
 
-def _url(file: TomlFile, keys: Keys, text: str) -> str:
+def _parse_url(file: TomlFile, keys: Keys, text: str) -> str:
     try:
-        return calling(text)
+        return parse_base_url(text)
     except BadAddress as fault:
         raise file.mistake(keys, f"{'.'.join(str(key) for key in keys)}: {fault}") from None
 
 
-def urls_of(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
+def parse_urls(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
     """Validate a list of base URLs. Raises Mistake if it is empty or one is invalid."""
     if not texts:
         raise file.mistake(keys, f"{keys[-1]} is empty; name at least one")
-    return tuple(_url(file, (*keys, i), text) for i, text in enumerate(texts))
+    return tuple(_parse_url(file, (*keys, i), text) for i, text in enumerate(texts))
 
 
-def _principal(file: TomlFile, index: int, form: _PrincipalForm) -> tuple[Principal, tuple[bytes, ...]]:
+def _load_principal(file: TomlFile, index: int, form: _PrincipalForm) -> tuple[Principal, tuple[bytes, ...]]:
     at: Keys = ("principal", index)
-    _named(file, (*at, "name"), form.name)
+    _check_name(file, (*at, "name"), form.name)
     if form.pools is not None and form.role != "worker":
         raise file.mistake((*at, "pools"), f"principal {form.name}: only a worker has pools")
     for key, names in (("namespaces", form.namespaces), ("pools", form.pools)):
         for i, name in enumerate(names or ()):
-            _named(file, (*at, key, i), name)
+            _check_name(file, (*at, key, i), name)
     principal = Principal(
         name=form.name,
         role=form.role,
         namespaces=None if form.namespaces is None else frozenset(form.namespaces),
         pools=None if form.pools is None else frozenset(form.pools),
     )
-    return principal, load_tokens(beside(file, (*at, "file"), form.file))
+    return principal, load_tokens(resolve_path(file, (*at, "file"), form.file))
 
 
-def _all_different(
+def _check_unique_principals(
     file: TomlFile,
     form: _NodeForm,
     cluster_tokens: Iterable[bytes],
@@ -451,5 +451,7 @@ def _all_different(
         for token in tokens:
             holder = holders.setdefault(hashlib.sha256(token).digest(), principal.name)
             if holder != principal.name:
-                words = f"the credential of {principal.name} ({quoted(form.principal[i].file)}) equals that of {holder}"
-                raise file.mistake(("principal", i, "file"), f"{words}; generate a new one")
+                message = (
+                    f"the credential of {principal.name} ({quoted(form.principal[i].file)}) equals that of {holder}"
+                )
+                raise file.mistake(("principal", i, "file"), f"{message}; generate a new one")

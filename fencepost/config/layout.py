@@ -17,7 +17,7 @@ MANAGEMENT_OFFSET: Final = 200
 CONSOLE_OFFSET: Final = 400
 """Offset 300 is left free for the probes listener."""
 SLOTS: Final = 8
-MOST_CHARS: Final = 40
+MAX_DISPLAY_CHARS: Final = 40
 """Maximum length of a cluster's display name."""
 CA: Final = "credentials/ca.pem"
 CA_KEY: Final = "credentials/ca.key"
@@ -64,14 +64,14 @@ class Layout:
         """Return each configuration file's name and text."""
         first = {"worker1": "worker.toml"}
         return {
-            **{f"{name}.toml": self._node(i, name) for i, name in enumerate(self.voter_names(), start=1)},
-            **{first.get(name, f"{name}.toml"): self._worker(name) for name in self.worker_names()},
-            "operator.toml": self._client("operator"),
-            "recovery.toml": self._client("recovery"),
-            "console.toml": self._console(),
+            **{f"{name}.toml": self._node_toml(i, name) for i, name in enumerate(self.voter_names(), start=1)},
+            **{first.get(name, f"{name}.toml"): self._worker_toml(name) for name in self.worker_names()},
+            "operator.toml": self._client_toml("operator"),
+            "recovery.toml": self._client_toml("recovery"),
+            "console.toml": self._console_toml(),
         }
 
-    def _node(self, index: int, name: str) -> str:
+    def _node_toml(self, index: int, name: str) -> str:
         host = bracketed(self.hosts.get(name, LOOPBACK))
         port = self.base_port + index
         lines = [
@@ -93,14 +93,14 @@ class Layout:
             "[credentials]",
             f'cluster = "{_token_file("cluster")}"',
             *(() if self.tls_from_ms is None else ("", "[tls]", f'ca = "{CA}"', f'key = "{CA_KEY}"')),
-            *_principal("operator", "operator"),
-            *_principal("recovery", "recovery"),
+            *_principal_lines("operator", "operator"),
+            *_principal_lines("recovery", "recovery"),
         ]
         for worker in self.worker_names():
-            lines += [*_principal(worker, "worker"), 'pools = ["default"]']
+            lines += [*_principal_lines(worker, "worker"), 'pools = ["default"]']
         return "\n".join(lines) + "\n"
 
-    def _worker(self, name: str) -> str:
+    def _worker_toml(self, name: str) -> str:
         lines = [
             f'name = "{name}"',
             'pools = ["default"]',
@@ -115,14 +115,14 @@ class Layout:
             lines.append('networks = ["127.0.0.0/8", "::1/128"]')
         return "\n".join(lines) + "\n"
 
-    def _client(self, name: str) -> str:
-        return f'{self._management()}credential = "{_token_file(name)}"\n'
+    def _client_toml(self, name: str) -> str:
+        return f'{self._management_urls_line()}credential = "{_token_file(name)}"\n'
 
-    def _console(self) -> str:
+    def _console_toml(self) -> str:
         listen = f'listen = "{LOOPBACK}:{self.base_port + 1 + CONSOLE_OFFSET}"\n'
-        return f"{self._management()}{listen}cluster = {json.dumps(self.name, ensure_ascii=False)}\n"
+        return f"{self._management_urls_line()}{listen}cluster = {json.dumps(self.name, ensure_ascii=False)}\n"
 
-    def _management(self) -> str:
+    def _management_urls_line(self) -> str:
         urls = [f"http://{LOOPBACK}:{self.base_port + i + MANAGEMENT_OFFSET}" for i in range(1, self.voters + 1)]
         return f"management_urls = {json.dumps(urls)}\n"
 
@@ -137,9 +137,9 @@ class Layout:
         return json.dumps([self._url(i, offset) for i in range(1, self.voters + 1)])
 
 
-def shown_name(text: str) -> str:
+def display_name(text: str) -> str:
     """Derive a cluster's display name from a folder name."""
-    return "".join(filter(str.isprintable, text))[:MOST_CHARS].strip() or "fencepost"
+    return "".join(filter(str.isprintable, text))[:MAX_DISPLAY_CHARS].strip() or "fencepost"
 
 
 def certificate_file(worker: str) -> str:
@@ -156,5 +156,5 @@ def _token_file(holder: str) -> str:
     return f"credentials/{holder}.token"
 
 
-def _principal(name: str, role: str) -> tuple[str, ...]:
+def _principal_lines(name: str, role: str) -> tuple[str, ...]:
     return ("", "[[principal]]", f'name = "{name}"', f'role = "{role}"', f'file = "{_token_file(name)}"')

@@ -13,12 +13,14 @@ from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.timing import Timing as WorkerTiming
 
-LONGEST_S: Final = 366 * 86_400.0
+MAX_DURATION_S: Final = 366 * 86_400.0
 
 Timing = TypeVar("Timing", RaftTiming, RunnerTiming, WorkerTiming)
 
 
-def seconds_of(file: TomlFile, stated: Mapping[str, float | str], record: type[Timing], *others: type[Any]) -> Timing:
+def parse_timing(
+    file: TomlFile, configured: Mapping[str, float | str], record: type[Timing], *others: type[Any]
+) -> Timing:
     """Build one component's timing record from the configured durations and its defaults.
 
     Args:
@@ -27,17 +29,17 @@ def seconds_of(file: TomlFile, stated: Mapping[str, float | str], record: type[T
     Raises:
         Mistake: a key is unknown to all components, or a duration is out of range.
     """
-    right = {each.name for one in (record, *others) for each in dataclasses.fields(one)}
-    seconds = {key: _to_seconds(file, key, value) for key, value in stated.items()}
+    valid = {each.name for one in (record, *others) for each in dataclasses.fields(one)}
+    seconds = {key: _to_seconds(file, key, value) for key, value in configured.items()}
     for key, value in seconds.items():
         current = deprecated.TIMING_KEYS.get(key, key)
-        if current != key and current in stated:
+        if current != key and current in configured:
             raise file.mistake(("timing", key), f"timing.{key} is the deprecated name of {current}; remove it")
-        if current not in right:
-            raise file.mistake(("timing", key), f"unknown key {quoted(key)} in [timing]; {suggestion(key, right)}")
-        if not (math.isfinite(value) and 0 < value <= LONGEST_S):
+        if current not in valid:
+            raise file.mistake(("timing", key), f"unknown key {quoted(key)} in [timing]; {suggestion(key, valid)}")
+        if not (math.isfinite(value) and 0 < value <= MAX_DURATION_S):
             raise file.mistake(
-                ("timing", key), f"timing.{key} must be a number of seconds, more than 0, at most {LONGEST_S:.0f}"
+                ("timing", key), f"timing.{key} must be a number of seconds, more than 0, at most {MAX_DURATION_S:.0f}"
             )
     mine = {each.name for each in dataclasses.fields(record)}
     renamed = {deprecated.TIMING_KEYS.get(key, key): value for key, value in seconds.items()}

@@ -18,7 +18,7 @@ from fencepost.config.toml_lines import Keys
 OWN_ENCRYPTION: Final = "I have my own encryption"
 InsecureNetwork = Literal["I have my own encryption"]
 MAX_PEM_BYTES: Final = 1 << 20
-LONGEST_LABEL: Final = 63
+MAX_LABEL_CHARS: Final = 63
 
 _OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
 
@@ -83,24 +83,24 @@ def read_pem(path: Path, *, secret: bool = False) -> bytes:
     return content
 
 
-def demand_https(file: TomlFile, urls: Mapping[Keys, str]) -> None:
+def require_https(file: TomlFile, urls: Mapping[Keys, str]) -> None:
     """Raise Mistake unless every URL uses HTTPS, as `[tls]` requires."""
     for keys, url in urls.items():
         if not url.startswith("https://"):
             raise file.mistake(keys, f"{quoted(url)}: with [tls] it must begin with https://")
 
 
-def demand_names(file: TomlFile, voters: Mapping[str, str]) -> None:
+def require_dns_names(file: TomlFile, voters: Mapping[str, str]) -> None:
     """Raise Mistake unless every voter name can serve as a DNS name in a certificate."""
     for name in voters:
-        if not all(0 < len(label) <= LONGEST_LABEL for label in name.split(".")):
+        if not all(0 < len(label) <= MAX_LABEL_CHARS for label in name.split(".")):
             raise file.mistake(
                 ("voters", name),
-                f"with [tls] a voter's name must be a host name, with labels of 1 to {LONGEST_LABEL} characters",
+                f"with [tls] a voter's name must be a host name, with labels of 1 to {MAX_LABEL_CHARS} characters",
             )
 
 
-def demand_encryption(file: TomlFile, name: str, host: str, insecure_network: InsecureNetwork | None) -> None:
+def require_encryption(file: TomlFile, name: str, host: str, insecure_network: InsecureNetwork | None) -> None:
     """Raise Mistake if a plain HTTP listener is not on loopback, unless `insecure_network` is set."""
     if not is_loopback(host) and insecure_network is None:
         raise file.mistake(

@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import NodeConfig, WorkerConfig
 from fencepost.config.tls import read_pem
-from fencepost.process.certificates import tls_of
+from fencepost.process.certificates import load_voter_tls
 
 DAY_MS = 86_400_000
 
@@ -17,7 +17,7 @@ TlsFacts = tuple[ssl.SSLContext | None, Mapping[str, int]]
 
 def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
     """Return what a voter has; raises Unfit if its files cannot be used."""
-    tls = asyncio.run(tls_of(config, now_ms))
+    tls = asyncio.run(load_voter_tls(config, now_ms))
     if tls is None:
         return None, {}
     return tls.contexts.calling, {"the authority": (tls.ends_ms()["authority"] - now_ms()) // DAY_MS}

@@ -82,8 +82,8 @@ def _sync(descriptor: int, mono_s: Callable[[], float]) -> float:
 def check_limits(config: WorkerConfig) -> str | None:
     """Return why this host cannot bear a worker's slots or users; None if it can, as far as this process shows."""
     try:
-        host_limits.make_room(config.places, KINDS if config.serves is None else config.serves)
-        host_limits.may_run_as(config.users)
+        host_limits.ensure_limits(config.places, KINDS if config.serves is None else config.serves)
+        host_limits.check_users(config.users)
     except Unfit as fault:
         return str(fault)
     return None

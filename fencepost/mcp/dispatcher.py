@@ -78,7 +78,7 @@ class Dispatcher:
 
     def _carried_out(self, command: str, arguments: Mapping[str, Any]) -> Result:
         line = json.dumps({**arguments, "command": command}).encode()
-        answer = msgspec.to_builtins(self._lines.carry_out(Line(1, line), accept_aliases=False))
+        answer = msgspec.to_builtins(self._lines.execute(Line(1, line), accept_aliases=False))
         return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
 
 

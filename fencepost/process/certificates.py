@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from fencepost.tls.voter import VoterTls
 
 
-async def tls_of(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | None":
+async def load_voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | None":
     """Issue the voter's certificate and return its TLS state; None without `[tls]`.
 
     Raises:
@@ -38,7 +38,7 @@ async def tls_of(config: NodeConfig, now_ms: Callable[[], int]) -> "VoterTls | N
     return tls
 
 
-def admission_of(config: WorkerConfig, copy: str, clock: Clock) -> AbstractAsyncContextManager[HttpAdmission]:
+def open_admission(config: WorkerConfig, copy: str, clock: Clock) -> AbstractAsyncContextManager[HttpAdmission]:
     """Return a context manager for a worker's admission client, which renews the worker's certificate while open.
 
     Entering it raises Unfit if the TLS files are unusable.
@@ -47,12 +47,14 @@ def admission_of(config: WorkerConfig, copy: str, clock: Clock) -> AbstractAsync
         copy: the instance name among workers that share a credential; "" for a single worker.
     """
     if config.tls is None:
-        return HttpAdmission(config.admission_urls, config.token, copy, config.present_token)
-    return _encrypted(config, config.tls, copy, clock)
+        return HttpAdmission(config.admission_urls, config.token, copy, config.current_token)
+    return _open_tls_admission(config, config.tls, copy, clock)
 
 
 @asynccontextmanager
-async def _encrypted(config: WorkerConfig, tls: WorkerTls, copy: str, clock: Clock) -> AsyncIterator[HttpAdmission]:
+async def _open_tls_admission(
+    config: WorkerConfig, tls: WorkerTls, copy: str, clock: Clock
+) -> AsyncIterator[HttpAdmission]:
     from fencepost.tls.authority import Unusable  # noqa: PLC0415 - as above
     from fencepost.tls.contexts import Contexts  # noqa: PLC0415 - the same
     from fencepost.tls.renewal import NotIssued  # noqa: PLC0415 - the same
@@ -66,7 +68,7 @@ async def _encrypted(config: WorkerConfig, tls: WorkerTls, copy: str, clock: Clo
 
     try:
         contexts = Contexts(tls.ca)
-        admission = HttpAdmission(config.admission_urls, config.token, copy, config.present_token, tls=contexts.calling)
+        admission = HttpAdmission(config.admission_urls, config.token, copy, config.current_token, tls=contexts.calling)
         renewal = None
         if tls.certificate is not None:
             content = read_pem(tls.certificate, secret=True)

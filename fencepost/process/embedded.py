@@ -13,7 +13,7 @@ from typing import Final
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import load_worker
 from fencepost.log import ROOT, get_logger
-from fencepost.process.certificates import admission_of
+from fencepost.process.certificates import open_admission
 from fencepost.process.system import SystemClock
 from fencepost.process.task_engines import task_engines
 from fencepost.worker import errors
@@ -58,7 +58,7 @@ async def run_embedded(config: str | Path, on_failure: Callable[[BaseException],
     try:
         async with (
             task_engines(tasks, engine, clock, folder) as engines,
-            admission_of(settings, folder.name, clock) as admission,
+            open_admission(settings, folder.name, clock) as admission,
         ):
             worker = Worker(
                 places=settings.places,

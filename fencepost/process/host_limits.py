@@ -19,7 +19,7 @@ _PROCESSES: Final[dict[Kind, int]] = {"command": 2}  # a keeper, and a command t
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 _LISTENERS: Final = 3
 _RUNNERS_OWN_FILES: Final = 256  # stores, links, relayed requests, and connections just accepted or dropped
-_FEWEST_CONNECTIONS: Final = 16
+_MIN_CONNECTIONS: Final = 16
 
 
 def listener_connections() -> int:
@@ -29,30 +29,30 @@ def listener_connections() -> int:
     if soft != resource.RLIM_INFINITY and soft < wanted:
         granted = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
         resource.setrlimit(resource.RLIMIT_NOFILE, (granted, hard))
-    return max((granted - _RUNNERS_OWN_FILES) // _LISTENERS, _FEWEST_CONNECTIONS)
+    return max((granted - _RUNNERS_OWN_FILES) // _LISTENERS, _MIN_CONNECTIONS)
 
 
-def make_room(places: Places, serves: Collection[Kind]) -> None:
+def ensure_limits(places: Places, serves: Collection[Kind]) -> None:
     """Raise the soft limit of open files to cover all slots, and check the process limits.
 
     Raises:
         Unfit: a hard limit is too low.
     """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    files = _OWN_FILES + _needed(places, serves, _FILES)
-    _must_bear(places, files, hard, "open files", "LimitNOFILE=, ulimit -Hn")
+    files = _OWN_FILES + _peak_usage(places, serves, _FILES)
+    _require_limit(places, files, hard, "open files", "LimitNOFILE=, ulimit -Hn")
     if soft != resource.RLIM_INFINITY and soft < files:
         resource.setrlimit(resource.RLIMIT_NOFILE, (files, hard))
-    processes = _needed(places, serves, _PROCESSES)
+    processes = _peak_usage(places, serves, _PROCESSES)
     if processes == 0:
         return
     if os.geteuid() != 0:  # RLIMIT_NPROC does not apply to root
         _, most = resource.getrlimit(resource.RLIMIT_NPROC)
-        _must_bear(places, processes, most, "processes", "LimitNPROC=, ulimit -Hu")
-    _must_bear(places, processes, _most_tasks(), "processes", "TasksMax=, --pids-limit")
+        _require_limit(places, processes, most, "processes", "LimitNPROC=, ulimit -Hu")
+    _require_limit(places, processes, _cgroup_pids_max(), "processes", "TasksMax=, --pids-limit")
 
 
-def may_run_as(users: Collection[str]) -> None:
+def check_users(users: Collection[str]) -> None:
     """Check that this process can start commands as each of the users.
 
     Raises:
@@ -67,13 +67,13 @@ def may_run_as(users: Collection[str]) -> None:
         raise Unfit(f"users lists {', '.join(sorted(users))}, but only a worker that runs as root can switch users")
 
 
-def _needed(places: Places, serves: Collection[Kind], each: Mapping[Kind, int]) -> int:
+def _peak_usage(places: Places, serves: Collection[Kind], each: Mapping[Kind, int]) -> int:
     """Return the peak use of a resource, given its cost per attempt of each kind. Shared slots count at the highest cost."""
     own = sum(places.kinds[kind] * each.get(kind, 0) for kind in serves if kind in places.kinds)
     return own + places.other * max((each.get(kind, 0) for kind in serves if kind not in places.kinds), default=0)
 
 
-def _must_bear(places: Places, needed: int, limit: int, what: str, where: str) -> None:
+def _require_limit(places: Places, needed: int, limit: int, what: str, where: str) -> None:
     """Raise Unfit if `limit` is below `needed`. `what` names the resource, and `where` the settings that raise it."""
     if limit != resource.RLIM_INFINITY and limit < needed:
         raise Unfit(
@@ -81,7 +81,7 @@ def _must_bear(places: Places, needed: int, limit: int, what: str, where: str) -
         )
 
 
-def _most_tasks() -> int:
+def _cgroup_pids_max() -> int:
     """Return `pids.max` of this process's cgroup; RLIM_INFINITY if unlimited or unknown."""
     with suppress(OSError, ValueError):
         for line in Path("/proc/self/cgroup").read_text(encoding="utf-8").splitlines():

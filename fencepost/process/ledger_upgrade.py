@@ -8,7 +8,7 @@ import structlog
 
 from fencepost.cluster.ports import Clock
 from fencepost.config.files import WorkerConfig
-from fencepost.process.certificates import admission_of
+from fencepost.process.certificates import open_admission
 from fencepost.process.shutdown import on_signal
 from fencepost.worker.admission.client import NotAnswered
 from fencepost.worker.errors import Unfit
@@ -31,7 +31,7 @@ async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: C
     on_signal(stopped.set)
     probe = Outputs(VERSION, 0, [], lineage.cluster_id, lineage.generation)
     delay_s = config.timing.backoff_first_s
-    async with admission_of(config, "", clock) as admission:
+    async with open_admission(config, "", clock) as admission:
         while not stopped.is_set():
             try:
                 await admission.outputs(probe)

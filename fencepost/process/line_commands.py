@@ -24,20 +24,20 @@ from fencepost.cluster.http.auth import load_token
 from fencepost.cluster.http.problem import Certainty
 from fencepost.deprecated import StdinAliases
 from fencepost.errors import Failure, Mistake, Uncertain
-from fencepost.process.line_splitter import MAX_LINE_BYTES, Line, Trouble
+from fencepost.process.line_splitter import MAX_LINE_BYTES, Line, LineDefect
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MAX_PLAIN_BYTES: Final = 16 << 10  # room for the longest statement; shlex reads letter by letter
-_TROUBLE: Final = MappingProxyType(
+_LINE_ERRORS: Final = MappingProxyType(
     {
-        Trouble.TOO_LONG: f"the line is longer than {MAX_LINE_BYTES} bytes; it was not executed",
-        Trouble.CUT_OFF: "the input ended before the line did; it was not executed",
+        LineDefect.TOO_LONG: f"the line is longer than {MAX_LINE_BYTES} bytes; it was not executed",
+        LineDefect.CUT_OFF: "the input ended before the line did; it was not executed",
     }
 )
 _BODY: Final = ("calendars", "pools", "schedules")  # members of an `apply` in JSON that names no file
 
 
-class Answer(msgspec.Struct, omit_defaults=True, kw_only=True):
+class LineResponse(msgspec.Struct, omit_defaults=True, kw_only=True):
     """The response to one line; see docs/reference/stdin.md.
 
     Attributes:
@@ -76,32 +76,32 @@ class LineCommands:
         self._now_ms = now_ms
         self._parser = parser()
 
-    def carry_out(self, line: Line, *, accept_aliases: bool = True) -> Answer:
+    def execute(self, line: Line, *, accept_aliases: bool = True) -> LineResponse:
         """Execute a line and return its result or error. Blocks like the CLI command, so call it off the event loop."""
-        answer, said = Answer(line=line.number, certainty="done"), list[str]()
+        answer, printed = LineResponse(line=line.number, certainty="done"), list[str]()
         aliases = StdinAliases() if accept_aliases else None
         try:
-            self._run(line, answer, said, aliases)
+            self._run(line, answer, printed, aliases)
             answer.problem = None  # clear the error of a request that succeeded on retry
         except Help as wanted:
             answer.answer = str(wanted).splitlines()
-            said.append(str(wanted))
+            printed.append(str(wanted))
         except (Mistake, Failure, Unfit) as fault:
-            _failed(answer, said, "not_done", str(fault))
+            _record_failure(answer, printed, "not_done", str(fault))
         except Uncertain as fault:
             answer.repeat = {"key": fault.key, **fault.also}
-            _failed(answer, said, "unknown", f"{fault}; repeat with {fault.repeat_with()}")
+            _record_failure(answer, printed, "unknown", f"{fault}; repeat with {fault.repeat_with()}")
         if aliases is not None:
             _add_old_members(answer, aliases)
-            said += aliases.warnings
-        answer.text = "\n".join(said)
+            printed += aliases.warnings
+        answer.text = "\n".join(printed)
         return answer
 
-    def _run(self, line: Line, answer: Answer, said: list[str], aliases: StdinAliases | None) -> None:
+    def _run(self, line: Line, answer: LineResponse, printed: list[str], aliases: StdinAliases | None) -> None:
         """Parse and run the command, storing its result in `answer` and appending its text to `printed`."""
-        if line.trouble is not None:
-            raise Mistake(_TROUBLE[line.trouble])
-        arguments, body = understood(self._parser, line.raw, aliases)
+        if line.defect is not None:
+            raise Mistake(_LINE_ERRORS[line.defect])
+        arguments, body = parse_line(self._parser, line.raw, aliases)
         answer.command = arguments.command
         if "do" not in arguments:
             raise Mistake(f"{arguments.command} is not available on a runner's standard input; run it in a shell")
@@ -109,14 +109,14 @@ class LineCommands:
             arguments.json = True  # pass the owner's response through unchanged
 
         def write(text: str, content: object) -> None:
-            said.append(text)
+            printed.append(text)
             answer.answer = content
 
         shell = Shell(
-            connect=cache(partial(self._noted, arguments.config, answer, aliases or StdinAliases())),
+            connect=cache(partial(self._recording_client, arguments.config, answer, aliases or StdinAliases())),
             write=write,
-            write_error=said.append,
-            warn=lambda warning: said.append(output.cell(warning)),
+            write_error=printed.append,
+            warn=lambda warning: printed.append(output.cell(warning)),
             now_ms=self._now_ms,
             body=body,
             deprecated=None if aliases is None else aliases.warnings.append,
@@ -125,7 +125,7 @@ class LineCommands:
         if aliases is not None and deprecated.reply_needs_key(arguments.command):
             answer.key = answer.key or arguments.key or shell.key(arguments)
 
-    def _noted(self, config: Path | None, answer: Answer, aliases: StdinAliases) -> Client:
+    def _recording_client(self, config: Path | None, answer: LineResponse, aliases: StdinAliases) -> Client:
         """Return a client that copies the idempotency key, paging headers and errors of its requests into `answer`."""
         bearer = {}
         if aliases.credential is not None:
@@ -133,11 +133,11 @@ class LineCommands:
                 raise Mistake("credential must be the path of a token file, and cannot be combined with config")
             bearer["Authorization"] = f"Bearer {load_token(Path(aliases.credential)).decode('ascii')}"
         client = self._client(config)
-        voters = {name: partial(_noting, way, answer, bearer) for name, way in client.voters.items()}
+        voters = {name: partial(_connect_recording, way, answer, bearer) for name, way in client.voters.items()}
         return replace(client, voters=voters, page=aliases.page)
 
 
-def _add_old_members(answer: Answer, aliases: StdinAliases) -> None:
+def _add_old_members(answer: LineResponse, aliases: StdinAliases) -> None:
     status = HTTPStatus.SERVICE_UNAVAILABLE if answer.certainty == "unknown" else HTTPStatus.BAD_REQUEST
     answer.command = aliases.command or answer.command
     answer.more = answer.more and aliases.next_page(answer.more)
@@ -151,7 +151,7 @@ def is_json(raw: bytes) -> bool:
     return raw.lstrip(b" \t\r").startswith(b"{")
 
 
-def understood(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
+def parse_line(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> tuple[Namespace, bytes | None]:
     """Return a line's parsed arguments, and the inline body of a JSON `apply`.
 
     Raises:
@@ -177,7 +177,7 @@ def understood(top: Parser, raw: bytes, aliases: StdinAliases | None = None) -> 
 
 
 def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[Namespace, bytes | None]:
-    """Parse a line such as `{"command": "cancel", "run": "R"}`; see `understood`."""
+    """Parse a line such as `{"command": "cancel", "run": "R"}`; see `parse_line`."""
     try:
         named = msgspec.json.decode(raw, type=dict[str, object])
         named = named if aliases is None else aliases.translate_json(named)
@@ -200,22 +200,22 @@ def _from_json(top: Parser, raw: bytes, aliases: StdinAliases | None) -> tuple[N
     return top.parse_words([*words, *found.words(named)]), encoded if body else None
 
 
-def _noting(connect: Connect, answer: Answer, bearer: Mapping[str, str]) -> Exchange | None:
+def _connect_recording(connect: Connect, answer: LineResponse, bearer: Mapping[str, str]) -> Exchange | None:
     """Connect, and wrap the exchange so that it sends `bearer` and records each request's metadata in `answer`."""
     exchange = connect()
     if exchange is None:
         return None
 
-    def noted(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
+    def record_exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
         answer.key, answer.problem = headers.get("Idempotency-Key"), None
         response = exchange(method, target, body, {**headers, **bearer})
-        _note(answer, response)
+        _record_response(answer, response)
         return response
 
-    return noted
+    return record_exchange
 
 
-def _note(answer: Answer, response: Response) -> None:
+def _record_response(answer: LineResponse, response: Response) -> None:
     """Copy a response's paging cursor, stale index and error into `answer`; the last response wins."""
     following, stale = response.headers.get(NEXT), response.headers.get(STALE)
     answer.more = None if following is None else {"before": following}
@@ -227,9 +227,9 @@ def _note(answer: Answer, response: Response) -> None:
             answer.problem = None
 
 
-def _failed(answer: Answer, said: list[str], certainty: Certainty, line: str) -> None:
+def _record_failure(answer: LineResponse, printed: list[str], certainty: Certainty, line: str) -> None:
     answer.certainty = certainty
     answer.answer = answer.more = None
     answer.problem = answer.problem or {"detail": output.cell(line)}
     ending = "not done" if certainty == "not_done" else "outcome unknown"  # a shell has exit codes for that
-    said.append(f"{ending}: {output.cell(line.removeprefix('not done: '))}")
+    printed.append(f"{ending}: {output.cell(line.removeprefix('not done: '))}")

@@ -9,7 +9,7 @@ MAX_LINE_BYTES: Final = 1 << 20
 """The same as the limit on a request body."""
 
 
-class Trouble(Enum):
+class LineDefect(Enum):
     """Why a line is rejected without being parsed."""
 
     TOO_LONG = "too_long"
@@ -27,44 +27,44 @@ class Line:
 
     number: int
     raw: bytes
-    trouble: Trouble | None = None
+    defect: LineDefect | None = None
 
     @property
     def is_blank(self) -> bool:
         """Return whether the line is empty; it gets no answer."""
-        return self.trouble is None and not self.raw.strip(b" \t\r")
+        return self.defect is None and not self.raw.strip(b" \t\r")
 
 
 class LineSplitter:
     """Splits a stream at newlines, independently of chunk boundaries."""
 
-    def __init__(self, most: int = MAX_LINE_BYTES) -> None:
+    def __init__(self, max_bytes: int = MAX_LINE_BYTES) -> None:
         """Lines longer than `max_bytes` are truncated and marked TOO_LONG."""
-        self._most = most
-        self._kept = bytearray()
-        self._is_over = False
+        self._max_bytes = max_bytes
+        self._buffer = bytearray()
+        self._overflowed = False
         self._number = 0
 
     def feed(self, chunk: bytes) -> Iterator[Line]:
         """Yield the lines that a chunk completes. Exhaust the iterator before feeding the next chunk."""
         *ended, rest = chunk.split(b"\n")
         for piece in ended:
-            self._keep(piece)
-            yield self._line(Trouble.TOO_LONG if self._is_over else None)
-        self._keep(rest)
+            self._append_bounded(piece)
+            yield self._take_line(LineDefect.TOO_LONG if self._overflowed else None)
+        self._append_bounded(rest)
 
     def end(self) -> Line | None:
         """Return the unterminated last line, if any, marked CUT_OFF: it may be half a command and must not run."""
-        return self._line(Trouble.CUT_OFF) if self._kept else None
+        return self._take_line(LineDefect.CUT_OFF) if self._buffer else None
 
-    def _keep(self, piece: bytes) -> None:
-        room = self._most - len(self._kept)
-        self._is_over = self._is_over or len(piece) > room
-        self._kept += piece[:room]
+    def _append_bounded(self, piece: bytes) -> None:
+        room = self._max_bytes - len(self._buffer)
+        self._overflowed = self._overflowed or len(piece) > room
+        self._buffer += piece[:room]
 
-    def _line(self, trouble: Trouble | None) -> Line:
+    def _take_line(self, defect: LineDefect | None) -> Line:
         self._number += 1
-        raw = bytes(self._kept)
-        self._kept.clear()
-        self._is_over = False
-        return Line(self._number, raw.removesuffix(b"\r") if trouble is None else raw, trouble)
+        raw = bytes(self._buffer)
+        self._buffer.clear()
+        self._overflowed = False
+        return Line(self._number, raw.removesuffix(b"\r") if defect is None else raw, defect)

@@ -32,25 +32,27 @@ from fencepost.config.layout import (
     LOOPBACK,
     MANAGEMENT_OFFSET,
     Layout,
-    shown_name,
+    display_name,
 )
 from fencepost.errors import Exit, Failure
-from fencepost.process.console_address import address_for
-from fencepost.process.kept_process import KeptProcess
-from fencepost.process.own_thread import OwnThread
+from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.schedule_follower import ScheduleFollower, load_followed
+from fencepost.process.sign_in_link import fetch_sign_in_link
+from fencepost.process.supervised_process import SupervisedProcess
 
 FOLLOWED: Final = "followed"
 """File in the cluster folder that lists the names last applied from the schedule file."""
 BASE_PORTS: Final = range(20_000, 30_000, 10)
 """Below the ephemeral port range. Chosen at random, because several clusters may start at once."""
-LOOK_S: Final = 0.3
+POLL_S: Final = 0.3
 READY_S: Final = 30.0
-DIAL_S: Final = 2.0
+CONNECT_TIMEOUT_S: Final = 2.0
 PORTS: Final = {"http": 80, "https": 443}
 
 
-def run(file: Path, data: Path | None, say: Callable[[str], None], *, live: bool, modules: Sequence[str] = ()) -> Exit:
+def run(
+    file: Path, data: Path | None, write: Callable[[str], None], *, live: bool, modules: Sequence[str] = ()
+) -> Exit:
     """Run the local cluster until SIGINT, SIGTERM or SIGHUP.
 
     Args:
@@ -69,48 +71,52 @@ def run(file: Path, data: Path | None, say: Callable[[str], None], *, live: bool
     load_followed(file)
     folder = (file.parent / FOLDER if data is None else data).absolute()  # shown in `ps`, and usable from any folder
     if not (folder / "operator.toml").exists():
-        _create(folder)
-    with _until_told() as ended, _processes(folder, modules, say) as keep_all:
-        own_thread = OwnThread("follower")
+        _create_cluster_folder(folder)
+    with _stop_on_signal() as stopping, _processes(folder, modules, write) as restart_exited:
+        own_thread = DaemonThread("follower")
 
-        def pause(length_s: float) -> None:
-            ended.wait(length_s)
+        def pause(duration_s: float) -> None:
+            stopping.wait(duration_s)
 
-        def let(look: Callable[[], object]) -> object:
+        def supervise_during(call: Callable[[], object]) -> object:
             """Run a call in the background thread and return its result; None on shutdown.
 
             A request can block on an unresponsive worker, so signals and restarts are handled meanwhile.
             """
-            answer = own_thread.begin(look)
-            while not ended.is_set():
-                keep_all()
-                if concurrent.futures.wait([answer], LOOK_S).done:
+            answer = own_thread.submit(call)
+            while not stopping.is_set():
+                restart_exited()
+                if concurrent.futures.wait([answer], POLL_S).done:
                     return answer.result()
             return None
 
         client = http_client(load_client(folder / "operator.toml"), RetryPolicy(mono_s=time.monotonic, pause=pause))
-        follower = ScheduleFollower(file, folder / FOLLOWED, client, say, now_ms=lambda: time.time_ns() // 1_000_000)
-        say(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
+        follower = ScheduleFollower(file, folder / FOLLOWED, client, write, now_ms=lambda: time.time_ns() // 1_000_000)
+        write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         deadline_s = time.monotonic() + READY_S
-        while not ended.wait(LOOK_S) and not let(follower.is_there):
+        while not stopping.wait(POLL_S) and not supervise_during(follower.has_owner):
             if time.monotonic() > deadline_s:
-                say(_whom_it_waits_for(folder))
+                write(_quorum_wait_message(folder))
                 deadline_s = math.inf
-        let(follower.take_file)
+        supervise_during(follower.apply_if_changed)
         console = f"http://{load_console(folder / 'console.toml').listen}/"
-        entry = let(partial(address_for, console, load_client(folder / "operator.toml"), pause)) if live else None
-        say(f"web page: {entry or console}{'' if entry is None else ' (signs you in, once)'}")
-        while not ended.is_set():
-            let(follower.take_file)
+        entry = (
+            supervise_during(partial(fetch_sign_in_link, console, load_client(folder / "operator.toml"), pause))
+            if live
+            else None
+        )
+        write(f"web page: {entry or console}{'' if entry is None else ' (signs you in, once)'}")
+        while not stopping.is_set():
+            supervise_during(follower.apply_if_changed)
             if live:
-                let(follower.tell_runs)
-                let(follower.tell_calls)
-            ended.wait(LOOK_S)
-        say("\n".join(["stopping; press Ctrl-C again to force it", *follower.goes_on()]))
+                supervise_during(follower.report_runs)
+                supervise_during(follower.report_unrunnable)
+            stopping.wait(POLL_S)
+        write("\n".join(["stopping; press Ctrl-C again to force it", *follower.still_running_messages()]))
     return Exit.DONE
 
 
-def _whom_it_waits_for(folder: Path) -> str:
+def _quorum_wait_message(folder: Path) -> str:
     """Return a message naming the remote voters needed for a quorum. Raises Failure if all voters are local."""
     own = _voters(folder)
     elsewhere = sorted(load_node(folder / f"{own[0]}.toml").voters.keys() - own)
@@ -119,7 +125,7 @@ def _whom_it_waits_for(folder: Path) -> str:
     return f"{', '.join(own)} has no quorum and is waiting for {' and '.join(elsewhere)} on other hosts"
 
 
-def _create(folder: Path) -> None:
+def _create_cluster_folder(folder: Path) -> None:
     layout = Layout(
         cluster_id=str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
         voters=1,
@@ -127,7 +133,7 @@ def _create(folder: Path) -> None:
         base_port=_free_base_port(),
         hosts={},
         webhooks_to_loopback=True,
-        name=shown_name(folder.parent.name),
+        name=display_name(folder.parent.name),
     )
     init.create(folder, layout, secrets.token_hex)
 
@@ -155,29 +161,29 @@ def is_free(port: int) -> bool:
         return True
 
 
-def answers(url: str) -> bool:
+def is_reachable(url: str) -> bool:
     """Return whether the URL's host and port accept a TCP connection."""
     parts = urlsplit(url)
     try:
-        with socket.create_connection((parts.hostname, parts.port or PORTS[parts.scheme]), timeout=DIAL_S):
+        with socket.create_connection((parts.hostname, parts.port or PORTS[parts.scheme]), timeout=CONNECT_TIMEOUT_S):
             return True
     except OSError:
         return False
 
 
 @contextmanager
-def _until_told() -> Iterator[Event]:
+def _stop_on_signal() -> Iterator[Event]:
     """Yield an event that the first signal sets; the second one is a KeyboardInterrupt."""
-    ended = Event()
+    stopping = Event()
 
-    def told(_: int, __: object) -> None:
-        if ended.is_set():
+    def handle_signal(_: int, __: object) -> None:
+        if stopping.is_set():
             raise KeyboardInterrupt
-        ended.set()
+        stopping.set()
 
-    before = {each: signal.signal(each, told) for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
+    before = {each: signal.signal(each, handle_signal) for each in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)}
     try:
-        yield ended
+        yield stopping
     finally:
         for each, handler in before.items():
             signal.signal(each, handler)
@@ -189,19 +195,19 @@ def _voters(folder: Path) -> list[str]:
 
 
 @contextmanager
-def _processes(folder: Path, modules: Sequence[str], say: Callable[[str], None]) -> Iterator[Callable[[], None]]:
+def _processes(folder: Path, modules: Sequence[str], write: Callable[[str], None]) -> Iterator[Callable[[], None]]:
     """Run the voters, worker and console, and stop them all on exit. Raises Unfit if a data folder is missing.
 
     Yields a function that restarts exited processes, and raises Failure on a crash loop.
     """
-    started: list[KeptProcess] = []
+    started: list[SupervisedProcess] = []
     voters = _voters(folder)
     for name in voters:  # check first, or the worker might report the missing folder misleadingly
         require_disk(load_node(folder / f"{name}.toml").data_dir)
 
-    def keep_all() -> None:
+    def restart_exited() -> None:
         for each in started:
-            each.keep()
+            each.restart_if_exited()
 
     try:
         programs = {name: ["runner"] for name in voters}
@@ -210,12 +216,12 @@ def _processes(folder: Path, modules: Sequence[str], say: Callable[[str], None])
         programs["console"] = ["console"]
         for name, words in programs.items():
             line = [sys.executable, "-m", "fencepost", *words, "--config", str(folder / f"{name}.toml")]
-            started.append(KeptProcess(name, line, folder / f"{name}.log", say))
-        yield keep_all
+            started.append(SupervisedProcess(name, line, folder / f"{name}.log", write))
+        yield restart_exited
     except Failure:
         for each in started[: len(voters)]:
             each.kill()  # on SIGTERM, a voter would wait for reports from a worker that may be gone
         raise
     finally:
         for each in reversed(started):  # the worker first: the voter must receive its final reports
-            each.end()
+            each.stop()

@@ -24,13 +24,13 @@ from fencepost.cluster.node import Node
 from fencepost.cluster.ports import Clock, Status
 from fencepost.cluster.transport.websocket import PeerLinks
 from fencepost.config.files import NodeConfig
-from fencepost.process.certificates import tls_of
+from fencepost.process.certificates import load_voter_tls
+from fencepost.process.file_credentials import FileCredentials
 from fencepost.process.host_limits import listener_connections
-from fencepost.process.known import Known
-from fencepost.process.own_voter import OwnVoter
-from fencepost.process.shutdown import endless, on_signal, or_end_now, report
+from fencepost.process.local_transport import LocalTransport
+from fencepost.process.shutdown import exit_on, log_failures, on_signal, run_forever
 from fencepost.process.standard_input import StandardInput
-from fencepost.process.standard_streams import Ends, standard_streams
+from fencepost.process.standard_streams import Streams, standard_streams
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.runner.admission.certificates import certificate_route
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
@@ -51,7 +51,7 @@ if TYPE_CHECKING:
 
 MAX_MANAGEMENT_BODY_BYTES: Final = 1 << 20
 PROBE_CONNECTIONS: Final = 64  # taken from the reserve of descriptors
-READY_LOOK_S: Final = 0.02
+READY_POLL_S: Final = 0.02
 LEADERLESS_S: Final = 5.0
 SWITCH_S: Final = 0.0005
 """The GIL switch interval. At Python's default of 5 ms, the flush thread often waits longer for the GIL than the disk."""
@@ -69,16 +69,16 @@ def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
     log_to_stderr(node=config.name)
     sys.setswitchinterval(SWITCH_S)
     collect_rarely()
-    ends = standard_streams()
+    streams = standard_streams()
     try:
-        asyncio.run(_serve(config, load, ends))
+        asyncio.run(_serve(config, load, streams))
     except BaseExceptionGroup as faults:
-        report(faults)
+        log_failures(faults)
         return 1
     return 0
 
 
-async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends | None) -> None:
+async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], streams: Streams | None) -> None:
     """Assemble and run all components. Ports are bound first, so an address in use leaves the data folder untouched."""
     async with AsyncExitStack() as stack:
         sockets = {
@@ -86,7 +86,7 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends 
             for name, address in config.listen.addresses.items()
         }
         clock, randomness = SystemClock(), secrets.SystemRandom()
-        tls = await tls_of(config, clock.wall_ms)
+        tls = await load_voter_tls(config, clock.wall_ms)
         calling = None if tls is None else tls.contexts.calling
         machine = Checkpoint(config.cluster_id)
         node = Node.open(
@@ -109,8 +109,8 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends 
         peers = PeerLinks(
             node=node, urls=config.voters, token=config.cluster_tokens[0], randomness=randomness, tls=calling
         )
-        known = Known(config, load, relay, peers)
-        known.renew_at_hangup()
+        known = FileCredentials(config, load, relay, peers)
+        known.reload_on_sighup()
         shared = SharedCredentials(node=node, memory=machine, clock=clock, bearers=known.callers)
         management = Management(
             name=config.name,
@@ -123,34 +123,34 @@ async def _serve(config: NodeConfig, load: Callable[[], NodeConfig], ends: Ends 
             timing={**dataclasses.asdict(config.raft), **dataclasses.asdict(config.timing)},
             bearers=known.callers,
             log_url=config.log_url,
-            terms=_terms(config, tls),
+            terms=_join_terms(config, tls),
             certificates=dict if tls is None else tls.ends_ms,
         )
         admission = Admission(
             runner=runner, node=node, memory=machine, clock=clock, urls=config.admission_urls, timing=config.timing
         )
         refusals = RefusalAuditor(name=config.name, owner=runner, tell=relay.send_refusals)
-        listeners = _listeners(config, sockets, node, peers, management, admission, known, refusals, tls)
-        voter = OwnVoter(config.name, LocalEnd(management, known.callers, refusals.note))
-        stdin = None if ends is None else StandardInput(voter, clock.wall_ms, ends)
+        listeners = _build_listeners(config, sockets, node, peers, management, admission, known, refusals, tls)
+        voter = LocalTransport(config.name, LocalEnd(management, known.callers, refusals.note))
+        stdin = None if streams is None else StandardInput(voter, clock.wall_ms, streams)
         await _run(config, node, peers, runner, shared, refusals, listeners, stdin, tls)
 
 
-def _terms(config: NodeConfig, tls: "VoterTls | None") -> Terms:
+def _join_terms(config: NodeConfig, tls: "VoterTls | None") -> Terms:
     """Return the URLs and CA offered to joining hosts; no CA if a proxy terminates TLS for workers."""
     if tls is None or config.tls is None or not config.tls.admission:
         return Terms(config.admission_urls)
     return Terms(config.admission_urls, config.tls.ca.decode("ascii"), tls.issue_to_worker)
 
 
-def _listeners(
+def _build_listeners(
     config: NodeConfig,
     sockets: Mapping[str, socket.socket],
     node: Node,
     peers: PeerLinks,
     management: Management,
     admission: Admission,
-    known: Known,
+    known: FileCredentials,
     refusals: RefusalAuditor,
     tls: "VoterTls | None",
 ) -> list[Listener]:
@@ -180,7 +180,7 @@ def _listeners(
         "probes": (known.callers, [*probe_routes(management)], 0),
     }
     limits_of = {"cluster": relayed_limits, "probes": Limits(connections=PROBE_CONNECTIONS)}
-    contexts = _contexts(config, tls)
+    contexts = _tls_contexts(config, tls)
     return [
         Listener(
             name=name,
@@ -188,18 +188,18 @@ def _listeners(
             bearers=bearers,
             routes=routes,
             access=LISTENERS[name],
-            max_body_bytes=most,
+            max_body_bytes=max_bytes,
             limits=limits_of.get(name, limits),
             names=config.listen.hosts if name == "management" else None,
             refused=refusals.note,
             tls=contexts.get(name),
         )
-        for name, (bearers, routes, most) in served.items()
+        for name, (bearers, routes, max_bytes) in served.items()
         if name in sockets
     ]
 
 
-def _contexts(config: NodeConfig, tls: "VoterTls | None") -> dict[str, ssl.SSLContext]:
+def _tls_contexts(config: NodeConfig, tls: "VoterTls | None") -> dict[str, ssl.SSLContext]:
     """Return the TLS context of each listener, by name. Omitted listeners use plain HTTP."""
     if config.tls is None or tls is None:
         return {}
@@ -230,24 +230,24 @@ async def _run(
             "the audit log of denied requests": refusals.run(),
             "the credential cache": shared.run(),
         }
-        parts = [group.create_task(or_end_now(endless(name, part), FailStop)) for name, part in running.items()]
+        parts = [group.create_task(exit_on(run_forever(name, part), FailStop)) for name, part in running.items()]
         await shared.known.wait()  # before that, valid credentials would be rejected
         for each in listeners:
             await each.start()
             stack.push_async_callback(each.close)
-        parts += [group.create_task(or_end_now(endless("a listener", each.watch()), FailStop)) for each in listeners]
+        parts += [group.create_task(exit_on(run_forever("a listener", each.watch()), FailStop)) for each in listeners]
         if stdin is not None:
-            parts.append(group.create_task(or_end_now(stdin.run(), FailStop)))
+            parts.append(group.create_task(exit_on(stdin.run(), FailStop)))
         if tls is not None:
             parts.append(group.create_task(tls.renewal.run()))
         _log.info("listening", **_addresses(config))
-        await until_leader(node, SystemClock(), stopping)
+        await wait_for_leader(node, SystemClock(), stopping)
         if not stopping.is_set():
             _log.info("ready", **_addresses(config))
         await stopping.wait()
         _log.info("stopping")
         if stdin is not None:
-            stdin.hold()
+            stdin.stop_accepting()
         await runner.stand_down("this voter is stopping")
         for part in parts:
             part.cancel()
@@ -259,19 +259,19 @@ def _addresses(config: NodeConfig) -> dict[str, str]:
 
 
 class Voter(Protocol):
-    """The part of a voter that `until_leader` needs."""
+    """The part of a voter that `wait_for_leader` needs."""
 
     def status(self) -> Status:
         """Return the voter's own view."""
         ...
 
 
-async def until_leader(voter: Voter, clock: Clock, stopping: asyncio.Event) -> None:
+async def wait_for_leader(voter: Voter, clock: Clock, stopping: asyncio.Event) -> None:
     """Wait for a leader or for `stopping`. After `LEADERLESS_S`, log which voters are not connected."""
-    began_s, is_said = clock.mono_s(), False
+    began_s, has_warned = clock.mono_s(), False
     while (status := voter.status()).leader is None and not stopping.is_set():
-        if not is_said and clock.mono_s() - began_s >= LEADERLESS_S:
-            is_said = True
+        if not has_warned and clock.mono_s() - began_s >= LEADERLESS_S:
+            has_warned = True
             others = [each for each in status.voters if each.name != status.name]
             _log.warning(
                 "no leader seen",
@@ -280,4 +280,4 @@ async def until_leader(voter: Voter, clock: Clock, stopping: asyncio.Event) -> N
                 connected=[each.name for each in others if each.connected],
                 not_connected=[each.name for each in others if not each.connected],
             )
-        await asyncio.sleep(READY_LOOK_S)
+        await asyncio.sleep(READY_POLL_S)

@@ -22,10 +22,10 @@ from fencepost.runner.ids import instant_text, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
 
-MOST_LINES: Final = 5
+MAX_LINES: Final = 5
 """Output lines shown per stream; `fencepost logs` has the rest."""
-MOST_RUNS: Final = 200
-BEGUN: Final = "+"
+MAX_RUNS: Final = 200
+PENDING_PREFIX: Final = "+"
 """In the state file, marks a name whose apply has started but may not have completed."""
 
 
@@ -52,99 +52,99 @@ class ScheduleFollower:
     """Applies a schedule file when it changes, and reports runs to the user."""
 
     def __init__(
-        self, file: Path, memory: Path, client: Client, say: Callable[[str], None], now_ms: Callable[[], int]
+        self, file: Path, state_file: Path, client: Client, write: Callable[[str], None], now_ms: Callable[[], int]
     ) -> None:
         """Report runs from now on; nothing is applied yet.
 
         Args:
             state_file: records the names that came from `file`, so that schedules applied by others are left alone.
         """
-        self._file, self._memory, self._client, self._say, self._now_ms = file, memory, client, say, now_ms
+        self._file, self._state_file, self._client, self._write, self._now_ms = file, state_file, client, write, now_ms
         self._seen: dict[Path, tuple[int, ...] | None] = {}
-        self._trouble = ""
-        self._since = self._heard = instant_text(now_ms())
-        self._told: set[str] = set()
+        self._last_error = ""
+        self._since = self._last_event_at = instant_text(now_ms())
+        self._reported: set[str] = set()
         self._uncalled: set[str] = set()
 
-    def is_there(self) -> bool:
+    def has_owner(self) -> bool:
         """Return whether the cluster is reachable and has an owner."""
         try:
             return self._client.read(api.status()).value.owner is not None
         except Failure:
             return False
 
-    def take_file(self) -> None:
+    def apply_if_changed(self) -> None:
         """Apply the file if it or one of its calendar files has changed; an invalid file changes nothing."""
         if self._seen and all(_stamp(path) == stamp for path, stamp in self._seen.items()):
             return
         seen = {self._file: _stamp(self._file)}  # stamp before reading, so that a concurrent save is not missed
         seen |= {path: _stamp(path) for path in referenced_files(self._file)}
         try:
-            self._follow(load_followed(self._file))
+            self._apply(load_followed(self._file))
         except (Mistake, Unfitting) as fault:
             lines = fault.lines if isinstance(fault, Mistake) else (str(fault),)
-            self._say("\n".join([*lines, "the schedules are unchanged"]))
+            self._write("\n".join([*lines, "the schedules are unchanged"]))
         except (Failure, Uncertain) as fault:  # transient or unknown: retry at the next poll
-            if str(fault) != self._trouble:
-                self._say(f"{fault}\n{self._file} has not been applied yet")
-            self._trouble = str(fault)
+            if str(fault) != self._last_error:
+                self._write(f"{fault}\n{self._file} has not been applied yet")
+            self._last_error = str(fault)
             return
-        self._seen, self._trouble = seen, ""
+        self._seen, self._last_error = seen, ""
 
-    def _follow(self, body: ApplyBody) -> None:
+    def _apply(self, body: ApplyBody) -> None:
         """Apply the definitions, disable those removed from the file, enable those added back, and print the changes."""
         names = {f"{each.namespace}/{each.name}" for each in body.schedules}
         names |= {f"{each.home}/{each.name}" for each in body.notify}
-        before, begun = self._remembered()
-        self._remember(before, begun | names)  # first, so that removals are detected even after a crash
+        before, pending = self._load_names()
+        self._save_names(before, pending | names)  # first, so that removals are detected even after a crash
         try:
             done = self._change(api.apply(body))
         except Failure:  # others may have applied the same names
-            self._remember(before, begun)
+            self._save_names(before, pending)
             raise
         schedules, rules = self._client.read_all(api.schedules()), self._client.read_all(api.notification_rules())
-        on_record = {f"{row.namespace}/{row.name}": row.enabled for row in schedules.value}
-        on_record |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
-        off, on = moves(names, before, begun, on_record)
+        enabled_by_name = {f"{row.namespace}/{row.name}": row.enabled for row in schedules.value}
+        enabled_by_name |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
+        off, on = plan_toggles(names, before, pending, enabled_by_name)
         for name in map(schedule_name, off):
             self._change(api.disable(DisableBody(name.namespace, name.name)))
         for name in map(schedule_name, on):
             self._change(api.enable(EnableBody(name.namespace, name.name)))
-        self._remember(names)
+        self._save_names(names)
         changed = [
             f"{row.namespace}/{row.name} {row.outcome}" for row in done.value.schedules if row.outcome != "unchanged"
         ]
-        told = [
+        summary = [
             *changed,
             *(f"{name} enabled" for name in on),
             *(f"{name} disabled: removed from the file" for name in off),
         ]
-        self._say(f"{self._file}: {', '.join(map(cell, told)) or 'no changes'}")
+        self._write(f"{self._file}: {', '.join(map(cell, summary)) or 'no changes'}")
         for warning in done.value.warnings or ():
-            self._say(cell(warning))
+            self._write(cell(warning))
 
-    def _remembered(self) -> tuple[set[str], set[str]]:
+    def _load_names(self) -> tuple[set[str], set[str]]:
         """Return the names of the last completed apply, and those of interrupted applies since."""
-        words = self._memory.read_text().split() if self._memory.exists() else []
-        begun = {each.removeprefix(BEGUN) for each in words if each.startswith(BEGUN)}
-        return {each for each in words if not each.startswith(BEGUN)}, begun
+        words = self._state_file.read_text().split() if self._state_file.exists() else []
+        pending = {each.removeprefix(PENDING_PREFIX) for each in words if each.startswith(PENDING_PREFIX)}
+        return {each for each in words if not each.startswith(PENDING_PREFIX)}, pending
 
-    def _remember(self, names: Collection[str], begun: Collection[str] = ()) -> None:
-        """Atomically store the names for `_remembered`. Raises Failure, leaving the old file, if that fails."""
-        draft = self._memory.with_suffix(".draft")
+    def _save_names(self, names: Collection[str], pending: Collection[str] = ()) -> None:
+        """Atomically store the names for `_load_names`. Raises Failure, leaving the old file, if that fails."""
+        draft = self._state_file.with_suffix(".draft")
         try:
-            draft.write_text("\n".join([*sorted(names), *(BEGUN + each for each in sorted(begun))]))
-            draft.replace(self._memory)
+            draft.write_text("\n".join([*sorted(names), *(PENDING_PREFIX + each for each in sorted(pending))]))
+            draft.replace(self._state_file)
         except OSError as fault:
-            raise Failure(f"{self._memory} cannot be written: {fault.strerror}") from fault
+            raise Failure(f"{self._state_file} cannot be written: {fault.strerror}") from fault
 
-    def goes_on(self) -> list[str]:
+    def still_running_messages(self) -> list[str]:
         """Return a message for each running command, which will outlive the worker."""
         with suppress(Failure):
             return [
                 f"{row.namespace}/{row.schedule} keeps running, and the next start reattaches to it;"
                 f" its run is {row.run_id}"
-                for row in self._client.read(api.runs(state="Active", limit=MOST_RUNS)).value
+                for row in self._client.read(api.runs(state="Active", limit=MAX_RUNS)).value
                 if isinstance(row, RunForm) and not row.endpoint
             ]
         return []
@@ -152,30 +152,30 @@ class ScheduleFollower:
     def _change(self, call: Change[T]) -> Result[T]:
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
-    def tell_runs(self) -> None:
+    def report_runs(self) -> None:
         """Print each run that has finished or become Unknown since the last call."""
         with suppress(Failure):  # retried at the next poll
-            rows = self._client.read(api.runs(since=self._since, limit=MOST_RUNS)).value
-            events = self._client.read(api.events(limit=MOST_RUNS)).value
-            moved = {row.run_id for row in events if row.run_id is not None and row.at >= self._heard}
+            rows = self._client.read(api.runs(since=self._since, limit=MAX_RUNS)).value
+            events = self._client.read(api.events(limit=MAX_RUNS)).value
+            moved = {row.run_id for row in events if row.run_id is not None and row.at >= self._last_event_at}
             earlier = sorted(moved - {row.run_id for row in rows})  # caught up, backfilled, or started earlier
-            for row in [*map(self._run, earlier), *reversed(rows)]:
+            for row in [*map(self._fetch_run, earlier), *reversed(rows)]:
                 key = f"{row.run_id or row.schedule_id + first_due(row)} {row.state}"
-                if row.state not in IN_PROGRESS and key not in self._told:
-                    self._told.add(key)
-                    self._say("\n".join([line_of(row), *self._output(row)]))
-            self._heard = max([self._heard, *(row.at for row in events)])
+                if row.state not in IN_PROGRESS and key not in self._reported:
+                    self._reported.add(key)
+                    self._write("\n".join([format_run(row), *self._output(row)]))
+            self._last_event_at = max([self._last_event_at, *(row.at for row in events)])
 
-    def tell_calls(self) -> None:
+    def report_unrunnable(self) -> None:
         """Print each schedule that no worker can run, once for as long as the cause lasts."""
         with suppress(Failure):
             uncalled = self._client.read(api.status()).value.uncalled or ()
             says = {f"{each.name} cannot run: {each.says}" for each in uncalled}
             for line in sorted(says - self._uncalled):
-                self._say(cell(line))
+                self._write(cell(line))
             self._uncalled = says
 
-    def _run(self, run_id: str) -> AnyRun:
+    def _fetch_run(self, run_id: str) -> AnyRun:
         return self._client.read(api.run(run_id)).value
 
     def _output(self, row: AnyRun) -> Iterator[str]:
@@ -188,17 +188,17 @@ class ScheduleFollower:
                 piece = self._client.read(api.output(row.run_id, stream=stream)).value
                 lines = b64decode(piece.data).decode(errors="replace").splitlines()
                 wrote = wrote or bool(lines)
-                yield from (f"          {cell(line)}" for line in lines[:MOST_LINES])
-                if len(lines) > MOST_LINES:
+                yield from (f"          {cell(line)}" for line in lines[:MAX_LINES])
+                if len(lines) > MAX_LINES:
                     yield f"          … `fencepost logs {row.run_id}` shows the full output"
         if not wrote and row.state != "Succeeded":
             with suppress(Failure):
                 last = self._client.read(api.run(row.run_id)).value.attempts[-1]
-                yield from (f"          {cell(line)}" for line in last.tail.splitlines()[-MOST_LINES:])
+                yield from (f"          {cell(line)}" for line in last.tail.splitlines()[-MAX_LINES:])
 
 
-def moves(
-    names: Collection[str], before: Collection[str], begun: Collection[str], on_record: Mapping[str, bool]
+def plan_toggles(
+    names: Collection[str], before: Collection[str], pending: Collection[str], enabled_by_name: Mapping[str, bool]
 ) -> tuple[list[str], list[str]]:
     """Return the names to disable because they left the file, and those to enable because they returned.
 
@@ -210,12 +210,12 @@ def moves(
         pending: names in interrupted applies since.
         enabled_by_name: all schedules and rules in the cluster.
     """
-    off = [name for name in sorted({*before, *begun}) if on_record.get(name, False) and name not in names]
-    on = [name for name in sorted(names) if name not in before and not on_record.get(name, True)]
+    off = [name for name in sorted({*before, *pending}) if enabled_by_name.get(name, False) and name not in names]
+    on = [name for name in sorted(names) if name not in before and not enabled_by_name.get(name, True)]
     return off, on
 
 
-def line_of(row: AnyRun) -> str:
+def format_run(row: AnyRun) -> str:
     """Format a finished run as one line, in local time."""
     last = last_attempt(row)
     at = (last and last.ended_at) or first_due(row)

@@ -22,14 +22,14 @@ def on_signal(stop: Callable[[], None]) -> None:
     """
     loop = asyncio.get_running_loop()
 
-    def ask() -> None:
+    def request_stop() -> None:
         for each in _SIGNALS:
             loop.remove_signal_handler(each)
             signal.signal(each, _crash)
         stop()
 
     for each in _SIGNALS:
-        loop.add_signal_handler(each, ask)
+        loop.add_signal_handler(each, request_stop)
 
 
 def _crash(number: int, _: FrameType | None) -> NoReturn:
@@ -39,28 +39,28 @@ def _crash(number: int, _: FrameType | None) -> NoReturn:
     os._exit(1)
 
 
-async def or_end_now(part: Coroutine[object, object, object], *fatal: type[BaseException]) -> None:
+async def exit_on(part: Coroutine[object, object, object], *fatal: type[BaseException]) -> None:
     """Await a coroutine. If it raises one of the `fatal` types, exit before any further response is sent."""
     try:
         await part
     except fatal as fault:
-        end_now(f"{type(fault).__name__}: {fault}")
+        exit_now(f"{type(fault).__name__}: {fault}")
 
 
-async def endless(name: str, part: Coroutine[object, object, object]) -> NoReturn:
+async def run_forever(name: str, part: Coroutine[object, object, object]) -> NoReturn:
     """Await a coroutine that must run until cancelled. Exit if it returns, or the process would only appear alive."""
     await part
-    end_now(f"{name} stopped unexpectedly")
+    exit_now(f"{name} stopped unexpectedly")
 
 
-def end_now(why: str) -> NoReturn:
+def exit_now(why: str) -> NoReturn:
     """Log the reason and exit with status 1, without cleanup or further responses."""
     _log.critical("process ended", why=why)
     sys.stderr.flush()
     os._exit(1)
 
 
-def report(faults: BaseExceptionGroup[BaseException]) -> None:
+def log_failures(faults: BaseExceptionGroup[BaseException]) -> None:
     """Log each exception in a group, with its last stack frames."""
     for fault in _leaves(faults):
         trace, where = fault.__traceback__, []

@@ -13,14 +13,14 @@ from typing import Final
 import msgspec
 import structlog
 
-from fencepost.process.line_commands import Answer, LineCommands, is_json
+from fencepost.process.daemon_thread import DaemonThread
+from fencepost.process.line_commands import LineCommands, LineResponse, is_json
 from fencepost.process.line_splitter import Line, LineSplitter
-from fencepost.process.own_thread import OwnThread
-from fencepost.process.own_voter import OwnVoter
-from fencepost.process.standard_streams import Ends
+from fencepost.process.local_transport import LocalTransport
+from fencepost.process.standard_streams import Streams
 
 SLOW_S: Final = 10.0
-LAST_WORDS_S: Final = 1.0
+FINAL_RESPONSE_S: Final = 1.0
 
 _log = structlog.get_logger("fencepost.stdin")
 
@@ -28,16 +28,16 @@ _log = structlog.get_logger("fencepost.stdin")
 class StandardInput:
     """The command loop. It stops when input or output closes, without stopping the runner."""
 
-    def __init__(self, voter: OwnVoter, now_ms: Callable[[], int], ends: Ends) -> None:
+    def __init__(self, voter: LocalTransport, now_ms: Callable[[], int], streams: Streams) -> None:
         self._voter = voter
         self._lines = LineCommands(voter.client, now_ms)
-        self._ends = ends
-        self._thread = OwnThread("stdin")
-        self._is_held = False
+        self._streams = streams
+        self._thread = DaemonThread("stdin")
+        self._is_stopping = False
 
-    def hold(self) -> None:
+    def stop_accepting(self) -> None:
         """Start no further command; the current one still gets its response."""
-        self._is_held = True
+        self._is_stopping = True
 
     async def run(self) -> None:
         """Answer lines until the input ends, its output is gone, or it is cancelled.
@@ -46,7 +46,7 @@ class StandardInput:
         """
         _log.info("standard input", hint="commands are read from it, one per line; `help` lists them")
         try:
-            await self._answer_all()
+            await self._serve_lines()
         except OSError as fault:
             _log.warning(
                 "stopped reading standard input; the runner keeps running", why=fault.strerror or type(fault).__name__
@@ -56,34 +56,34 @@ class StandardInput:
         else:
             _log.info("standard input ended; the runner keeps running")
 
-    async def _answer_all(self) -> None:
+    async def _serve_lines(self) -> None:
         splitter = LineSplitter()
-        while chunk := await self._ends.read():
+        while chunk := await self._streams.read():
             for line in splitter.feed(chunk):
-                if self._is_held:
+                if self._is_stopping:
                     return
                 if not line.is_blank:
-                    await self._answer(line)
-        if (half := splitter.end()) is not None and not self._is_held:
-            await self._answer(half)
+                    await self._execute_and_respond(line)
+        if (half := splitter.end()) is not None and not self._is_stopping:
+            await self._execute_and_respond(half)
 
-    async def _answer(self, line: Line) -> None:
-        answering = asyncio.ensure_future(self._thread.call(partial(self._lines.carry_out, line)))
+    async def _execute_and_respond(self, line: Line) -> None:
+        answering = asyncio.ensure_future(self._thread.call(partial(self._lines.execute, line)))
         try:
             answer = await asyncio.shield(answering)
         except asyncio.CancelledError:
-            self._voter.break_off()
+            self._voter.abort()
             with suppress(OSError, TimeoutError):
-                async with asyncio.timeout(LAST_WORDS_S):
-                    await self._ends.write(self._written(line, await answering))
+                async with asyncio.timeout(FINAL_RESPONSE_S):
+                    await self._streams.write(self._encode(line, await answering))
             raise
-        await self._say(line, answer)
+        await self._write_response(line, answer)
 
-    async def _say(self, line: Line, answer: Answer) -> None:
+    async def _write_response(self, line: Line, answer: LineResponse) -> None:
         """Write a response without a timeout, logging a warning if that is slow or fails."""
-        waits = asyncio.get_running_loop().call_later(SLOW_S, _waits, line, answer)
+        waits = asyncio.get_running_loop().call_later(SLOW_S, _warn_output_blocked, line, answer)
         try:
-            await self._ends.write(self._written(line, answer))
+            await self._streams.write(self._encode(line, answer))
         except OSError:
             _log.warning(
                 "could not write a response to standard output",
@@ -96,14 +96,14 @@ class StandardInput:
         finally:
             waits.cancel()
 
-    def _written(self, line: Line, answer: Answer) -> bytes:
+    def _encode(self, line: Line, answer: LineResponse) -> bytes:
         """Encode a response as a JSON line, or as plain text for shell syntax at a terminal."""
         if is_json(line.raw):
             answer.text = None
-        elif self._ends.is_terminal:
+        elif self._streams.is_terminal:
             return f"{answer.text}\n".encode(errors="backslashreplace")
         return msgspec.json.encode(answer) + b"\n"
 
 
-def _waits(line: Line, answer: Answer) -> None:
+def _warn_output_blocked(line: Line, answer: LineResponse) -> None:
     _log.warning("standard output is not being read; the next command waits", line=line.number, key=answer.key)

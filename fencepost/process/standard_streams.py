@@ -16,13 +16,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final, Protocol
 
-from fencepost.process.own_thread import OwnThread
+from fencepost.process.daemon_thread import DaemonThread
 
 CHUNK_BYTES: Final = 64 << 10
-BACKGROUND_LOOK_S: Final = 0.5
+BACKGROUND_POLL_S: Final = 0.5
 
 
-class Ends(Protocol):
+class Streams(Protocol):
     """The input and output of line commands."""
 
     @property
@@ -41,13 +41,13 @@ class Ends(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class StandardStreams:
-    """Implements `Ends` on duplicates of descriptors 0 and 1."""
+    """Implements `Streams` on duplicates of descriptors 0 and 1."""
 
     source: int
     sink: int
     is_terminal: bool
-    reading: OwnThread
-    writing: OwnThread
+    reading: DaemonThread
+    writing: DaemonThread
 
     async def read(self) -> bytes:
         return await self.reading.call(lambda: _read(self.source))
@@ -67,7 +67,7 @@ def standard_streams() -> StandardStreams | None:
     if os.isatty(0):
         signal.signal(signal.SIGTTIN, signal.SIG_IGN)
         signal.signal(signal.SIGTTOU, signal.SIG_IGN)
-    return StandardStreams(os.dup(0), os.dup(1), os.isatty(1), OwnThread("stdin"), OwnThread("stdout"))
+    return StandardStreams(os.dup(0), os.dup(1), os.isatty(1), DaemonThread("stdin"), DaemonThread("stdout"))
 
 
 def _is_null(descriptor: int) -> bool:
@@ -85,7 +85,7 @@ def _read(source: int) -> bytes:
         except OSError as fault:
             if fault.errno != errno.EIO or not _is_in_background(source):
                 raise
-            time.sleep(BACKGROUND_LOOK_S)
+            time.sleep(BACKGROUND_POLL_S)
 
 
 def _write_all(sink: int, text: bytes) -> None:

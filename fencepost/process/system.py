@@ -11,7 +11,7 @@ import structlog
 # Counts suspended time too where the system offers it, so that a host that slept knows that time has passed.
 _BOOT_CLOCK: Final[int] = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 
-NEW_OBJECTS: Final = 100_000
+GC_THRESHOLD: Final = 100_000
 """Allocations between cycle collections. At Python's default of 700, a busy process spends a fifth of its time there."""
 
 
@@ -27,7 +27,7 @@ class SystemClock:
         return time.time_ns() // 1_000_000
 
 
-def log_to_stderr(*, never_block: bool = False, **same: str) -> None:
+def log_to_stderr(*, never_block: bool = False, **fields: str) -> None:
     """Configure structlog to write JSON lines to standard error, adding the given fields to every event."""
     structlog.configure(
         processors=[
@@ -40,7 +40,7 @@ def log_to_stderr(*, never_block: bool = False, **same: str) -> None:
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         cache_logger_on_first_use=True,
     )
-    structlog.contextvars.bind_contextvars(**same)
+    structlog.contextvars.bind_contextvars(**fields)
 
 
 def _drop_if_stderr_is_full(_: object, __: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
@@ -53,5 +53,5 @@ def _drop_if_stderr_is_full(_: object, __: str, event: structlog.typing.EventDic
 
 
 def collect_rarely() -> None:
-    """Run the cycle collector only once per `NEW_OBJECTS` allocations."""
-    gc.set_threshold(NEW_OBJECTS)
+    """Run the cycle collector only once per `GC_THRESHOLD` allocations."""
+    gc.set_threshold(GC_THRESHOLD)

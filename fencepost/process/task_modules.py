@@ -15,7 +15,7 @@ GROUP: Final = "fencepost.tasks"
 """Entry points of this group name modules with tasks."""
 
 
-def found_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
+def discover_tasks(modules: Iterable[str]) -> Mapping[str, Signature]:
     """Import these modules and all task entry points, and return every registered task.
 
     The working directory is added to `sys.path` if any module is named.

@@ -10,12 +10,12 @@ import structlog
 
 from fencepost.cluster.errors import Unfit
 from fencepost.config.files import WorkerConfig
-from fencepost.process.certificates import admission_of
-from fencepost.process.host_limits import make_room, may_run_as
+from fencepost.process.certificates import open_admission
+from fencepost.process.host_limits import check_users, ensure_limits
 from fencepost.process.ledger_upgrade import await_migrated_voters
-from fencepost.process.shutdown import end_now, on_signal, or_end_now, report
+from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
-from fencepost.process.task_modules import found_tasks
+from fencepost.process.task_modules import discover_tasks
 from fencepost.worker import errors
 from fencepost.worker.engine import cgroup, forks, host
 from fencepost.worker.engine.command import CommandEngine
@@ -56,17 +56,17 @@ def run(
     """
     if not structlog.is_configured():  # under manage.py, the project may have configured it
         log_to_stderr(worker=config.name, never_block=config.log_output)
-    make_room(config.places, KINDS if config.serves is None else config.serves)
-    may_run_as(config.users)
+    ensure_limits(config.places, KINDS if config.serves is None else config.serves)
+    check_users(config.users)
     here = Host(host.machine(), host.boot_id(), _own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()
     try:
-        tasks = found_tasks(modules) if config.serves is None or "task" in config.serves else {}
+        tasks = discover_tasks(modules) if config.serves is None or "task" in config.serves else {}
         lineage = None if config.copies else legacy_lineage(config.data_dir)
         if lineage is not None and not asyncio.run(await_migrated_voters(config, lineage, clock)):
             return 0
         check_importable(tasks)
-        ledger, folder = _opened(config, clock, randomness)
+        ledger, folder = _open_ledger(config, clock, randomness)
     except errors.Unfit as unfit:
         raise Unfit(str(unfit)) from unfit
     if not tasks:  # user code may rely on the collector to close connections and files
@@ -76,7 +76,7 @@ def run(
         hands_over = hands_over and os.getpid() != 1
         asyncio.run(_work(config, ledger, folder, tasks, here, clock, randomness, hands_over=hands_over))
     except BaseExceptionGroup as faults:
-        report(faults)
+        log_failures(faults)
         return 1
     finally:
         ledger.close()
@@ -94,7 +94,7 @@ def _own_cgroup() -> str | None:
         raise Unfit(f"--own-cgroup: {fault}; add Delegate=yes to its systemd unit, or leave the option out") from fault
 
 
-def _opened(config: WorkerConfig, clock: SystemClock, randomness: SystemRandom) -> tuple[Ledger, Path]:
+def _open_ledger(config: WorkerConfig, clock: SystemClock, randomness: SystemRandom) -> tuple[Ledger, Path]:
     """Open this instance's ledger, and return it with its data folder. Raises like `Ledger.open`."""
     if config.copies:
         return open_copy(config.data_dir, credential=config.name, clock=clock, randomness=randomness)
@@ -120,7 +120,7 @@ async def _work(
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
             RemoteEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock, pace=pace) as remote,
-            admission_of(config, folder.name if config.copies else "", clock) as admission,
+            open_admission(config, folder.name if config.copies else "", clock) as admission,
         ):
             isolated = IsolatedTaskEngine(tasks, commands, clock, folder, folder / LOCK if config.copies else None)
             worker = Worker(
@@ -145,6 +145,6 @@ async def _work(
             )
             on_signal(worker.drain)
             _log.info("working", incarnation=worker.incarnation, slots=config.places.in_all)
-            await or_end_now(worker.run(), LedgerBroken)
+            await exit_on(worker.run(), LedgerBroken)
     if calls.calls:  # the loop would wait for their threads, possibly forever
-        end_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, calls.calls)))}")
+        exit_now(f"killing tasks that did not stop: {', '.join(sorted(map(str, calls.calls)))}")

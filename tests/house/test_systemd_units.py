@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cli.commands import parser
-from fencepost.process.kept_process import ENDS_S
+from fencepost.process.supervised_process import STOP_TIMEOUT_S
 
 UNITS = sorted((Path(__file__).parents[2] / "deploy" / "systemd").glob("*.service"))
 
@@ -48,7 +48,7 @@ def test_a_restart_of_one_machine_leaves_commands_alone_as_that_of_a_worker_does
     worker, up = (service(next(unit for unit in UNITS if name in unit.stem)) for name in ("worker", "up@"))
     for key in ("KillMode", "OOMPolicy", "TasksMax", "LimitNOFILE", "Restart"):
         assert up[key] == worker[key], key
-    assert int(up["TimeoutStopSec"]) > 2 * ENDS_S, "`up` waits so long for its worker, and for its voter"
+    assert int(up["TimeoutStopSec"]) > 2 * STOP_TIMEOUT_S, "`up` waits so long for its worker, and for its voter"
     assert "Delegate" not in up, "its worker shares the cgroup with it, and divides none"
 
 

@@ -129,7 +129,7 @@ def test_joining_again_renews_the_value_and_nothing_else(tmp_path: Path) -> None
     after = files(tmp_path / "f")
     assert {name for name in before | after if before.get(name) != after.get(name)} == {"credentials/web3.token"}
     assert presented(file) == record.kept[1]
-    assert worker.present_token() == load_token(worker.credential), "the running worker finds it"
+    assert worker.current_token() == load_token(worker.credential), "the running worker finds it"
     with pytest.raises(Uncertain):
         record.join(tmp_path / "f", WORKER, lambda _: (_ for _ in ()).throw(Uncertain("k", "lost")))
     assert presented(file) == record.kept[1], "the value in use stays until another one is on record"

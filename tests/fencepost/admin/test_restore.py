@@ -215,7 +215,7 @@ def test_while_a_voter_on_another_host_answers_nothing_is_restored(
 
 @pytest.mark.usefixtures("unchanged")
 def test_a_clock_that_is_behind_the_backup_is_named(cluster: Path, backup: Path) -> None:
-    wish = restoring.Wish(backup, cluster, "Rita", "gone")
+    wish = restoring.RestoreRequest(backup, cluster, "Rita", "gone")
     with pytest.raises(Failure, match="set the clock first"):
         restoring.restore_backup(wish, 1_000, lambda count: "a" * 2 * count, lambda _: False)
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from fencepost.cli.commands import parser
 from fencepost.cli.parser import SYNONYMS, Help
 from fencepost.errors import Mistake
-from fencepost.process.line_commands import MAX_PLAIN_BYTES, understood
+from fencepost.process.line_commands import MAX_PLAIN_BYTES, parse_line
 
 PARSER = parser()
 COMMANDS = ("status", "runs", "show", "cancel", "apply", "attest", "clock accept", "next", "help", "init")
@@ -22,12 +22,12 @@ SPAN = {"from": "2026-01-01T00:00:00Z", "to": "2026-01-02T00:00:00Z"}
 
 def meant(line: str | bytes | dict[str, Any]) -> Namespace:
     raw = line.encode() if isinstance(line, str) else msgspec.json.encode(line) if isinstance(line, dict) else line
-    return understood(PARSER, raw)[0]
+    return parse_line(PARSER, raw)[0]
 
 
 def refused(raw: bytes) -> str:
     with pytest.raises(Mistake) as caught:
-        understood(PARSER, raw)
+        parse_line(PARSER, raw)
     return str(caught.value)
 
 
@@ -139,7 +139,7 @@ def test_what_cannot_be_meant_is_refused_in_words(line: bytes, why: str) -> None
 )
 def test_whatever_a_line_holds_it_is_understood_or_refused(raw: bytes) -> None:
     try:
-        arguments, _ = understood(PARSER, raw)
+        arguments, _ = parse_line(PARSER, raw)
     except (Mistake, Help):
         return
     assert arguments.command

@@ -11,9 +11,9 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from fencepost.models.requests import ApplyBody, CalendarBody, ScheduleBody
-from fencepost.process.line_commands import Answer, LineCommands
+from fencepost.process.line_commands import LineCommands, LineResponse
 from fencepost.process.line_splitter import Line
-from fencepost.process.own_voter import OwnVoter
+from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.management.api.routes import LocalEnd
 from fencepost.schedules.file_text import file_text
 from fencepost.schedules.schedule_file import load_schedules
@@ -61,9 +61,11 @@ DEFINITIONS: dict[str, dict[str, Any]] = {
 }
 
 
-async def said(voter: Voter, line: str) -> Answer:
-    desk = LineCommands(OwnVoter(voter.node.name, LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms)
-    answer = await asyncio.to_thread(desk.carry_out, Line(1, line.encode()))
+async def said(voter: Voter, line: str) -> LineResponse:
+    desk = LineCommands(
+        LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms
+    )
+    answer = await asyncio.to_thread(desk.execute, Line(1, line.encode()))
     assert answer.problem is None, answer.problem
     return answer
 

@@ -1,6 +1,6 @@
 import pytest
 
-from fencepost.config.address import Address, BadAddress, calling, is_loopback, listening
+from fencepost.config.address import Address, BadAddress, is_loopback, parse_base_url, parse_listen_address
 
 
 @pytest.mark.parametrize(
@@ -12,7 +12,7 @@ from fencepost.config.address import Address, BadAddress, calling, is_loopback, 
     ],
 )
 def test_an_address_to_listen_on_and_back(text: str, right: Address) -> None:
-    assert listening(text) == right
+    assert parse_listen_address(text) == right
     assert str(right) == text
 
 
@@ -34,7 +34,7 @@ def test_an_address_to_listen_on_and_back(text: str, right: Address) -> None:
 )
 def test_no_address_to_listen_on(text: str) -> None:
     with pytest.raises(BadAddress, match="host and a port"):
-        listening(text)
+        parse_listen_address(text)
 
 
 @pytest.mark.parametrize(
@@ -46,7 +46,7 @@ def test_no_address_to_listen_on(text: str) -> None:
     ],
 )
 def test_an_address_to_call(text: str, right: str) -> None:
-    assert calling(text) == right
+    assert parse_base_url(text) == right
 
 
 @pytest.mark.parametrize(
@@ -58,7 +58,7 @@ def test_an_address_to_call(text: str, right: str) -> None:
 )  # fmt: skip
 def test_no_address_to_call_and_no_word_of_it_is_repeated(text: str) -> None:
     with pytest.raises(BadAddress) as caught:
-        calling(text)
+        parse_base_url(text)
     assert "marker" not in str(caught.value)
 
 

@@ -21,7 +21,7 @@ from fencepost.mcp.server import RECOVERY, create_server
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK
 from fencepost.process.line_commands import LineCommands
-from fencepost.process.own_voter import OwnVoter
+from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.checkpoint.ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import LocalEnd
@@ -53,7 +53,7 @@ def _configurations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @asynccontextmanager
 async def agent(voter: Voter, *, allow_changes: bool = False, recovery: str | None = None) -> AsyncIterator[Client]:
     """Connect a client to what `fencepost mcp --config olga.toml` serves."""
-    way = OwnVoter(voter.node.name, LocalEnd(voter.management, BEARERS))
+    way = LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS))
     lines = LineCommands(lambda named: way.client(named or Path("olga.toml")), voter.clock.wall_ms)
     tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
     desk = Dispatcher(lines, parser(), tools, None if recovery is None else Path(recovery))

@@ -21,14 +21,14 @@ def limits(monkeypatch: pytest.MonkeyPatch) -> Limits:
     monkeypatch.setattr(resource, "getrlimit", found.__getitem__)
     monkeypatch.setattr(resource, "setrlimit", found.__setitem__)
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    monkeypatch.setattr(host_limits, "_most_tasks", lambda: INFINITE)
+    monkeypatch.setattr(host_limits, "_cgroup_pids_max", lambda: INFINITE)
     return found
 
 
 def test_the_soft_limit_is_raised_as_far_as_the_slots_need_it(limits: Limits) -> None:
-    host_limits.make_room(Places(4), KINDS)
+    host_limits.ensure_limits(Places(4), KINDS)
     assert limits[resource.RLIMIT_NOFILE] == (1024, 4096)
-    host_limits.make_room(Places(1000), KINDS)
+    host_limits.ensure_limits(Places(1000), KINDS)
     soft, hard = limits[resource.RLIMIT_NOFILE]
     assert 1000 < soft < hard == 4096
 
@@ -42,7 +42,7 @@ def set_processes(limits: Limits, _: pytest.MonkeyPatch) -> None:
 
 
 def set_tasks(_: Limits, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(host_limits, "_most_tasks", lambda: 100)
+    monkeypatch.setattr(host_limits, "_cgroup_pids_max", lambda: 100)
 
 
 @pytest.mark.parametrize(
@@ -55,29 +55,29 @@ def test_slots_that_a_hard_limit_cannot_bear_are_refused(
     raised: str,
 ) -> None:
     narrow(limits, monkeypatch)
-    host_limits.make_room(Places(20), KINDS)
+    host_limits.ensure_limits(Places(20), KINDS)
     with pytest.raises(Unfit, match=rf"200 slots need \d+ .* reduce slots, or raise .*{raised}"):
-        host_limits.make_room(Places(200), KINDS)
+        host_limits.ensure_limits(Places(200), KINDS)
 
 
 def test_a_worker_for_webhooks_alone_needs_no_processes(limits: Limits, monkeypatch: pytest.MonkeyPatch) -> None:
     set_processes(limits, monkeypatch)
     set_tasks(limits, monkeypatch)
-    host_limits.make_room(Places(200), ("webhook",))
+    host_limits.ensure_limits(Places(200), ("webhook",))
     set_files(limits, monkeypatch)
     with pytest.raises(Unfit, match="LimitNOFILE="):
-        host_limits.make_room(Places(200), ("webhook",))
+        host_limits.ensure_limits(Places(200), ("webhook",))
 
 
 def test_users_that_no_command_could_run_as_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("os.geteuid", lambda: 0)
-    host_limits.may_run_as({"nobody"})
+    host_limits.check_users({"nobody"})
     with pytest.raises(Unfit, match="users lists no-such-user, but there is no such user"):
-        host_limits.may_run_as({"no-such-user"})
+        host_limits.check_users({"no-such-user"})
     monkeypatch.setattr("os.geteuid", lambda: 1000)
-    host_limits.may_run_as(())
+    host_limits.check_users(())
     with pytest.raises(Unfit, match="only a worker that runs as root"):
-        host_limits.may_run_as({"nobody"})
+        host_limits.check_users({"nobody"})
 
 
 def test_the_limit_of_the_control_group_counts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
@@ -88,4 +88,4 @@ def test_the_limit_of_the_control_group_counts(monkeypatch: pytest.MonkeyPatch, 
     monkeypatch.setattr(host_limits, "_CGROUPS", tmp_path)
     for said, meant in (("37\n", 37), ("max\n", INFINITE)):
         (place / "pids.max").write_text(said)
-        assert host_limits._most_tasks() == meant
+        assert host_limits._cgroup_pids_max() == meant

@@ -13,9 +13,9 @@ from fencepost.client.failover import Response, ResponseLost
 from fencepost.client.sync import Client, Exchange
 from fencepost.cluster.api.relay import ReplyLost
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
-from fencepost.process.line_commands import Answer, LineCommands
-from fencepost.process.line_splitter import Line, Trouble
-from fencepost.process.own_voter import AT_ONCE, OwnVoter
+from fencepost.process.line_commands import LineCommands, LineResponse
+from fencepost.process.line_splitter import Line, LineDefect
+from fencepost.process.local_transport import NO_RETRY, LocalTransport
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops import (
     Apply,
@@ -57,10 +57,12 @@ def _configurations(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_configurations(tmp_path)
 
 
-async def said(voter: Voter, line: str | Mapping[str, object], number: int = 1) -> Answer:
+async def said(voter: Voter, line: str | Mapping[str, object], number: int = 1) -> LineResponse:
     text = line if isinstance(line, str) else json.dumps(line)
-    desk = LineCommands(OwnVoter(voter.node.name, LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms)
-    return await asyncio.to_thread(desk.carry_out, Line(number, text.encode()))
+    desk = LineCommands(
+        LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms
+    )
+    return await asyncio.to_thread(desk.execute, Line(number, text.encode()))
 
 
 def with_options(line: str, options: Mapping[str, Any] | None) -> str:
@@ -74,7 +76,7 @@ def with_options(line: str, options: Mapping[str, Any] | None) -> str:
     return f"{line} {shlex.join(words)}"
 
 
-def detail(answer: Answer) -> str:
+def detail(answer: LineResponse) -> str:
     assert answer.problem is not None
     return str(answer.problem["detail"])
 
@@ -377,9 +379,9 @@ async def test_an_attestation_is_repeated_about_the_row_that_it_was_about() -> N
 
 async def test_a_line_in_trouble_is_answered_and_nothing_of_it_is_done() -> None:
     voter, _ = cluster()
-    for trouble in Trouble:
-        desk = LineCommands(OwnVoter("node1", LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms)
-        answer = await asyncio.to_thread(desk.carry_out, Line(7, b"cancel r1", trouble))
+    for trouble in LineDefect:
+        desk = LineCommands(LocalTransport("node1", LocalEnd(voter.management, BEARERS)).client, voter.clock.wall_ms)
+        answer = await asyncio.to_thread(desk.execute, Line(7, b"cancel r1", trouble))
         assert (answer.line, answer.certainty) == (7, "not_done")
     assert voter.owner.ops == []
 
@@ -429,7 +431,7 @@ async def test_a_voters_disk_is_replaced_with_a_credential_alone() -> None:
     assert len(voter.node.replaced) == 1
 
 
-def _rows(answer: Answer) -> list[dict[str, Any]]:
+def _rows(answer: LineResponse) -> list[dict[str, Any]]:
     assert isinstance(answer.answer, list)
     return answer.answer
 
@@ -440,9 +442,9 @@ def test_the_refusal_of_one_voter_is_no_part_of_what_another_one_answers() -> No
     def lost(*_: object) -> Response:
         raise ResponseLost("cut off")
 
-    def asked(last: Exchange) -> Answer:
+    def asked(last: Exchange) -> LineResponse:
         voters = {"node1": lambda: lambda *_: busy, "node2": lambda: last}
-        return LineCommands(lambda _: Client(voters, AT_ONCE), lambda: 0).carry_out(Line(1, b"cancel r1"))
+        return LineCommands(lambda _: Client(voters, NO_RETRY), lambda: 0).execute(Line(1, b"cancel r1"))
 
     done, unknown = asked(lambda *_: Response(200, {}, b"{}")), asked(lost)
     assert (done.certainty, done.problem) == ("done", None)

@@ -1,7 +1,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from fencepost.process.line_splitter import MAX_LINE_BYTES, Line, LineSplitter, Trouble
+from fencepost.process.line_splitter import MAX_LINE_BYTES, Line, LineDefect, LineSplitter
 
 BYTES = st.lists(st.sampled_from([b"a", b"status", b"\n", b"\r", b"\0", b"\xff", b"{", b"  ", b"xxxxxxxxxxxx"])).map(
     b"".join
@@ -26,12 +26,12 @@ def test_any_bytes_in_any_chunks_are_the_same_lines(whole: bytes, cuts: list[int
 
     lines = parted([*chunks, rest], most)
     complete = lines[: len(ended)]
-    assert [(line.number, line.trouble is Trouble.TOO_LONG) for line in complete] == [
+    assert [(line.number, line.defect is LineDefect.TOO_LONG) for line in complete] == [
         (number, too_long) for number, (_, too_long) in enumerate(expected, 1)
     ]
     for line, (raw, too_long) in zip(complete, expected, strict=True):
         assert line.raw == (raw[:most] if too_long else raw.removesuffix(b"\r"))
-    assert [line.trouble for line in lines[len(ended) :]] == ([Trouble.CUT_OFF] if half else [])
+    assert [line.defect for line in lines[len(ended) :]] == ([LineDefect.CUT_OFF] if half else [])
 
 
 def test_a_line_of_ten_mebibytes_is_one_line_and_its_end_is_where_the_next_begins() -> None:
@@ -39,14 +39,14 @@ def test_a_line_of_ten_mebibytes_is_one_line_and_its_end_is_where_the_next_begin
     lines = []
     for _ in range(160):
         lines += splitter.feed(b"x" * (64 << 10))
-        assert len(splitter._kept) <= MAX_LINE_BYTES, "memory grows with the line"
+        assert len(splitter._buffer) <= MAX_LINE_BYTES, "memory grows with the line"
     lines += splitter.feed(b"\nstatus\n")
-    assert [(line.number, line.trouble) for line in lines] == [(1, Trouble.TOO_LONG), (2, None)]
+    assert [(line.number, line.defect) for line in lines] == [(1, LineDefect.TOO_LONG), (2, None)]
     assert lines[1].raw == b"status"
 
 
 def test_a_line_of_exactly_the_most_is_whole() -> None:
-    assert [line.trouble for line in parted([b"123456789\n1234567890\n"], 9)] == [None, Trouble.TOO_LONG]
+    assert [line.defect for line in parted([b"123456789\n1234567890\n"], 9)] == [None, LineDefect.TOO_LONG]
 
 
 def test_blank_lines_count_and_ask_nothing() -> None:

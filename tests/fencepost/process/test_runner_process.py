@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from structlog.testing import capture_logs
 
 from fencepost.cluster.ports import PeerStatus, Status
-from fencepost.process.runner_process import LEADERLESS_S, until_leader
+from fencepost.process.runner_process import LEADERLESS_S, wait_for_leader
 
 VOTERS = (PeerStatus("node1", True, 0), PeerStatus("node2", True, 0), PeerStatus("node3", False, 0))
 
@@ -33,7 +33,7 @@ class FakeClock:
 
 async def said(looks: int, clock: FakeClock) -> list[dict[str, object]]:
     with capture_logs() as logs:
-        await until_leader(FakeVoter(looks), clock, asyncio.Event())
+        await wait_for_leader(FakeVoter(looks), clock, asyncio.Event())
     return [dict(each) for each in logs]
 
 
@@ -51,4 +51,4 @@ async def test_a_leader_that_is_seen_soon_is_no_reason_for_a_line() -> None:
 async def test_a_signal_ends_the_wait() -> None:
     stopping = asyncio.Event()
     stopping.set()
-    await until_leader(FakeVoter(1_000_000), FakeClock([]), stopping)
+    await wait_for_leader(FakeVoter(1_000_000), FakeClock([]), stopping)

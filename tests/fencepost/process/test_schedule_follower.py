@@ -14,7 +14,7 @@ from fencepost.models.changes import Applied
 from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
-from fencepost.process.schedule_follower import ScheduleFollower, line_of, moves
+from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles
 from tests.rigs.responses import build, complete
 from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem, responds
 
@@ -59,19 +59,19 @@ class Voter:
 
 
 def test_what_left_the_file_is_disabled_once() -> None:
-    assert moves({"a/one"}, {"a/two", "a/three"}, (), {"a/one": True, "a/two": True, "a/three": False}) == (
+    assert plan_toggles({"a/one"}, {"a/two", "a/three"}, (), {"a/one": True, "a/two": True, "a/three": False}) == (
         ["a/two"],
         [],
     )
 
 
 def test_what_was_never_in_the_file_is_left_alone() -> None:
-    assert moves({"a/one"}, {"a/one"}, (), {"a/one": True, "b/applied": True}) == ([], [])
+    assert plan_toggles({"a/one"}, {"a/one"}, (), {"a/one": True, "b/applied": True}) == ([], [])
 
 
 def test_what_came_back_is_enabled_and_what_a_person_disabled_is_left_alone() -> None:
     on_record = {"a/one": False, "a/two": False}
-    assert moves({"a/one", "a/two"}, {"a/two"}, (), on_record) == ([], ["a/one"])
+    assert plan_toggles({"a/one", "a/two"}, {"a/two"}, (), on_record) == ([], ["a/one"])
 
 
 @pytest.mark.parametrize(
@@ -85,7 +85,7 @@ def test_what_came_back_is_enabled_and_what_a_person_disabled_is_left_alone() ->
 def test_a_failure_says_what_it_was(reason: str, exit_code: int | None, says: str) -> None:
     row = {"namespace": "a", "schedule": "one", "state": "Failed", "reason": reason, "triggered_at": None}
     row |= {"scheduled_for": "2026-01-01T00:00:00Z", "attempts": [{"exit_code": exit_code}]}
-    assert line_of(build(RunForm, row)).endswith(f"  a/one {says}")
+    assert format_run(build(RunForm, row)).endswith(f"  a/one {says}")
 
 
 def test_what_no_program_can_be_called_for_is_told_once_and_again_after_it_was_well(tmp_path: Path) -> None:
@@ -96,7 +96,7 @@ def test_what_no_program_can_be_called_for_is_told_once_and_again_after_it_was_w
         client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
         for _ in script:
-            follower.tell_calls()
+            follower.report_unrunnable()
     assert said == ["a/one cannot run: no worker has the task close"] * 2
 
 
@@ -129,7 +129,7 @@ def test_a_run_of_an_earlier_instant_is_told_of_once_it_has_ended(tmp_path: Path
         client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
         follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, said.append, lambda: 0)
         for _ in range(3):
-            follower.tell_runs()
+            follower.report_runs()
     assert [line.partition("  ")[2] for line in said] == ["a/one Succeeded"]
 
 
@@ -140,10 +140,10 @@ def test_what_leaves_the_file_is_disabled_wherever_the_process_died(tmp_path: Pa
     file.write_text(SCHEDULE)
     voter.dies_at = dies_at
     with pytest.raises(Killed):
-        voter.follower(tmp_path).take_file()
+        voter.follower(tmp_path).apply_if_changed()
     voter.dies_at = ""
     file.write_text(SCHEDULE.replace("one", "two"))
-    voter.follower(tmp_path).take_file()
+    voter.follower(tmp_path).apply_if_changed()
     assert voter.enabled == {"a/zero": False, "a/one": False, "a/two": True}
 
 
@@ -151,20 +151,20 @@ def test_what_came_back_is_enabled_although_the_process_died_before_that(tmp_pat
     (tmp_path / "schedules.toml").write_text(SCHEDULE)
     voter = Voter({"a/one": False}, dies_at="/v1/enable")
     with pytest.raises(Killed):
-        voter.follower(tmp_path).take_file()
+        voter.follower(tmp_path).apply_if_changed()
     voter.enabled["a/one"] = False
     voter.dies_at = ""
-    voter.follower(tmp_path).take_file()
+    voter.follower(tmp_path).apply_if_changed()
     assert voter.enabled == {"a/one": True}
 
 
 def test_a_refused_apply_makes_nothing_the_files_own(tmp_path: Path) -> None:
     (tmp_path / "schedules.toml").write_text(SCHEDULE)
     voter = Voter({"a/one": True}, refuses="/v1/apply")
-    voter.follower(tmp_path).take_file()
+    voter.follower(tmp_path).apply_if_changed()
     voter.refuses = ""
     (tmp_path / "schedules.toml").write_text(SCHEDULE.replace("one", "two"))
-    voter.follower(tmp_path).take_file()
+    voter.follower(tmp_path).apply_if_changed()
     assert voter.enabled == {"a/one": True, "a/two": True}
 
 
@@ -179,7 +179,7 @@ def test_a_file_that_the_voter_could_not_take_is_offered_again(tmp_path: Path) -
         )
         follower = ScheduleFollower(file, tmp_path / "followed", client, said.append, lambda: 0)
         for _ in range(5):
-            follower.take_file()
+            follower.apply_if_changed()
     assert ["no owner" in each for each in said] == [True, False, False], "each trouble is told once"
     assert said[-1] == f"{file}: a/one created"
     assert [each.line.split()[1] for each in voter.heard] == ["/v1/apply"] * 4 + ["/v1/schedules", "/v1/notify"]
@@ -196,9 +196,9 @@ def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
 
     (tmp_path / "schedules.toml").write_text(f'{SCHEDULE}[[calendar]]\nname = "closed"\nfile = "holidays.toml"\n')
     follower = Recording({}).follower(tmp_path)
-    follower.take_file()
+    follower.apply_if_changed()
     for text in ('dates = ["2030-01-01"]', "dates = [", 'dates = ["2030-01-01", "2030-05-01"]'):
         (tmp_path / "holidays.toml").write_text(text)
-        follower.take_file()
-        follower.take_file()
+        follower.apply_if_changed()
+        follower.apply_if_changed()
     assert applied == [["2030-01-01"], ["2030-01-01", "2030-05-01"]]

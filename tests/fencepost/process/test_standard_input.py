@@ -14,7 +14,7 @@ from structlog.testing import capture_logs
 from fencepost.cluster.errors import FailStop
 from fencepost.process import standard_input
 from fencepost.process.line_splitter import MAX_LINE_BYTES
-from fencepost.process.own_voter import OwnVoter
+from fencepost.process.local_transport import LocalTransport
 from fencepost.process.standard_input import StandardInput
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import LocalEnd
@@ -55,7 +55,9 @@ class StuckOwner(FakeOwner):
 
 def shell(ends: FakeEnds, voter: Voter | None = None) -> StandardInput:
     voter = voter or cluster()[0]
-    return StandardInput(OwnVoter(voter.node.name, LocalEnd(voter.management, BEARERS)), voter.clock.wall_ms, ends)
+    return StandardInput(
+        LocalTransport(voter.node.name, LocalEnd(voter.management, BEARERS)), voter.clock.wall_ms, ends
+    )
 
 
 def answers(ends: FakeEnds) -> list[dict[str, Any]]:
@@ -140,7 +142,7 @@ async def test_once_held_it_begins_no_further_line() -> None:
     stdin = shell(ends, voter)
 
     async def hold() -> None:
-        stdin.hold()
+        stdin.stop_accepting()
 
     ends.takes = hold
     await stdin.run()

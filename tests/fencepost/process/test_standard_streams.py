@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from fencepost.process import standard_streams
-from fencepost.process.own_thread import OwnThread
+from fencepost.process.daemon_thread import DaemonThread
 from fencepost.process.standard_streams import StandardStreams
 
-READING, WRITING = OwnThread("test-in"), OwnThread("test-out")
+READING, WRITING = DaemonThread("test-in"), DaemonThread("test-out")
 
 
 @pytest.fixture
@@ -79,7 +79,7 @@ async def test_a_pipe_without_a_reader_says_so(pipe: tuple[int, int]) -> None:
 
 async def test_input_that_nobody_writes_can_be_left_alone(pipe: tuple[int, int]) -> None:
     source, sink = pipe
-    thread = OwnThread("test-waits")
+    thread = DaemonThread("test-waits")
     waiting = StandardStreams(source, -1, is_terminal=False, reading=thread, writing=WRITING)
     with pytest.raises(TimeoutError):
         async with asyncio.timeout(0.01):

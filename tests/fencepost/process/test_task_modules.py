@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.errors import Mistake
 from fencepost.process import task_modules
-from fencepost.process.task_modules import GROUP, found_tasks
+from fencepost.process.task_modules import GROUP, discover_tasks
 
 TEXT = """
 from fencepost import Run, task
@@ -34,12 +34,12 @@ def test_tasks_come_from_named_modules_and_from_installed_programs(
     del folder
     installed = [EntryPoint("jobs", "installed_jobs", GROUP)]
     monkeypatch.setattr(task_modules, "entry_points", lambda *, group: installed if group == GROUP else [])
-    assert {"named.jobs", "installed.jobs"} <= found_tasks(["named_jobs"]).keys()
+    assert {"named.jobs", "installed.jobs"} <= discover_tasks(["named_jobs"]).keys()
 
 
 def test_a_module_that_cannot_be_imported_is_said_in_one_line(folder: Path) -> None:
     (folder / "broken_jobs.py").write_text("1 / 0")
     for name, why in (("absent_jobs", "No module named"), ("broken_jobs", "ZeroDivisionError")):
         with pytest.raises(Mistake, match=f"--tasks {name} cannot be imported: .*{why}") as told:
-            found_tasks([name])
+            discover_tasks([name])
         assert "\n" not in str(told.value)

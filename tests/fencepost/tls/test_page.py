@@ -67,7 +67,7 @@ def test_hosts_one_step_apart_connect_throughout_a_ca_rotation(tmp_path, first_c
         return worker.calling, voter.for_workers
 
     if first_ca == "init":
-        init.certify(tmp_path, "a-cluster", ["worker1"], now_ms())
+        init.write_certificates(tmp_path, "a-cluster", ["worker1"], now_ms())
     else:
         run(create_ca + issue)
     run(f"mkdir -p new/credentials; cd new\n{create_ca}")

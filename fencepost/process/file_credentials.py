@@ -21,7 +21,7 @@ VOTER: Final = Principal(name="cluster", role="cluster")
 _log = structlog.get_logger("fencepost.runner")
 
 
-class Known:
+class FileCredentials:
     """The tokens that a voter accepts, and the one it sends to other voters.
 
     Attributes:
@@ -37,15 +37,15 @@ class Known:
         self.callers = Bearers(config.principals)
         self.voters = Bearers((VOTER, token) for token in config.cluster_tokens)
 
-    def renew_at_hangup(self) -> None:
+    def reload_on_sighup(self) -> None:
         """Install the SIGHUP handler; call this in the event loop.
 
         Skipped at a terminal, where SIGHUP means that the terminal has closed and the voter should exit.
         """
         if sys.stdin is None or not sys.stdin.isatty():
-            asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self.renew)
+            asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self.reload)
 
-    def renew(self) -> None:
+    def reload(self) -> None:
         """Reread the credential files. If they are invalid, log the error and keep the current credentials."""
         try:
             config = self._load()

@@ -10,14 +10,14 @@ from typing import Any, TypeVar
 T = TypeVar("T")
 
 
-class OwnThread:
+class DaemonThread:
     """A single-thread executor. The thread is a daemon, so exit does not wait for a blocked call."""
 
     def __init__(self, name: str) -> None:
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]] = SimpleQueue()
-        threading.Thread(target=self._work, name=name, daemon=True).start()
+        threading.Thread(target=self._run_queued_calls, name=name, daemon=True).start()
 
-    def begin(self, function: Callable[[], T]) -> Future[T]:
+    def submit(self, function: Callable[[], T]) -> Future[T]:
         """Queue a call behind earlier ones, and return a future for its result."""
         future: Future[T] = Future()
         self._calls.put((function, future))
@@ -25,9 +25,9 @@ class OwnThread:
 
     async def call(self, function: Callable[[], T]) -> T:
         """Run a function in the thread and await its result. Cancellation does not interrupt a running call."""
-        return await asyncio.wrap_future(self.begin(function))
+        return await asyncio.wrap_future(self.submit(function))
 
-    def _work(self) -> None:
+    def _run_queued_calls(self) -> None:
         while True:
             function, future = self._calls.get()
             if not future.set_running_or_notify_cancel():

@@ -8,23 +8,23 @@ from urllib.parse import urlsplit
 from fencepost.config.files import ClientConfig
 
 TRIES: Final = 50
-PAUSE_S: Final = 0.2
-ANSWER_S: Final = 5.0
+RETRY_DELAY_S: Final = 0.2
+TIMEOUT_S: Final = 5.0
 
 
-def address_for(console: str, config: ClientConfig, pause: Callable[[float], None]) -> str | None:
+def fetch_sign_in_link(console: str, config: ClientConfig, pause: Callable[[float], None]) -> str | None:
     """Return a single-use URL that signs in with the client's credential; None if the console provides none.
 
     Waits about 10 s for the console to start.
     """
     for _ in range(TRIES):
-        connection = http.client.HTTPConnection(urlsplit(console).netloc, timeout=ANSWER_S)
+        connection = http.client.HTTPConnection(urlsplit(console).netloc, timeout=TIMEOUT_S)
         try:
             connection.request("POST", "/link", headers={"Authorization": f"Bearer {config.token.decode('ascii')}"})
             answer = connection.getresponse()
             return console + answer.read().decode() if answer.status == http.client.OK else None
         except (OSError, http.client.HTTPException):
-            pause(PAUSE_S)
+            pause(RETRY_DELAY_S)
         finally:
             connection.close()
     return None

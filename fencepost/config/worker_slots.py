@@ -20,45 +20,47 @@ class SlotsForm(Struct, forbid_unknown_fields=True):
     pool: dict[str, int] = {}
 
 
-def places_of(
+def parse_slots(
     file: TomlFile, slots: int | SlotsForm, pools: Collection[str], serves: Collection[Kind] | None
 ) -> Places:
     """Validate `slots` against the worker's pools and job kinds (`serves`, None for all). Raises Mistake."""
     if isinstance(slots, int):
-        return Places(_count(file, ("slots",), slots))
-    stated: dict[Kind, int | None] = {kind: getattr(slots, kind) for kind in KINDS}
+        return Places(_check_slot_count(file, ("slots",), slots))
+    configured: dict[Kind, int | None] = {kind: getattr(slots, kind) for kind in KINDS}
     kinds: dict[str, int] = {
-        kind: _count(file, ("slots", kind), most) for kind, most in stated.items() if most is not None
+        kind: _check_slot_count(file, ("slots", kind), limit) for kind, limit in configured.items() if limit is not None
     }
     taken = KINDS if serves is None else serves
     for kind in kinds:
         if kind not in taken:
             raise file.mistake(("slots", kind), f'slots.{kind} has no effect, because serves does not list "{kind}"')
-    unplaced = [kind for kind in taken if kind not in kinds]
-    if unplaced and slots.other is None:
+    unlisted = [kind for kind in taken if kind not in kinds]
+    if unlisted and slots.other is None:
         raise file.mistake(
             ("slots",),
-            f"slots has no entry for {' and '.join(unplaced)}: add other = 8 for all unlisted kinds, or restrict"
+            f"slots has no entry for {' and '.join(unlisted)}: add other = 8 for all unlisted kinds, or restrict"
             " this worker with serves",
         )
-    other = 0 if slots.other is None else _count(file, ("slots", "other"), slots.other)
+    other = 0 if slots.other is None else _check_slot_count(file, ("slots", "other"), slots.other)
     places = Places(
-        other, kinds, {pool: _count(file, ("slots", "pool", pool), most) for pool, most in slots.pool.items()}
+        other,
+        kinds,
+        {pool: _check_slot_count(file, ("slots", "pool", pool), limit) for pool, limit in slots.pool.items()},
     )
     if places.in_all > MAX_PLACES:
         raise file.mistake(("slots",), f"slots has {places.in_all} in total; {MAX_PLACES} is the maximum")
-    for pool, most in places.pools.items():
+    for pool, limit in places.pools.items():
         if pool not in pools:
             raise file.mistake(
                 ("slots", "pool", pool), f"slots.pool.{pool} has no effect, because pools does not list it"
             )
-        if most > places.in_all:
-            words = f"slots.pool.{pool} = {most}, but there are only {places.in_all} slots in total"
-            raise file.mistake(("slots", "pool", pool), words)
+        if limit > places.in_all:
+            message = f"slots.pool.{pool} = {limit}, but there are only {places.in_all} slots in total"
+            raise file.mistake(("slots", "pool", pool), message)
     return places
 
 
-def _count(file: TomlFile, keys: Keys, number: int) -> int:
+def _check_slot_count(file: TomlFile, keys: Keys, number: int) -> int:
     if not 1 <= number <= MAX_PLACES:
         name = ".".join(map(str, keys))
         raise file.mistake(keys, f"{name} = {number}; it must be from 1 to {MAX_PLACES}")

@@ -11,17 +11,17 @@ from typing import Final
 
 from fencepost.errors import Failure
 
-REFUSED: Final = "fencepost: "
+ERROR_PREFIX: Final = "fencepost: "
 """Prefix of the last log line of a process that refuses to start."""
-MOST_SAID_BYTES: Final = 4096
-ENDS_S: Final = 45.0
+LOG_TAIL_BYTES: Final = 4096
+STOP_TIMEOUT_S: Final = 45.0
 """Covers a stopping worker's wait of up to `drain_s` for webhooks in flight. A second Ctrl-C skips the wait."""
-SHORT_S: Final = 10.0
+MIN_UPTIME_S: Final = 10.0
 """A process that exits sooner counts as a failed start."""
-MOST_IN_VAIN: Final = 3
+MAX_FAILED_STARTS: Final = 3
 
 _PR_SET_PDEATHSIG: Final = 1
-_UNTIL_PARENT_ENDS: Final = f"""
+_DIE_WITH_PARENT: Final = f"""
 import ctypes, os, sys
 ctypes.CDLL(None).prctl({_PR_SET_PDEATHSIG}, {int(signal.SIGKILL)}, 0, 0, 0)
 if os.getppid() != int(sys.argv[1]):  # the parent died before prctl
@@ -31,7 +31,7 @@ os.execv(sys.argv[2], sys.argv[2:])
 """A wrapper script instead of `preexec_fn`, which can deadlock in a process with threads."""
 
 
-class KeptProcess:
+class SupervisedProcess:
     """A supervised Fencepost process. The kernel kills it if the supervisor dies, which is as safe as a stop."""
 
     def __init__(
@@ -39,7 +39,7 @@ class KeptProcess:
         name: str,
         line: Sequence[str],
         log: Path,
-        say: Callable[[str], None],
+        write: Callable[[str], None],
         mono_s: Callable[[], float] = time.monotonic,
     ) -> None:
         """Start the process. Use this object from one thread: the parent-death signal fires when that thread exits.
@@ -49,8 +49,8 @@ class KeptProcess:
             log: receives its standard output and error.
             write: prints a line to the user at each restart.
         """
-        self._name, self._line, self._log, self._say, self._mono_s = name, line, log, say, mono_s
-        self._in_vain = 0
+        self._name, self._line, self._log, self._write, self._mono_s = name, line, log, write, mono_s
+        self._failed_starts = 0
         self._is_first = True
         self._start()
 
@@ -59,36 +59,36 @@ class KeptProcess:
         with self._log.open("ab") as log:
             # A new session, so that Ctrl-C reaches only the supervisor.
             self._process = subprocess.Popen(  # noqa: S603 -- our own program
-                [sys.executable, "-I", "-S", "-c", _UNTIL_PARENT_ENDS, str(os.getpid()), *self._line],
+                [sys.executable, "-I", "-S", "-c", _DIE_WITH_PARENT, str(os.getpid()), *self._line],
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
                 start_new_session=True,
             )
 
-    def keep(self) -> None:
+    def restart_if_exited(self) -> None:
         """Restart the process if it has exited.
 
         Raises:
-            Failure: it refused its first start with an error, or failed `MOST_IN_VAIN` starts in a row.
+            Failure: it refused its first start with an error, or failed `MAX_FAILED_STARTS` starts in a row.
         """
         code = self._process.poll()
         if code is None:
             return
-        reason = _reason(self._log) if code > 0 else ""
+        reason = _exit_reason(self._log) if code > 0 else ""
         how = f"exited with code {code}{reason}" if code >= 0 else f"was killed by {signal.Signals(-code).name}"
-        self._in_vain = self._in_vain + 1 if self._mono_s() - self._began_s < SHORT_S else 0
-        if self._in_vain == MOST_IN_VAIN or (reason and self._is_first):
+        self._failed_starts = self._failed_starts + 1 if self._mono_s() - self._began_s < MIN_UPTIME_S else 0
+        if self._failed_starts == MAX_FAILED_STARTS or (reason and self._is_first):
             raise Failure(f"{self._name} {how}; its log is {self._log}")
         self._is_first = False
         self._start()
-        self._say(f"{self._name} {how}, and was restarted; its log is {self._log}")
+        self._write(f"{self._name} {how}, and was restarted; its log is {self._log}")
 
-    def end(self) -> None:
-        """Send SIGTERM and wait; send SIGKILL after `ENDS_S` or on Ctrl-C."""
+    def stop(self) -> None:
+        """Send SIGTERM and wait; send SIGKILL after `STOP_TIMEOUT_S` or on Ctrl-C."""
         self._process.terminate()
         try:
-            self._process.wait(ENDS_S)
+            self._process.wait(STOP_TIMEOUT_S)
         except (subprocess.TimeoutExpired, KeyboardInterrupt):
             self.kill()
 
@@ -98,9 +98,9 @@ class KeptProcess:
         self._process.wait()
 
 
-def _reason(log: Path) -> str:
+def _exit_reason(log: Path) -> str:
     """Return ": MESSAGE" if the log ends with a Fencepost error; otherwise ""."""
     with log.open("rb") as file:
-        file.seek(max(0, log.stat().st_size - MOST_SAID_BYTES))
+        file.seek(max(0, log.stat().st_size - LOG_TAIL_BYTES))
         last = file.read().decode(errors="replace").rstrip().rpartition("\n")[2]
-    return f": {last.removeprefix(REFUSED)}" if last.startswith(REFUSED) else ""
+    return f": {last.removeprefix(ERROR_PREFIX)}" if last.startswith(ERROR_PREFIX) else ""

@@ -5,22 +5,22 @@ from pathlib import Path
 import pytest
 
 from fencepost.errors import Failure
-from fencepost.process.kept_process import SHORT_S, KeptProcess
+from fencepost.process.supervised_process import MIN_UPTIME_S, SupervisedProcess
 from tests.rigs.processes import wait_for
 
 
-def kept(folder: Path, script: str, said: list[str], life_s: float) -> KeptProcess:
+def kept(folder: Path, script: str, said: list[str], life_s: float) -> SupervisedProcess:
     """Run a script whose every life takes so long, by its keeper's clock."""
     looks = iter(range(1_000_000))
     line = ["/bin/sh", "-c", script]
-    return KeptProcess("worker", line, folder / "log", said.append, lambda: next(looks) * life_s)
+    return SupervisedProcess("worker", line, folder / "log", said.append, lambda: next(looks) * life_s)
 
 
 def test_one_that_ends_right_after_each_start_is_given_up_with_its_reason(tmp_path: Path) -> None:
     said = list[str]()
     process = kept(tmp_path, "exit 4", said, 0.0)
     with pytest.raises(Failure, match=r"worker exited with code 4; its log is .*/log"):
-        wait_for("the end", process.keep)
+        wait_for("the end", process.restart_if_exited)
     assert len(said) == 2
     assert all("worker exited with code 4, and was restarted" in each for each in said)
 
@@ -29,13 +29,13 @@ def test_one_that_says_at_once_why_it_cannot_run_is_not_started_again(tmp_path: 
     said = list[str]()
     process = kept(tmp_path, "echo 'fencepost: the folder is in use' >&2; exit 1", said, 0.0)
     with pytest.raises(Failure, match="exited with code 1: the folder is in use"):
-        wait_for("the end", process.keep)
+        wait_for("the end", process.restart_if_exited)
     assert said == []
 
 
 def test_one_that_lived_a_while_is_always_started_again(tmp_path: Path) -> None:
     said = list[str]()
-    process = kept(tmp_path, "kill -9 $$", said, SHORT_S)
-    wait_for("many lives", lambda: process.keep() or len(said) > 5)
-    process.end()
+    process = kept(tmp_path, "kill -9 $$", said, MIN_UPTIME_S)
+    wait_for("many lives", lambda: process.restart_if_exited() or len(said) > 5)
+    process.stop()
     assert "worker was killed by SIGKILL, and was restarted" in said[-1]

@@ -14,12 +14,12 @@ from fencepost.client.sync import Client, Exchange, RetryPolicy
 from fencepost.config.files import load_client
 from fencepost.runner.management.api.routes import LocalEnd
 
-AT_ONCE: Final = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None, total_s=0.0)
+NO_RETRY: Final = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None, total_s=0.0)
 
 _log = structlog.get_logger("fencepost.stdin")
 
 
-class OwnVoter:
+class LocalTransport:
     """Passes requests from another thread to the voter's event loop, one at a time."""
 
     def __init__(self, name: str, end: LocalEnd) -> None:
@@ -27,34 +27,34 @@ class OwnVoter:
         self._name = name
         self._end = end
         self._loop = asyncio.get_running_loop()
-        self._asked: concurrent.futures.Future[Any] | None = None
-        self._is_over = False
+        self._in_flight: concurrent.futures.Future[Any] | None = None
+        self._is_aborted = False
 
     def client(self, config: Path | None) -> Client:
         """Return a client that authenticates with the credential in `config`; without a token if that is None."""
         token = None if config is None else load_client(config).token
         bearer = {} if token is None else {"authorization": f"Bearer {token.decode('ascii')}"}
-        return Client({self._name: partial(self._connect, bearer)}, AT_ONCE)
+        return Client({self._name: partial(self._connect, bearer)}, NO_RETRY)
 
-    def break_off(self) -> None:
+    def abort(self) -> None:
         """Cancel the request in flight and refuse further ones."""
-        self._is_over = True
-        if self._asked is not None:
-            self._asked.cancel()
+        self._is_aborted = True
+        if self._in_flight is not None:
+            self._in_flight.cancel()
 
     def _connect(self, bearer: Mapping[str, str]) -> Exchange | None:
-        return None if self._is_over else partial(self._ask, bearer)
+        return None if self._is_aborted else partial(self._send, bearer)
 
-    def _ask(
+    def _send(
         self, bearer: Mapping[str, str], method: str, target: str, body: bytes, headers: Mapping[str, str]
     ) -> Response:
         """Run a request on the event loop and block for the response. Raises ResponseLost if the outcome is unknown."""
         named = {**{name.lower(): value for name, value in headers.items()}, **bearer}
-        self._asked = asyncio.run_coroutine_threadsafe(self._end.answer(method, target, body, named), self._loop)
-        if self._is_over:
-            self._asked.cancel()
+        self._in_flight = asyncio.run_coroutine_threadsafe(self._end.answer(method, target, body, named), self._loop)
+        if self._is_aborted:
+            self._in_flight.cancel()
         try:
-            reply = self._asked.result()
+            reply = self._in_flight.result()
         except concurrent.futures.CancelledError:
             raise ResponseLost("this voter stopped before it answered") from None
         except Exception as error:  # noqa: BLE001 - as in a listener: a fault in one command must not stop the voter
