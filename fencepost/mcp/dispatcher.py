@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Mapping, Sequence
+from itertools import groupby
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,6 +25,7 @@ MAKE_SURE: Final = (
     "A person must verify on the worker's host that this attempt has stopped, following the recovery.md "
     "resource, and then run the command with their own name, statement and evidence."
 )
+MAX_UNGROUPED_ROWS: Final = 50
 
 
 class Dispatcher:
@@ -74,12 +76,21 @@ class Dispatcher:
             shown = self._carried_out("show", {"run": arguments["run"]})
             return self._long_answers.fitting(_proposal(shown, arguments["attempt"], self._attests_with))
         credential = {"config": str(self._recovery)} if tool is ATTESTING else {}
-        return self._long_answers.fitting(_marked(self._carried_out(tool.command, {**arguments, **credential})))
+        result = self._carried_out(tool.command, {**arguments, **credential})
+        if name == "why" and len(result.get("answer", ())) > MAX_UNGROUPED_ROWS:
+            result["answer"] = _group_occurrences(result["answer"])
+        return self._long_answers.fitting(_marked(result))
 
     def _carried_out(self, command: str, arguments: Mapping[str, Any]) -> Result:
         line = json.dumps({**arguments, "command": command}).encode()
         answer = msgspec.to_builtins(self._lines.execute(Line(1, line), accept_aliases=False))
         return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
+
+
+def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]]:
+    """Merge consecutive rows of `why` that differ only in their time, so that they do not bury the others."""
+    groups = (list(same) for _, same in groupby(rows, key=lambda row: {**row, "at": None}))
+    return [{**same[0], "until": same[-1]["at"], "times": len(same)} for same in groups]
 
 
 def _check_arguments(schema: Mapping[str, Any], arguments: Mapping[str, Any]) -> str | None:

@@ -102,7 +102,11 @@ READING: Final = (
         ),
     ),
     Tool(name="logs", command="logs", words="{} `show` also includes the last output of a failed run."),
-    Tool(name="why", command="why", words="{} Use this when a job did not run."),
+    Tool(
+        name="why",
+        command="why",
+        words="{} Use this when a job did not run. In long answers, a row covers `times` occurrences from `at` to `until`.",
+    ),
     Tool(name="next", command="next"),
     Tool(name="schedules", command="schedules"),
     Tool(name="events", command="events", words="{} Events record who did what, and when."),

@@ -25,6 +25,7 @@ from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.checkpoint.ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import LocalEnd
+from tests.rigs.live_management import change, live_cluster
 from tests.rigs.management import (
     BEARERS,
     Voter,
@@ -274,3 +275,18 @@ async def test_attest_description_forbids_inference_and_automatic_approval():
         (attest,) = [tool for tool in (await client.list_tools()).tools if tool.name == "attest"]
     assert "Do not infer any of these from logs, silence or states" in attest.description
     assert "Do not approve this call yourself or let it be approved automatically" in attest.description
+
+
+async def test_why_merges_long_stretches_of_identical_occurrences():
+    voter, _, _ = live_cluster()
+    schedule = {"namespace": "demo", "name": "tick", "cron": "* * * * *", "command": {"argv": ["true"]}}
+    await change(voter, "/v1/apply", {"schedules": [schedule]}, 1)  # at midnight
+    span = {"schedule": "demo/tick", "to": "2026-01-01T00:02:00Z"}
+    async with agent(voter) as client:
+        long = await said(client, "why", **span, **{"from": "2025-12-31T19:01:00Z"})
+        short = await said(client, "why", **span, **{"from": "2026-01-01T00:01:00Z"})
+    assert [(row["what"], row["times"], row["until"]) for row in long["answer"]] == [
+        ("before_definition", 300, "2026-01-01T00:00:00Z"),
+        ("planned", 2, "2026-01-01T00:02:00Z"),
+    ]
+    assert [row["what"] for row in short["answer"]] == ["planned", "planned"]
