@@ -254,7 +254,7 @@ def test_what_a_restore_moved_aside_is_not_taken_up(tmp_path: Path, monkeypatch:
     place = folder / "data" / "node1"
     shutil.copytree(place, tmp_path / "restored")
     with monkeypatch.context() as patch:
-        patch.setattr(grow, "put_in_place", lambda *_: (_ for _ in ()).throw(OSError(EIO, "the disk failed")))
+        patch.setattr(grow, "rename_into_place", lambda *_: (_ for _ in ()).throw(OSError(EIO, "the disk failed")))
         assert main(["grow", str(folder)]) == 1
     assert (place / GROWN).exists()
     place.rename(place.with_name("node1.old-1"))

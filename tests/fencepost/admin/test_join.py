@@ -114,7 +114,7 @@ def test_a_crash_after_the_record_and_before_the_name_is_completed(
 ) -> None:
     record = Record()
     with monkeypatch.context() as patch:
-        patch.setattr(joining, "put_in_place", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
+        patch.setattr(joining, "rename_into_place", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             record.join(tmp_path / "f")
     assert [presented(record.join(tmp_path / "f"))] == record.kept

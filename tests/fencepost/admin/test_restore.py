@@ -248,7 +248,7 @@ def test_a_voter_whose_file_is_on_another_host_gets_its_folder_here(
 def test_a_restore_that_is_cut_off_is_repeated_as_a_whole(
     cluster: Path, backup: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    put, done = restoring.put_in_place, []
+    put, done = restoring.rename_into_place, []
 
     def cut_off(draft: Path, place: Path, command: str) -> None:
         if done:
@@ -257,7 +257,7 @@ def test_a_restore_that_is_cut_off_is_repeated_as_a_whole(
         done.append(place)
 
     with monkeypatch.context() as patched:
-        patched.setattr(restoring, "put_in_place", cut_off)
+        patched.setattr(restoring, "rename_into_place", cut_off)
         assert restore(backup, cluster) == 130
     assert [name for name in NAMES if (cluster / "data" / name).exists()] == ["node1"], "so nobody is elected"
     assert restore(backup, cluster) == 0
