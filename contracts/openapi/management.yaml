@@ -988,7 +988,9 @@ paths:
       operationId: apply
       summary: Create or change schedules, rules, endpoints and pools
       description: Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges
-        in docs/reference/schedule-file.md. Returns 403 for a namespace outside the credential's scope.
+        in docs/reference/schedule-file.md. The schema shows the canonical form; the spellings of a schedule file
+        are also accepted, such as `every` with a duration, `command.shell` and numbers in `env`. Returns 403 for
+        a namespace outside the credential's scope.
       security:
       - bearer:
         - operator
@@ -2389,8 +2391,8 @@ components:
       name: after
       in: query
       required: false
-      description: RFC 3339 timestamp, UTC unless it has an offset. Exclusive start; defaults to the later of now
-        and the planning watermark.
+      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Exclusive
+        start; defaults to the later of now and the planning watermark.
       schema:
         type: string
     attempt:
@@ -2489,8 +2491,8 @@ components:
       name: from
       in: query
       required: false
-      description: RFC 3339 timestamp, UTC unless it has an offset. Start of the range; defaults to one day before
-        `to`.
+      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Start
+        of the range; defaults to one day before `to`.
       schema:
         type: string
     incarnation:
@@ -2646,7 +2648,8 @@ components:
       name: since
       in: query
       required: false
-      description: RFC 3339 timestamp, UTC unless it has an offset. Excludes earlier occurrences.
+      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Excludes
+        earlier occurrences.
       schema:
         type: string
     span_s:
@@ -2689,14 +2692,16 @@ components:
       name: to
       in: query
       required: true
-      description: RFC 3339 timestamp, UTC unless it has an offset. End of the range, inclusive.
+      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. End
+        of the range, inclusive.
       schema:
         type: string
     until:
       name: until
       in: query
       required: false
-      description: RFC 3339 timestamp, UTC unless it has an offset. Excludes later occurrences.
+      description: RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`. Excludes
+        later occurrences.
       schema:
         type: string
     worker_of_runs:

@@ -175,7 +175,8 @@ OPERATIONS: Final = {
         "Create or change schedules, rules, endpoints and pools",
         description=(
             "Atomic. Objects that the body omits are unchanged. Returns 422 for values outside the ranges in "
-            "docs/reference/schedule-file.md."
+            "docs/reference/schedule-file.md. The schema shows the canonical form; the spellings of a schedule file "
+            "are also accepted, such as `every` with a duration, `command.shell` and numbers in `env`."
         ),
         takes=("dry_run", "force"),
         refusals="409 422",

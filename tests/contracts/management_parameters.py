@@ -16,7 +16,7 @@ _TEXT: Final = {"type": "string"}
 _PAIR: Final = {"type": "string", "pattern": "^[^/]+/[^/]+$"}
 _BECAUSE: Final = {"type": "string", "minLength": 1, "maxLength": MOST_CHARS}
 _FLAG: Final = {"type": "boolean", "default": False}
-_INSTANT: Final = "RFC 3339 timestamp, UTC unless it has an offset"
+_INSTANT: Final = "RFC 3339 timestamp (UTC unless it has an offset), `now`, `today`, `yesterday` or `18h ago`"
 _CURSOR: Final = "Pagination cursor from the previous page's `Fencepost-Next` header."
 
 

@@ -127,8 +127,10 @@ def declared():
     for name, value in vars(sdk).items():
         if not name.startswith("_") and getattr(value, "__module__", None) == sdk.__name__:
             yield from python_api(f"fencepost_webhooks.{name}", value)
+    tools = load("mcp.tools")
+    available = getattr(tools, "available_tools", None) or tools.offered
     for attests in (False, True):
-        for tool in load("mcp.tools").offered(allow_changes=True, attests=attests):
+        for tool in available(allow_changes=True, attests=attests):
             yield from (f"mcp {tool.name} {name}" for name in tool.definition(parser).input_schema["properties"])
 
 

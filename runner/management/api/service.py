@@ -27,6 +27,7 @@ from fencepost.runner.checkpoint.ops import (
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.idempotency_key import demand_near, is_ahead, operation_of
+from fencepost.runner.management.api.parameters import resolve_relative_times
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import Member, Owner, Relay, Terms
 from fencepost.runner.management.api.reader import Reader
@@ -100,7 +101,7 @@ class Management:
         Raises:
             Problem: refused, not done, or of unknown outcome; it says which.
         """
-        parsed = endpoint.parse(request)
+        parsed = endpoint.parse(resolve_relative_times(request, self.clock.wall_ms()))
         if isinstance(parsed, Read):
             return await self._read(parsed, request)
         if self.owner.drives:
@@ -115,7 +116,7 @@ class Management:
         Raises:
             Problem: as `answer`; 503 `not_done` if this voter does not own (any more).
         """
-        parsed = endpoint.parse(request)
+        parsed = endpoint.parse(resolve_relative_times(request, self.clock.wall_ms()))
         if not self.owner.drives:
             raise unavailable(f"{self.name} does not own the checkpoint")
         if not isinstance(parsed, Read):

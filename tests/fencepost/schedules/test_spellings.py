@@ -12,7 +12,7 @@ from fencepost.errors import Mistake
 from fencepost.main import main
 from fencepost.runner.ids import instant_text
 from fencepost.schedules.schedule_file import load_schedules
-from tests.rigs.management import NOW_MS, cluster, decoded
+from tests.rigs.management import NOW_MS, cluster, decoded, put_schedule, spec
 
 HEAD = '[[schedule]]\nnamespace = "demo"\nname = "a"\n'
 CANONICAL = {
@@ -126,6 +126,18 @@ async def test_http_errors_give_the_path_and_the_fix(fields, advice):
 )
 def test_query_times(text, expected):
     assert instant_text(query_time_ms(text, NOW_MS + 10 * 3_600_000, "--since")) == expected
+
+
+async def test_relative_times_over_http():
+    voter, _ = cluster()
+    put_schedule(voter.db, spec("demo", "a"))
+    relative, absolute, other = [
+        await voter.ask("GET", "/v1/next", namespace="demo", name="a", after=after)
+        for after in ("tomorrow", "2026-01-02T00:00:00Z", "today")
+    ]
+    assert relative.status == 200
+    assert relative.body == absolute.body != other.body
+    assert (await voter.ask("GET", "/v1/runs", since="18h", until="now")).status == 200
 
 
 def test_flags(capsys):
