@@ -89,13 +89,13 @@ async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
         elif answer.status not in RETRYABLE:
             accepted.set_exception(Failed(f"a change was refused: {answer.status} {answer.body[:300]!r}"))
 
-    async def attempts() -> None:
+    async def probe_forever() -> None:
         async with asyncio.TaskGroup() as group:
             for port in cycle(ports):
                 group.create_task(attempt(port))
                 await asyncio.sleep(POLL_S)
 
-    polling = asyncio.ensure_future(attempts())
+    polling = asyncio.ensure_future(probe_forever())
     try:
         async with asyncio.timeout(TIMEOUT_S):
             return await accepted

@@ -153,7 +153,7 @@ class RelayClient:
 
 
 def relay_handler_of(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Callable[[Request], Awaitable[Reply]]:
-    """Return the handler of `PATH`, for the receiving end.
+    """Return the handler that unwraps a forwarded request, passes it to `relay` and marks the response as relayed.
 
     Args:
         relay: checks the caller's bearer and answers the request on this voter; never relays it again.

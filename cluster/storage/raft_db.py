@@ -32,7 +32,7 @@ class LogStore:
         entries: contiguous, oldest first.
         configuring: the retained configuration entries, oldest first.
         floor: the log position before a rollback, if any. The voter has no voting rights until it is past it again.
-        altered: indices of corrupt entries. `settle_pair` drops them before they can be read.
+        altered: indices of corrupt entries. `recover_stores` drops them before they can be read.
         doubt: why checkpoint.db is considered corrupt, or None.
     """
 

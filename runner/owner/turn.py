@@ -64,10 +64,7 @@ from fencepost.worker.protocol.slots import Kind
 MAX_DRAINED: Final = 1_000
 MAX_OWN: Final = 500  # reserved for the owner's operations, so that callers cannot starve scheduling
 MAX_CATCH_UP: Final = 1_000
-FORGET_EVERY_S: Final = 3_600.0
 FORGET_LIMIT: Final = 10_000
-
-
 MAX_CLOSING: Final = 200
 REPORT_RECHECK_S: Final = 0.1
 """How often a new owner rechecks whether a run's worker has reported."""

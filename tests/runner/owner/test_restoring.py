@@ -83,7 +83,7 @@ def test_a_refused_lineage_is_no_contact_and_is_told_so_in_words() -> None:
             with pytest.raises(LineageRefused):
                 await ask(one, worker, "poll", cluster_id=CLUSTER_ID, generation=5)
             (told,) = one.runner.refused().values()
-            assert "worked for generation 5" in told
+            assert "has seen generation 5" in told
             assert "restore the newest backup with --generation 6" in told
             await ask(one, worker, "poll")
             assert not one.runner.refused(), "it is answered now"

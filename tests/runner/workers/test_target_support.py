@@ -7,7 +7,7 @@ import pytest
 
 from fencepost.runner.management.api.resources import runs
 from fencepost.runner.schedule_spec import EndpointSpec
-from fencepost.worker import targets
+from fencepost.worker.protocol import targets
 from fencepost.worker.protocol.targets import CommandTarget, Endpoint, RemoteTarget, TaskTarget, WebhookTarget, kind_of
 from fencepost.worker.protocol.task_form import TaskForm
 from tests.rigs.clock import simulate
