@@ -58,6 +58,7 @@ class Engines:
         return self._host.read_output(run_id, attempt, stream, offset, max_bytes, back=back)
 
     def forget(self, run_id: str, attempt: int) -> None:
+        """Delete the stored output and keeper record of a pruned attempt."""
         self._host.forget(run_id, attempt)
 
     def is_empty(self, cgroup: str) -> bool:
