@@ -55,6 +55,7 @@ ADMISSION: Final[Paths] = MappingProxyType(
 )
 CERTIFICATES: Final[Paths] = MappingProxyType({("POST", "/v1/certificate"): Access(frozenset({"worker"}), Reach.ALIKE)})
 """On the admission listener, too."""
+SCOPE: Final[Paths] = MappingProxyType({("GET", "/v1/scope"): Access(frozenset({"worker"}), Reach.ALIKE)})
 MANAGEMENT: Final[Paths] = MappingProxyType(
     {
         ("GET", "/healthz"): _NUMBERS,
@@ -115,5 +116,10 @@ PROBES: Final[Paths] = MappingProxyType(
 )
 """For the optional `listen.probes` listener."""
 LISTENERS: Final[Mapping[str, Paths]] = MappingProxyType(
-    {"cluster": CLUSTER, "admission": {**ADMISSION, **CERTIFICATES}, "management": MANAGEMENT, "probes": PROBES}
+    {
+        "cluster": CLUSTER,
+        "admission": {**ADMISSION, **CERTIFICATES, **SCOPE},
+        "management": MANAGEMENT,
+        "probes": PROBES,
+    }
 )

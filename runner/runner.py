@@ -17,7 +17,7 @@ from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.runner.workers.output_requests import NotRead
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.runner.workers.target_support import upgrade_needed
-from fencepost.runner.workers.task_fit import CallTrouble, check_call, unserved
+from fencepost.runner.workers.task_fit import CallTrouble, check_call, pool_denied, unserved
 from fencepost.worker.protocol import OutputPiece, StreamName, Target, TaskTarget
 from fencepost.worker.protocol.targets import extensions_of
 
@@ -118,6 +118,7 @@ class Runner:
                 last_contact_s=round(mono_s - one.mono_s, 3),
                 takes_nothing=one.takes_nothing,
                 pools=one.pools,
+                denied_pools=one.denied_pools,
                 places=one.places,
                 taken=one.taken,
             )
@@ -140,12 +141,17 @@ class Runner:
         if owned is None or not (isinstance(target, TaskTarget | None) or extensions_of(target)):
             return None
         served_s = owned.served.served_s
-        heard = [
-            one
-            for one in owned.workers
-            if served_s - one.served_s < self._timing.contact_s and one.serves_scope(pool, namespace)
+        connected = [one for one in owned.workers if served_s - one.served_s < self._timing.contact_s]
+        heard = [one for one in connected if one.serves_scope(pool, namespace)]
+        denied = [
+            one.worker
+            for one in connected
+            if pool in one.denied_pools and (one.namespaces is None or namespace in one.namespaces)
         ]
-        if target is None:
+        found: CallTrouble | None
+        if denied and not heard:
+            found = pool_denied(pool, denied)
+        elif target is None:
             found = unserved(pool, namespace, [one.worker for one in heard], drained)
         else:
             able = [one for one in heard if not one.takes_nothing]  # not shutting down or out of disk space

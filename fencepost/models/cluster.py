@@ -4,6 +4,11 @@ from typing import Literal
 
 from msgspec import Struct
 
+ALLOW_POOL_HINT = (
+    "extend `pools` of the worker's [[principal]] on every voter and reload them, or invite a new worker with"
+    " `fencepost worker add NAME --pools`"
+)
+
 
 class Healthy(Struct):
     """The process is serving requests."""
@@ -77,6 +82,7 @@ class WorkerForm(Struct, frozen=True):
         drained: when it was drained.
         takes_nothing: it is idle but reports no free slots.
         pools: pools that it serves; null for all.
+        denied_pools: pools that it lists but its credential does not allow.
         places: its slots, by kind and then by pool.
     """
 
@@ -87,6 +93,7 @@ class WorkerForm(Struct, frozen=True):
     takes_nothing: bool
     pools: list[str] | None
     places: list[PlacesForm]
+    denied_pools: list[str] = []
 
 
 class TroubledForm(Struct, frozen=True):

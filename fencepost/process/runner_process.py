@@ -33,6 +33,7 @@ from fencepost.process.standard_input import StandardInput
 from fencepost.process.standard_streams import Streams, standard_streams
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.runner.admission.certificates import certificate_route
+from fencepost.runner.admission.credential_scope import SCOPE_ROUTE
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
 from fencepost.runner.admission.service import Admission
 from fencepost.runner.authorization import LISTENERS
@@ -173,7 +174,7 @@ def _build_listeners(
         ),
         "admission": (
             known.callers,
-            [*admission_routes(admission), renewing, join_route(management)],
+            [*admission_routes(admission), renewing, SCOPE_ROUTE, join_route(management)],
             MAX_ADMISSION_BODY_BYTES,
         ),
         "management": (known.callers, [*management_routes(management)], MAX_MANAGEMENT_BODY_BYTES),

@@ -42,6 +42,7 @@ class WorkerContact:
     Attributes:
         last_contact_s: time since its last poll.
         pools: the pools that it serves; None for all.
+        denied_pools: pools that it lists but its credential does not allow.
         places: its slot limits, if reported.
         taken: its occupied slots.
     """
@@ -53,6 +54,7 @@ class WorkerContact:
     pools: frozenset[str] | None = None
     places: Places | None = None
     taken: Sequence[Taken] = ()
+    denied_pools: frozenset[str] = frozenset()
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,6 +63,7 @@ class Contact:
 
     Attributes:
         pools: the pools that it serves, within its credential's; None for all.
+        denied_pools: pools that it lists but its credential does not allow.
         namespaces: its credential's namespaces; None for all.
         serves: the target kinds that it can launch; None for all.
         tasks: its Python tasks by name.
@@ -100,6 +103,7 @@ class Contact:
     taken: Sequence[Taken] = ()
     leaves: bool = False
     extensions: frozenset[str] = frozenset()
+    denied_pools: frozenset[str] = frozenset()
 
     def occupancy(self) -> Occupancy | None:
         """Return slot use by kind and pool; None if the worker has only an overall limit."""
@@ -234,6 +238,7 @@ class WorkerRegistry:
         contact = self._contacts[worker] = Contact(
             worker=worker,
             pools=_served_pools(pools, poll),
+            denied_pools=frozenset() if pools is None else frozenset(poll.pools or ()) - pools,
             namespaces=namespaces,
             incarnation=poll.incarnation,
             ledger=poll.ledger,

@@ -8,6 +8,7 @@ from typing import Final
 
 import msgspec
 
+from fencepost.models.cluster import ALLOW_POOL_HINT
 from fencepost.runner.ids import is_named
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import TaskTarget
@@ -66,6 +67,13 @@ def check_call(call: TaskTarget, contacts: Collection[Contact], drained: Collect
         return CallTrouble(f"task {call.task}: {why}, according to worker {who}", refused=True, waits=True)
     others = f"{len(faults)} of the {len(having)} workers that have it reject the arguments and will get no runs"
     return CallTrouble(f"task {call.task}: {others}: {why}, according to worker {who}", refused=False, waits=False)
+
+
+def pool_denied(pool: str, workers: Collection[str]) -> CallTrouble:
+    """Return the diagnosis for a pool that only workers without permission for it have listed."""
+    which = ", ".join(islice(workers, _MAX_LISTED))
+    words = f"pool {pool} is listed by {which}, whose credential does not allow it: {ALLOW_POOL_HINT}"
+    return CallTrouble(words, refused=False, waits=True)
 
 
 def unserved(pool: str, namespace: str, serving: Collection[str], drained: Collection[str]) -> CallTrouble | None:

@@ -73,6 +73,11 @@ class Contact(Protocol):
         ...
 
     @property
+    def denied_pools(self) -> frozenset[str]:
+        """Pools that it lists but its credential does not allow."""
+        ...
+
+    @property
     def takes_nothing(self) -> bool:
         """Whether it has no room although it runs nothing."""
         ...

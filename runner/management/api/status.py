@@ -82,6 +82,7 @@ def _workers(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             incarnation=each.incarnation,
             last_contact_s=round(each.last_contact_s, 3),
             drained=drained.get(each.name) or drained.get(_credential(each.name)),
+            denied_pools=sorted(each.denied_pools),
             takes_nothing=each.takes_nothing,
             pools=None if each.pools is None else sorted(each.pools),
             places=[] if each.places is None else _places(each.places, each.taken),
