@@ -21,6 +21,7 @@ from typing import TextIO
 from urllib.parse import urlsplit
 
 from fencepost.admin import init, prepare
+from fencepost.admin.requirements import kernel_warning
 from fencepost.cli.commands import parser
 from fencepost.cli.job_output import redirected_streams
 from fencepost.cli.output import Page, as_json, plain
@@ -124,7 +125,11 @@ def _mcp(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
     try:
         from fencepost.mcp import server  # noqa: PLC0415 - the library may be missing
     except ImportError as fault:
-        raise Mistake("the MCP library is not installed; `pip install 'fencepost[mcp]'` adds it") from fault
+        raise Mistake(
+            f"the MCP library is missing from {sys.prefix}; reinstall Fencepost with its `mcp` extra, using the tool that"
+            " installed it. In a checkout: `uv tool install --force '.[mcp]'`, `pipx install --force '.[mcp]'` or"
+            f" `{shlex.quote(sys.executable)} -m pip install '.[mcp]'`"
+        ) from fault
     server.run(_config(arguments, environ), arguments.recovery, allow_changes=arguments.allow_changes)
     return Exit.DONE
 
@@ -162,6 +167,8 @@ def _init(arguments: Namespace) -> Exit:
         name=display_name(arguments.folder.absolute().name),
     )
     init.create(arguments.folder, layout, secrets.token_hex)
+    if (warning := kernel_warning()) is not None:
+        _warn(warning)
     try:
         _say(f"created {arguments.folder}: {', '.join(layout.files())}\n{_after_init(arguments)}")
     except Unwritten as fault:

@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from fencepost.client import health
 from fencepost.client.formatting import format_duration, plural
 from fencepost.client.health import WorkerState
-from fencepost.models.cluster import StatusForm
+from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm
 
 MAX_LISTED: Final = 5
 
@@ -151,12 +151,18 @@ def _workers(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _pools(status: StatusForm) -> Iterator[HealthProblem]:
+    denied = set[str]()
+    for name, instances in health.workers_by_credential(status).items():
+        if pools := sorted({pool for worker in instances for pool in worker.denied_pools}):
+            denied.update(pools)
+            message = f"{name} lists pools that its credential does not allow ({abbreviate(pools)})"
+            yield HealthProblem("pool_denied", f"{message}: {ALLOW_POOL_HINT}.")
     for pool in status.waiting_pools:
         if (problem := health.pool_problem(pool, status)) is None:
             continue
         workers, fix = health.pool_workers(pool, status), ""
         drained = [worker.name for worker in workers if worker.drained and not health.is_out_of_contact(worker, status)]
-        if not workers:
+        if not workers and pool not in denied:
             fix = f" Add one with `fencepost worker add NAME --pools {pool}`.{_unseen_hint(status)}"
         elif drained:
             fix = f" Drained: {abbreviate(drained)}. Resume with `fencepost undrain {drained[0]}`."

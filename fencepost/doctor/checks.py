@@ -14,6 +14,7 @@ from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.config.files import NodeConfig
 from fencepost.config.layout import FOLDER
 from fencepost.doctor.facts import ClientFacts, Disk, Facts, NodeFacts, Probe, Unreadable, WorkerFacts
+from fencepost.models.cluster import ALLOW_POOL_HINT
 from fencepost.runner.settings import Timing
 
 Verdict = Literal["good", "note", "wrong"]
@@ -26,6 +27,7 @@ SCARCE_BYTES: Final = 1 << 30
 WORKER_LOW_BYTES: Final = 80 << 20
 """A worker takes nothing new with less, as `worker/engine/disk_space.py` has it."""
 CLOCK_TOLERANCE_S: Final = 2.0
+_AUTHENTICATED: Final = (HTTPStatus.OK, HTTPStatus.NOT_FOUND)  # older voters lack /v1/scope
 FEW_CONNECTIONS: Final = 300
 
 
@@ -87,6 +89,8 @@ def _node(facts: NodeFacts, *, speaks: bool) -> Iterator[Check]:
     keys = f"{len(holders) + 1} credentials, closed to others and no two alike"
     yield "configuration", "good", f"{config.name} of {_voters(config)}; {keys}"
     yield _ports(facts)
+    if facts.sqlite_problem is not None:
+        yield "sqlite", "wrong", facts.sqlite_problem
     if facts.identity is not None:
         yield "data", "wrong", facts.identity
     if facts.disk is not None and not (facts.identity and facts.disk.fault):
@@ -333,6 +337,9 @@ def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
     else:
         yield from _certificates(facts.certificates)
     yield from _admission(facts.voters)
+    yield from _denied_pools(facts, nodes)
+    if facts.kernel_warning is not None:
+        yield "kernel", "note", facts.kernel_warning
     if facts.open_secrets:
         first, more = facts.open_secrets[0], len(facts.open_secrets) - 1
         and_more = f" and {more} more" if more else ""
@@ -345,6 +352,18 @@ def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
     )
 
 
+def _denied_pools(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
+    """Yield the worker's pools that its credential does not allow, according to running voters or local voter files."""
+    allowed = {url: probe.body.get("pools") for url, probe in facts.voters.items()}
+    for node in nodes:
+        for principal, token in node.config.principals:
+            if hmac.compare_digest(token, facts.config.token):
+                allowed[node.file.name] = principal.pools
+    for pool in sorted(facts.config.pools):
+        if sources := ", ".join(name for name, pools in allowed.items() if pools is not None and pool not in pools):
+            yield "pools", "wrong", f"its credential does not allow pool {pool} ({sources}): {ALLOW_POOL_HINT}"
+
+
 def _credential_mismatches(
     token: bytes, nodes: Sequence[NodeFacts], voters: Mapping[str, Probe], worker: str | None = None
 ) -> Iterator[Check]:
@@ -352,7 +371,7 @@ def _credential_mismatches(
 
     One that came by an invitation stands in none of them: only a voter that runs knows it.
     """
-    if any(answer.status in {HTTPStatus.OK, HTTPStatus.NOT_FOUND} for answer in voters.values()):
+    if any(answer.status in _AUTHENTICATED for answer in voters.values()):
         return
     verdict: Verdict = "wrong" if any(answer.status for answer in voters.values()) else "note"
     whose = f"the credential of {worker}" if worker else "this credential"
@@ -372,7 +391,7 @@ def _admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
     if all(answer.how == "refused" for answer in voters.values()):
         yield "voters", "note", f"no voter runs: nothing listens at {_and(voters)}"
         return
-    takes = {url: answer for url, answer in voters.items() if answer.status == HTTPStatus.NOT_FOUND}  # not a 401
+    takes = {url: answer for url, answer in voters.items() if answer.status in _AUTHENTICATED}
     if takes:
         yield "voters", "good", f"{_and(takes)} {'takes' if len(takes) == 1 else 'take'} its credential"
     for url, answer in voters.items():

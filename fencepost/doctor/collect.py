@@ -6,6 +6,7 @@ from importlib.metadata import version
 from pathlib import Path
 from typing import Final
 
+from fencepost.admin.requirements import kernel_warning, sqlite_problem
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
@@ -111,9 +112,10 @@ def _node(file: Path, clocks: Clocks) -> NodeFacts:
         ports=ports,
         voters=voters,
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
-        identity=None if runs else _identity_error(config),
+        identity=None if runs or sqlite_problem() else _identity_error(config),
         stopped=not runs and host.has_stopped(config.data_dir, checkpoint_db_schema.FILE_NAME),
         program=version("fencepost"),
+        sqlite_problem=sqlite_problem(),
         connections=listener_connections(),
         certificates=certificates,
     )
@@ -143,9 +145,10 @@ def _worker(file: Path, clocks: Clocks) -> WorkerFacts:
     return WorkerFacts(
         file=file,
         config=config,
-        voters=probe_all({url: url for url in config.admission_urls}, "/", config.token, clocks.wall_s, tls),
+        voters=probe_all({url: url for url in config.admission_urls}, "/v1/scope", config.token, clocks.wall_s, tls),
         disk=host.measure_disk(config.data_dir, clocks.mono_s),
         limits=host.check_limits(config),
+        kernel_warning=kernel_warning(),
         open_secrets=host.exposed_secrets(config.secrets),
         stopped=host.has_stopped(config.data_dir, "ledger.db"),
         certificates=certificates,

@@ -58,6 +58,7 @@ class NodeFacts:
         identity: why its data folder is not the one that the file means; None if it is, or its voter runs.
         stopped: it has run before, and does not now.
         program: the version of this command.
+        sqlite_problem: why the SQLite library is unusable, if it is.
         connections: how many each of its listeners could take, as far as this process may open files.
         certificates: how many days those of its files last, by whom they name.
     """
@@ -70,6 +71,7 @@ class NodeFacts:
     identity: str | None = None
     stopped: bool = False
     program: str = ""
+    sqlite_problem: str | None = None
     connections: int = 0
     certificates: Mapping[str, int] = field(default_factory=dict)
 
@@ -81,6 +83,7 @@ class WorkerFacts:
     Attributes:
         voters: what each admission listener answered.
         limits: why this host cannot bear its slots, or run commands as its users; None if it can.
+        kernel_warning: what the kernel lacks, if anything.
         open_secrets: those of its secrets that other users of this host may read.
         stopped: as that of a voter.
         certificates: as those of a voter.
@@ -92,6 +95,7 @@ class WorkerFacts:
     disk: Disk
     limits: str | None
     open_secrets: tuple[Path, ...]
+    kernel_warning: str | None = None
     stopped: bool = False
     certificates: Mapping[str, int] = field(default_factory=dict)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.one_machine import SCHEDULE
-from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, wait_for
+from tests.rigs.processes import ENVIRON, FENCEPOST, ROOT, free_base_port, wait_for
 
 pytestmark = [
     pytest.mark.host,
@@ -38,9 +38,16 @@ def old_sqlite(old_library):
     return env
 
 
-@pytest.mark.parametrize("command", ["init new", "runner --config c/node1.toml", "grow c", "dev s.toml"])
+@pytest.mark.parametrize(
+    "command", ["init new", "runner --config c/node1.toml", "grow c", "doctor --config c", "dev s.toml"]
+)
 def test_commands_name_the_cause_and_create_nothing(old_sqlite, tmp_path, command):
-    subprocess.run([*FENCEPOST, "init", "c", "--voters", "1"], cwd=tmp_path, env=ENVIRON, check=True)
+    subprocess.run(
+        [*FENCEPOST, "init", "c", "--voters", "1", f"--base-port={free_base_port(1)}"],
+        cwd=tmp_path,
+        env=ENVIRON,
+        check=True,
+    )
     (tmp_path / "s.toml").write_text(SCHEDULE.format(name="hello", code=0))
     before = set(tmp_path.rglob("*"))
     words = [*FENCEPOST, *command.split()]

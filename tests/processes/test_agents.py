@@ -141,7 +141,7 @@ def test_what_keeps_it_from_starting_is_one_line(tmp_path: Path) -> None:
     (tmp_path / "mcp.py").write_text("raise ModuleNotFoundError('mcp')\n")
     without = {**ENVIRON, "PYTHONPATH": f"{tmp_path}{os.pathsep}{ENVIRON['PYTHONPATH']}"}
     for words, env, said in (
-        (["--config", config], without, "pip install 'fencepost[mcp]'"),
+        (["--config", config], without, f"{FENCEPOST[0]} -m pip install '.[mcp]'"),
         (["--config", str(tmp_path / "nowhere.toml")], ENVIRON, "nowhere.toml"),
         (["--config", config, "--recovery", config], ENVIRON, "--allow-changes"),
     ):
