@@ -316,6 +316,7 @@ async def test_status_is_always_the_asked_voters(monkeypatch: pytest.MonkeyPatch
             "last_contact_s": 1.235,
             "drained": None,
             "takes_nothing": False,
+            "denied_pools": [],
             "pools": None,
             "places": [
                 {"kind": "remote", "pool": None, "taken": 7, "most": 2_000},
