@@ -6522,6 +6522,7 @@ components:
       - takes_nothing
       - pools
       - places
+      - denied_pools
       properties:
         name:
           type: string
@@ -6549,6 +6550,11 @@ components:
           type: array
           items:
             $ref: '#/components/schemas/PlacesForm'
+        denied_pools:
+          description: pools that it lists but its credential does not allow.
+          type: array
+          items:
+            type: string
     WorkersForm:
       description: Worker and clock status, known only to the owner.
       type: object
@@ -6654,6 +6660,14 @@ components:
         holds:
           description: The namespace's storage usage.
           type: string
+        quota:
+          description: '`holds` as fields: namespace, unit, used, limit and added.'
+          type: object
+        reports:
+          description: The stored reports behind `heard`.
+          type: array
+          items:
+            $ref: '#/components/schemas/Fact'
         attempts:
           description: The current list of attempts to attest.
           type: array

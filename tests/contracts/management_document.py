@@ -101,6 +101,12 @@ REFUSED: Final = {
     "heard": {"description": "The last report that the work is running.", "type": "string"},
     "open": {"description": "Number of attempts still awaiting a report.", "type": "integer"},
     "holds": {"description": "The namespace's storage usage.", "type": "string"},
+    "quota": {"description": "`holds` as fields: namespace, unit, used, limit and added.", "type": "object"},
+    "reports": {
+        "description": "The stored reports behind `heard`.",
+        "type": "array",
+        "items": {"$ref": "#/components/schemas/Fact"},
+    },
     "attempts": {
         "description": "The current list of attempts to attest.",
         "type": "array",
