@@ -1,1 +1,1 @@
-"""What operators and recovery staff ask for, translated to the same ops that everything else becomes."""
+"""The management API: translates requests into queries and operations."""

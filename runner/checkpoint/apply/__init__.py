@@ -1,1 +1,1 @@
-"""What each operation does to the rows; every voter does the same."""
+"""The handlers that apply operations. They must be deterministic, because every voter runs them."""

@@ -1,4 +1,4 @@
-"""Claims, permits and fences: reads the rows that the attempt table asks about, and writes what it decides."""
+"""Applies claims, permits and fences through the attempt state machine."""
 
 from msgspec.structs import replace
 
@@ -26,9 +26,9 @@ NO_SUCH_RUN = "no_such_run"
 
 
 def binding_of(head: Head, run: Run, attempt: Attempt) -> Binding:
-    """Return what a claim binds its attempt to, as the checkpoint's own rows state it.
+    """Return an attempt's binding, built from stored rows.
 
-    Owner and epoch are those of the claim: a claim made under an older epoch stays what it was.
+    Owner and epoch are those at the time of the claim, even after a failover.
     """
     return Binding(
         cluster_id=head.cluster_id,
@@ -135,7 +135,7 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
 
 
 def fence(commit: Commit, op: FenceOp) -> OpResult:
-    """State for ever that no permit exists, or answer that one does."""
+    """Permanently rule out a permit for an attempt, or report that it already has one."""
     found = run_with_history(commit, op.run_id)
     attempt = None if found is None else numbered(found[1].attempts, op.attempt)
     if found is None or attempt is None:
@@ -179,7 +179,7 @@ def _due_ms(run: Run, history: runs_of.RunHistory, endpoint: Endpoint | None) ->
 
 
 def _has_its_turn(commit: Commit, run: Run) -> bool:
-    """Return whether the slot is this run's or free, and there is room for it beside what runs beside the slot."""
+    """Return whether the overlap slot is free or held by this run, and the concurrency limit allows a start."""
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a run's schedule stays, as a tombstone at least"
     has_slot = schedule.slot_run_id in {None, run.run_id}

@@ -1,4 +1,4 @@
-"""Which schedules may run after which: one that there is, in the same namespace, and never in a circle."""
+"""Validates `after` dependencies: the upstream schedule must exist in the same namespace, and cycles are forbidden."""
 
 import sqlite3
 from collections import Counter
@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec
 
 MAX_DEPENDANTS: Final = 32
-"""How many schedules may run after one: the command in which its run ends makes an instant of each."""
+"""Dependents per schedule. One command creates a run for each of them."""
 
 NO_PREDECESSOR: Final = "no_predecessor"
 CIRCLE: Final = "runs_after_itself"
@@ -18,12 +18,12 @@ TOO_MANY_DEPENDANTS: Final = "too_many_dependants"
 
 
 def fault(db: sqlite3.Connection, edits: Iterable[tuple[ScheduleSpec, Schedule | None]]) -> tuple[str, str] | None:
-    """Return why the schedules of an apply cannot run after each other as they say, and which one cannot; None if all can.
+    """Return the reason code and schedule name of the first invalid dependency, or None.
 
-    Their order is of no account. What an apply leaves as it was is not looked at again: a new fault holds a new link.
+    Only namespaces with a new dependency are checked, and the order of schedules is irrelevant.
 
     Args:
-        edits: each schedule with the row that it finds.
+        edits: each definition with its stored row, if any.
     """
     specs: dict[str, dict[str, ScheduleSpec]] = {}
     new: dict[str, dict[str, str]] = {}
@@ -45,7 +45,7 @@ def _stands(spec: ScheduleSpec, stored: Schedule | None) -> bool:
 def _fault_in(
     db: sqlite3.Connection, namespace: str, specs: Mapping[str, ScheduleSpec], new: Mapping[str, str]
 ) -> tuple[str, str] | None:
-    """Look at a namespace as the apply would leave it, for what its new links break."""
+    """Validate one namespace's dependency graph as it would be after the apply."""
     for name, above in new.items():
         if not _can_be_followed(specs[above] if above in specs else _living(db, namespace, above)):
             return NO_PREDECESSOR, name

@@ -1,4 +1,4 @@
-"""Attestations: a human states that one attempt, or all that one lost incarnation left, is quiescent."""
+"""Attestations: recovery staff state that one attempt, or all attempts of a lost incarnation, have stopped."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -26,9 +26,9 @@ _Op = AttestOp | AttestIncarnationOp
 
 
 def attest(commit: Commit, op: AttestOp) -> OpResult:
-    """Record a named human's statement that nothing of an attempt is alive.
+    """Record an attestation that one attempt has stopped.
 
-    It says nothing of other attempts: the worker goes on, and its permits stand.
+    The worker's other attempts and permits are unaffected.
     """
     found = run_with_history(commit, op.run_id)
     attempt = None if found is None else numbered(found[1].attempts, op.attempt)
@@ -50,10 +50,10 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
 
 
 def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
-    """Record one statement about every attempt that a lost incarnation left uncertain, all or nothing; retires it.
+    """Attest all unconfirmed attempts of a lost incarnation atomically, and retire the incarnation.
 
-    Refused unless the attester listed exactly the rows that can be attested, each at its revision: a person attests only
-    what they read. Refused (`still_open`) while anything of that incarnation may still be reported: it is not lost yet.
+    The request must list exactly the attestable rows at their current revisions, so that it covers only reviewed data.
+    Refused with `still_open` while the incarnation may still report an attempt.
     """
     refusal = _refusal(commit, op)
     if refusal is not None:
@@ -65,7 +65,7 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
         run, history = found
         attempt = numbered(history.attempts, row.attempt)
         assert attempt is not None, "it was listed a moment ago"
-        # Its revision was compared above; an attempt of the same run that came before may have moved it since.
+        # The revision was checked above; attesting an earlier attempt of the same run may have changed it.
         settled = _settled(commit, run, history, op, attempt.revision, attempt)
         assert isinstance(settled, RunState), settled
         runs.append(run)
@@ -90,7 +90,7 @@ def _skipped_meanwhile(commit: Commit, runs: Sequence[Run]) -> dict[str, object]
 
 
 def _refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return why nothing of a statement about an incarnation is recorded, or None."""
+    """Return the reason to refuse the attestation of an incarnation, or None."""
     if _is_too_long(op):
         return OpResult("refused", "attestation_too_long")
     if not all(text.strip() for text in (op.attester, op.statement, op.evidence)):
@@ -106,7 +106,7 @@ def _refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
 
 
 def _other_rows(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return how the rows that the attester read differ from those that there are, or None."""
+    """Refuse if the attestable rows differ from those that the attester listed."""
     actual = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1)
     if not op.incarnation or not actual:
         return OpResult("refused", "nothing_to_attest")
@@ -120,7 +120,7 @@ def _other_rows(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
 
 
 def _unused(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return until when a process that only hangs could still launch some of it, or None if it cannot any more."""
+    """Refuse while a stalled worker could still use one of the permits."""
     rows = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
     until_ms = max(map(unused_until_ms, rows))
     if commit.now_ms > until_ms:
@@ -129,7 +129,7 @@ def _unused(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
 
 
 def _heard_of(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Return the last word heard that says that some of it lives, or None; the attester may go on despite it."""
+    """Refuse if a job or its worker was last seen alive, unless the attester overrides that."""
     if op.despite is not None:
         return None
     rows = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
@@ -143,7 +143,7 @@ def _heard_of(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
 def _settled(
     commit: Commit, run: Run, history: runs_of.RunHistory, op: _Op, row_revision: int, attempt: Attempt
 ) -> RunState | Denied:
-    """Write one attested attempt and what follows for its run."""
+    """Mark one attempt Quiesced and return its run's new state, or the denial."""
     heard = op.heard if isinstance(op, AttestOp) else None
     command = commands.Attest(op.attester, op.statement, op.evidence, row_revision, op.despite, heard)
     attested, decision = attempts_of.step(
@@ -169,7 +169,7 @@ def _listed(attempts: Sequence[Attempt]) -> list[dict[str, object]]:
 
 def _retire(commit: Commit, worker: str, incarnation: str) -> None:
     if not incarnation:
-        return  # made by a restore: there never was a claim
+        return  # a placeholder created by a restore has no claim
     row = (worker, incarnation, commit.now_ms, commit.revision)
     commit.db.execute("INSERT OR IGNORE INTO retired (worker, incarnation, at_ms, revision) VALUES (?, ?, ?, ?)", row)
     commit.note(f"incarnation:{worker}/{incarnation}")

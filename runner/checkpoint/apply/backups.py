@@ -1,4 +1,4 @@
-"""Backups: the checkpoint knows of them by lines of the trail alone."""
+"""Records backups. Their only trace in the checkpoint is an audit event."""
 
 import sqlite3
 from typing import Final
@@ -12,14 +12,14 @@ _NEWEST: Final = "SELECT at_ms FROM events WHERE op = 'backup' ORDER BY revision
 
 
 def note(commit: Commit, op: NoteBackup) -> OpResult:
-    """Note that a backup was taken and checked."""
+    """Record a verified backup in the audit log."""
     fact = Fact("backup", voter=op.voter, index=op.applied_index)
     commit.event(Cause(op.operation.principal, "backup", fact=fact))
     return OpResult("done")
 
 
 def newest_ms(db: sqlite3.Connection) -> int | None:
-    """Return when the newest backup was noted, milliseconds since the epoch; None if none ever was."""
+    """Return when the latest backup was recorded, or None."""
     found = db.execute(_NEWEST).fetchone()
     return None if found is None else int(found[0])
 

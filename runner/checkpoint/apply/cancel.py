@@ -1,4 +1,4 @@
-"""Ends runs: an operator cancels one, or its closing instant passes."""
+"""Cancels runs, and expires those that missed their start deadline."""
 
 from typing import Final
 
@@ -13,7 +13,7 @@ NO_SUCH_RUN: Final = "no_such_run"
 
 
 def cancel(commit: Commit, op: CancelOp) -> OpResult:
-    """Cancel a run: it is Cancelling before any worker is told, and Cancelled at once only if nothing can be running."""
+    """Cancel a run. It becomes Cancelled if no job can be running, and Cancelling otherwise."""
     found = run_with_history(commit, op.run_id)
     if found is None:
         return OpResult("refused", NO_SUCH_RUN)
@@ -28,7 +28,7 @@ def cancel(commit: Commit, op: CancelOp) -> OpResult:
 
 
 def close(commit: Commit, op: CloseOp) -> OpResult:
-    """Give a Pending run up whose closing instant has passed."""
+    """Expire a Pending run whose start deadline has passed."""
     found = run_with_history(commit, op.run_id)
     if found is None:
         return OpResult("refused", NO_SUCH_RUN)

@@ -1,4 +1,4 @@
-"""Credentials that the voters share: people add and end them, and the hosts that they are for take them up."""
+"""Adds, rotates, revokes and redeems replicated credentials."""
 
 import sqlite3
 from typing import Final
@@ -15,13 +15,13 @@ from fencepost.runner.ids import NAME, instant_text
 
 MAX_CREDENTIALS: Final = 1_000
 INVITED_MS: Final = 3_600_000
-"""For so long an invitation can be used."""
+"""Lifetime of an invitation."""
 OLDER_MS: Final = 86_400_000
-"""For so long the value before the newest one goes on."""
+"""How long the previous token stays valid after a rotation."""
 
 
 def add(commit: Commit, op: AddCredential) -> OpResult:
-    """Make a credential that nobody holds yet."""
+    """Create a credential with an invitation but no token."""
     if not all(map(NAME.fullmatch, (op.name, *(op.namespaces or ()), *(op.pools or ())))):
         return OpResult("refused", "bad_name")
     known = credentials.listed(commit.tables)
@@ -45,7 +45,7 @@ def add(commit: Commit, op: AddCredential) -> OpResult:
 
 
 def rotate(commit: Commit, op: RotateCredential) -> OpResult:
-    """Invite a host to take up a new value; what there is goes on until then, and for a while after it."""
+    """Create a new invitation. The current token stays valid until `OLDER_MS` after that is redeemed."""
     found = _found(commit, op)
     if isinstance(found, OpResult):
         return found
@@ -60,9 +60,9 @@ def rotate(commit: Commit, op: RotateCredential) -> OpResult:
 
 
 def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
-    """End a credential at once, or only its older value. What its worker has open is then as with one that is gone.
+    """Revoke a credential, or only its previous token. A revoked worker's attempts are treated as lost.
 
-    With the credential end the invitations that its holder made and nobody used: else they would be a way back in.
+    Unused invitations created by the credential expire too, because they would let its holder back in.
     """
     found = _found(commit, op)
     if isinstance(found, OpResult):
@@ -93,9 +93,9 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
 
 
 def join(commit: Commit, op: JoinCredential) -> OpResult:
-    """Let the first host that shows an invitation take the credential up; the same host may say so again.
+    """Redeem an invitation for the first host that presents it. That host may retry.
 
-    A second host is refused, and the trail tells of the first such try.
+    Other hosts are refused, and the first such refusal is recorded in the audit log.
     """
     refused = refused_to_join(commit.tables, op, commit.now_ms)
     if refused is not None:
@@ -119,7 +119,7 @@ def join(commit: Commit, op: JoinCredential) -> OpResult:
 
 
 def refused_to_join(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) -> OpResult | None:
-    """Return the refusal that a host gets of which nothing has to be written; None if it joins, or has to be told of."""
+    """Return the refusal of a join if it needs no write; None if the join succeeds or must be audited."""
     found = credentials.named(tables, op.operation.principal)
     if found is None or found.invitation != op.invitation:
         return OpResult("refused", "no_such_invitation")
@@ -176,7 +176,7 @@ def _touch(commit: Commit, name: str) -> None:
 def _tell(
     commit: Commit, actor: str, word: str, credential: Credential, fact: Fact | None = None, *, to_state: str
 ) -> None:
-    """Put a change on the trail: who, what of which credential, and what that one is for."""
+    """Add an audit event with the credential's name, role and scope."""
     scope = {"pools": credential.pools, "namespaces": credential.namespaces}
     fact = replace(fact or Fact("credential"), name=credential.name, role=credential.role, **scope)
     commit.event(Cause(actor, word, fact=fact), to_state=to_state)

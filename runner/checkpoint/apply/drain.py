@@ -1,6 +1,6 @@
-"""Drain: a worker is given no more work, whichever of its lives asks; what it has goes on.
+"""Drains workers: no incarnation gets new runs, and running jobs continue.
 
-The name of a credential stands for all copies of a program that share it.
+A credential's name selects all worker instances that share it.
 """
 
 from typing import Final
@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import WORKER, is_named
 
-_MEANT: Final = "(worker = ?1 OR (worker > ?1 || '/' AND worker < ?1 || '0'))"  # its copies: 0 comes after the slash
+_MEANT: Final = "(worker = ?1 OR (worker > ?1 || '/' AND worker < ?1 || '0'))"  # instances; "0" sorts after "/"
 _OPEN: Final = (
     "SELECT COUNT(*), COUNT(CASE state WHEN 'Unknown' THEN 1 END) FROM attempts"  # noqa: S608 -- a constant
     f" WHERE ended_ms IS NULL AND {_MEANT}"
@@ -21,9 +21,9 @@ _UNDRAIN: Final = f"DELETE FROM drained WHERE {_MEANT}"  # noqa: S608 -- a const
 
 
 def set_drained(commit: Commit, op: SetDrained) -> OpResult:
-    """Drain a worker, or let it have work again; says how many attempts it still has, and how many of them are Unknown.
+    """Drain or undrain a worker, and count its unfinished and Unknown attempts.
 
-    A worker that nobody has heard of may be drained too: then it is given nothing when it first comes.
+    A worker can be drained before its first poll.
     """
     if WORKER.fullmatch(op.worker) is None:
         return OpResult("refused", "bad_name")

@@ -1,7 +1,7 @@
-"""Which runs and skips of a schedule retention lets go, by age and by number; the owner and apply get the same answer.
+"""Selects the runs and skip ranges that are past retention. The owner and the state machine share this code.
 
-Three kinds of run stay whatever their age: an open one, one with an attempt whose end is not known and that was not
-released, and a manual one whose operation key is still accepted, since the run keeps that key from launching again.
+Three kinds of run never expire: unfinished runs, runs with an unreleased attempt of unknown outcome, and manual runs
+whose idempotency key is still accepted, because the row prevents a second launch.
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
@@ -19,25 +19,25 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
 
 MAX_PASSED_OVER: Final = 1_000
-"""How many old runs that must stay a look goes past. More of them, say after a backfill, hide the others for a time."""
+"""How many unexpired runs one scan passes over. More than this, as after a backfill, delays pruning."""
 
 _SETTLED: Final = ", ".join(f"'{state.value}'" for state in TERMINAL)
 _ATTEMPTS: Final = (
     f"SELECT CASE WHEN MAX(state NOT IN ({_SETTLED}) AND NOT (released = 1 AND state = 'Unknown')) THEN NULL ELSE COUNT(*) END"
     " FROM attempts WHERE attempts.run_id = runs.run_id"
 )
-"""How many attempts a run has; NULL if somebody waits for the end of one."""
+"""SQL: a run's number of attempts; NULL if one is still unresolved."""
 _PLANNED: Final = (
     f"SELECT run_id, state, digest, scheduled_for_ms, ended_ms, ({_ATTEMPTS}) FROM runs"
     " WHERE schedule_id = ? AND scheduled_for_ms IS NOT NULL AND ended_ms IS NOT NULL"
     " ORDER BY scheduled_for_ms LIMIT ?"
 )
-# Keys are UUIDv7, whose text begins with their instant: those too old to be taken come first, in order.
+# UUIDv7 keys sort by time, so expired keys come first.
 _MANUAL: Final = (
     f"SELECT run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id FROM runs"
     " WHERE schedule_id = ? AND trigger_id < ? AND ended_ms IS NOT NULL ORDER BY trigger_id LIMIT ?"
 )
-# Without the name, SQLite takes the index of planned instants and walks through every run that is kept.
+# Without the index hint, SQLite scans every retained run of the schedule.
 _OPEN: Final = (
     "SELECT COUNT(*) FROM runs INDEXED BY runs_open"
     " WHERE schedule_id = ? AND ended_ms IS NULL AND scheduled_for_ms IS NOT NULL"
@@ -52,11 +52,11 @@ _ON_RECORD: Final = (
 
 
 class PastRun(Struct, frozen=True, gc=False):
-    """A run that may be forgotten.
+    """A run that may be pruned.
 
     Attributes:
-        at_ms: its planned instant, or when it was triggered.
-        rows: its own and those of its attempts.
+        at_ms: its scheduled or trigger time.
+        rows: one for the run and one per attempt.
     """
 
     run_id: str
@@ -67,14 +67,14 @@ class PastRun(Struct, frozen=True, gc=False):
 
 
 class Past(Struct, frozen=True, gc=False):
-    """What of a schedule may be forgotten.
+    """The history of one schedule that may be pruned.
 
     Attributes:
-        until_ms: up to which instant, inclusive.
-        planned: runs of planned instants, oldest first.
+        until_ms: inclusive upper bound.
+        planned: scheduled runs, oldest first.
         manual: triggered runs, oldest first.
-        skips: first instants of skip ranges, oldest first.
-        more: there may be more than was asked for.
+        skips: start times of skip ranges, oldest first.
+        more: the limit was reached.
     """
 
     until_ms: int
@@ -85,14 +85,11 @@ class Past(Struct, frozen=True, gc=False):
 
 
 def past_of(db: sqlite3.Connection, schedule: Schedule, before_ms: int, now_ms: int, limit: int) -> Past:
-    """Return what of a schedule is older than its retention, or older than as many ended runs as it keeps.
+    """Return a schedule's history that exceeds `retention` or `keep`.
 
     Args:
-        db: the checkpoint.
-        schedule: its row.
-        before_ms: what was planned, triggered or ended later is not past.
-        now_ms: from when retention counts back.
-        limit: how many rows of runs, attempts and skips at most; the first run may have more.
+        before_ms: runs scheduled, triggered or finished later are kept.
+        limit: maximum number of run, attempt and skip rows; the first run may exceed it.
     """
     aged_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
     planned, room = _taken(_planned(db, schedule, before_ms, aged_ms), max(limit, 0))
@@ -103,10 +100,9 @@ def past_of(db: sqlite3.Connection, schedule: Schedule, before_ms: int, now_ms: 
 
 
 def is_forgotten(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> bool:
-    """Return whether nothing of a schedule is needed any more, not even that it was deleted.
+    """Return whether a deleted schedule's tombstone can be removed.
 
-    Nothing is on record of it, and no definition of its name could still plan an instant that it has planned: none runs
-    later than `MAX_WINDOW_S` after its instant.
+    It must have no history and be older than `MAX_WINDOW_S`, so that a new schedule of that name cannot repeat a run.
     """
     if schedule.deleted_ms is None or schedule.deleted_ms >= now_ms - MAX_WINDOW_S * 1_000:
         return False
@@ -115,7 +111,7 @@ def is_forgotten(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> boo
 
 
 def _taken(runs: Generator[PastRun, None, None], room: int) -> tuple[tuple[PastRun, ...], int]:
-    """Return the runs that there is room for, and the room left: none if one did not fit."""
+    """Return the runs that fit in a budget of rows, and the remaining budget; 0 if a run did not fit."""
     taken: list[PastRun] = []
     with closing(runs):
         for run in runs:
@@ -129,19 +125,19 @@ def _taken(runs: Generator[PastRun, None, None], room: int) -> tuple[tuple[PastR
 def _planned(
     db: sqlite3.Connection, schedule: Schedule, before_ms: int, aged_ms: int
 ) -> Generator[PastRun, None, None]:
-    """Yield planned runs that go: the oldest beyond the number that is kept, whatever their age, then by age."""
+    """Yield expired scheduled runs: first those beyond `keep`, then those past `retention`."""
     surplus = _surplus(db, schedule)
     found = db.execute(_PLANNED, (schedule.schedule_id, max(surplus, 0) + MAX_PASSED_OVER))
     for n, (run_id, state, digest, at_ms, ended_ms, attempts) in enumerate(found):
         latest_ms = before_ms if n < surplus else aged_ms
         if at_ms > latest_ms:
-            return  # it ended later still, and so did all that follow
+            return  # this run and all later ones finished too recently
         if attempts is not None and ended_ms <= latest_ms:
             yield PastRun(run_id, state, digest, at_ms, 1 + attempts)
 
 
 def _surplus(db: sqlite3.Connection, schedule: Schedule) -> int:
-    """Return how many ended planned runs there are beyond those that the schedule keeps; counts the open ones only."""
+    """Return the number of finished scheduled runs beyond `keep`, without scanning them."""
     if schedule.spec.keep is None:
         return 0
     open_runs: int = db.execute(_OPEN, (schedule.schedule_id,)).fetchone()[0]
@@ -149,7 +145,7 @@ def _surplus(db: sqlite3.Connection, schedule: Schedule) -> int:
 
 
 def _manual(db: sqlite3.Connection, schedule: Schedule, aged_ms: int, now_ms: int) -> Generator[PastRun, None, None]:
-    """Yield manual runs that are old enough to go, and whose operation keys are too old to be accepted again."""
+    """Yield manual runs that are past retention and whose idempotency keys have expired."""
     too_old_ms = min(now_ms - KEPT_MS, aged_ms)
     stamp = f"{max(too_old_ms, 0):012x}"
     values = (schedule.schedule_id, f"{stamp[:8]}-{stamp[8:]}", MAX_PASSED_OVER)

@@ -1,4 +1,4 @@
-"""Freeze: stops all new work in an incident; reports, fences, cancels and attestations go on."""
+"""Freezes the cluster during an incident. Reports, fences, cancellations and attestations still apply."""
 
 import sqlite3
 from dataclasses import dataclass
@@ -27,7 +27,7 @@ _FELL_INTO: Final = (
 
 @dataclass(frozen=True, slots=True)
 class Freeze:
-    """Since when the checkpoint is frozen, milliseconds since the epoch, by which principal, and why in its own words."""
+    """The time, principal and stated reason of a freeze."""
 
     since_ms: int
     by: str
@@ -35,10 +35,10 @@ class Freeze:
 
 
 def set_frozen(commit: Commit, op: SetFrozen) -> OpResult:
-    """Freeze or unfreeze: while frozen nothing is materialised, triggered, claimed or permitted.
+    """Freeze or unfreeze the cluster. While frozen, no run is created, claimed or permitted.
 
-    Says how many attempts are open: a freeze stops none of them. After an unfreeze the calendar's catch-up policy
-    decides about what fell due meanwhile.
+    Running attempts continue, and the result counts them. After an unfreeze, catch-up policies handle missed
+    occurrences.
     """
     open_attempts = commit.tables.execute(_OPEN).fetchone()[0]
     unchanged = commit.head.frozen is op.frozen
@@ -58,7 +58,7 @@ def freeze_of(db: sqlite3.Connection) -> Freeze | None:
 
 
 def fell_into_freeze(db: sqlite3.Connection, first_ms: int, last_ms: int) -> bool:
-    """Return whether the newest freeze, which is over, had begun by the last of some instants, and had not ended before the first."""
+    """Return whether a time range overlaps the latest freeze, provided that freeze has ended."""
     found = db.execute(_FELL_INTO, {"first": first_ms, "last": last_ms}).fetchone()
     return found is not None and bool(found[0])
 

@@ -1,4 +1,4 @@
-"""Operation keys: a management change is made once, and a repeat gets the answer of the first."""
+"""Idempotency keys: a change is applied once, and a retry gets the stored result."""
 
 from collections.abc import Callable
 from typing import Final
@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 KEPT_MS: Final = 7 * 24 * 3_600_000
-"""How long a result is kept at least. Once it is gone, its key is refused, and each that was minted before it."""
+"""Minimum retention of a result. Once it is pruned, its key and all older keys are refused."""
 MAX_KEY_CHARS: Final = 64
 
 _UUID_CHARS: Final = 36
@@ -23,7 +23,7 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -> OpResult:
-    """Make a change under its operation key, or return what the key was answered before; refusals are kept too."""
+    """Apply a change once per key, and return the stored result to retries. Refusals are stored too."""
     kept = queries.kept_operation(commit.tables, operation.key)
     if kept is not None:
         digest, result = kept
@@ -33,21 +33,21 @@ def once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -
     if len(operation.key) > MAX_KEY_CHARS:
         return OpResult("refused", "bad_key")
     minted_ms = minted(operation.key, otherwise_ms=commit.now_ms)
-    # The image does not know what was answered after it was taken, so this may be a repeat.
+    # The backup lacks later results, so this may be a retry.
     if minted_ms < (commit.head.restored_ms or 0):
         return OpResult("refused", "key_before_restore")
-    # What is gone decides, not the age by `now`: that may be years ahead, and people need their changes most of all then.
+    # Compare with pruned keys, not with the time: changes must still work after a clock jumps years ahead.
     if minted_ms < commit.head.forgotten_ms:
         return OpResult("refused", "key_too_old")
     result = change()
-    # A client's clock may run ahead: its key is kept for as long as if it had been minted rightly then.
+    # If the client's clock is ahead, retention counts from the key's own timestamp.
     row = (operation.key, operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
     commit.tables.execute("INSERT INTO operations (key, digest, result, kept_from_ms) VALUES (?, ?, ?, ?)", row)
     return result
 
 
 def minted(key: str, *, otherwise_ms: int) -> int:
-    """Return the instant inside a UUIDv7, milliseconds since the epoch; listeners let no other key through."""
+    """Return the timestamp of a UUIDv7 key, or `otherwise_ms` for any other string."""
     if len(key) != _UUID_CHARS or key[_UUID_VERSION_AT] != "7":
         return otherwise_ms
     stamp = key[:8] + key[9:13]
@@ -55,7 +55,7 @@ def minted(key: str, *, otherwise_ms: int) -> int:
 
 
 def forget(commit: Commit, op: ForgetOperations) -> OpResult:
-    """Drop kept results that are past their retention, oldest first; from then on their keys are refused."""
+    """Prune expired results, oldest first. Their keys are refused from then on."""
     before_ms = min(op.before_ms, commit.now_ms - KEPT_MS)
     oldest = "SELECT key FROM operations WHERE kept_from_ms < ? ORDER BY kept_from_ms, key LIMIT ?"
     rows = commit.tables.execute(oldest, (before_ms, max(op.limit, 0))).fetchall()

@@ -1,15 +1,15 @@
-"""How much one operation may name, and how much a namespace may hold.
+"""Size limits for operations and namespaces.
 
-A voter applies an operation in one piece, and neither hears nor sends meanwhile.
+A voter cannot send or receive while it applies an operation, so operations must stay small.
 """
 
 from typing import Final
 
 MAX_DEFINITIONS: Final = 10_000
-"""Schedules, rules and endpoints that a namespace holds, where its own credential applies them."""
+"""Schedules, rules and endpoints per namespace, for namespace-scoped credentials."""
 MAX_DEFINITION_BYTES: Final = 64 << 20
-"""Bytes of them, and of what is still kept of deleted ones."""
+"""Their total size, including tombstones."""
 MAX_WAITING: Final = 1_000
-"""Runs of one schedule in line, side by side, or caught up at once."""
+"""Queued, concurrent or catch-up runs per schedule."""
 MAX_WINDOW_S: Final = 30 * 86_400
 MAX_JITTER_MS: Final = 86_400_000

@@ -76,14 +76,14 @@ class Checkpoint:
         db.execute("INSERT INTO pools (name, capacity, revision) VALUES (?, ?, 0)", pool)
 
     def complete(self, db: sqlite3.Connection) -> None:
-        """Add to tables of an earlier version what this program knows besides, inside the caller's transaction."""
+        """Add missing tables, columns and indexes, inside the caller's transaction."""
         schema.complete(db)
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> CommandResult:
-        """Apply one committed command inside the caller's transaction; total. The tables lack what `flush` has to add.
+        """Apply one command inside the caller's transaction. Some writes stay in the cache until `flush`.
 
-        If epoch or revision differ nothing is applied. Otherwise each op is applied or refused on its own and sees
-        the ops before it, and the revision grows by one.
+        If epoch or revision differ nothing is applied. Otherwise each op is applied or refused on its own and sees the
+        ops before it, and the revision grows by one.
 
         Raises:
             FailStop: the command has a version, op or field that this program does not know.
@@ -96,23 +96,23 @@ class Checkpoint:
         return result
 
     def flush(self, db: sqlite3.Connection) -> None:
-        """Write to the tables what was applied and is not in them yet, inside the caller's transaction."""
+        """Write cached changes to the tables, inside the caller's transaction."""
         self._cache_on(db).flush()
 
     def committed(self) -> None:
-        """Learn that all that was flushed is committed, by the cluster too."""
+        """Publish flushed changes to readers, once the cluster has committed them."""
         self._open_attempts.committed()
         self._run_counts.committed()
 
     def forget(self) -> None:
-        """Forget all rows: the tables went back to an earlier state, or another file took their place."""
+        """Drop all cached state after a rollback or a snapshot install."""
         self._cache = None
         self._open_attempts.forget()
         self._run_counts.forget()
         self.on_credentials()
 
     def open_attempts(self, db: sqlite3.Connection) -> ByWorker:
-        """Return the attempts that have a deadline, by worker; `db` reads committed state. Nothing that may change."""
+        """Return a read-only view of attempts with a deadline, by worker; `db` reads committed state."""
         return self._open_attempts.read(db)
 
     def schedule(self, db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
@@ -124,7 +124,7 @@ class Checkpoint:
         return self._cache_on(db).run(run_id)
 
     def run_counts(self) -> Mapping[RunCount, int]:
-        """Return how many runs of each schedule came to each state since this process began; nothing that may change."""
+        """Return a read-only view of run counts per schedule and state since this process started."""
         return self._run_counts.read()
 
     def _cache_on(self, db: sqlite3.Connection) -> Cache:
@@ -140,7 +140,7 @@ def _apply(cache: Cache, command: ops.Command) -> CommandResult:
         return CommandResult("stale", head.epoch, head.revision, head.now_ms)
     if command.expect_revision != head.revision:
         return CommandResult("conflict", head.epoch, head.revision, head.now_ms)
-    # Never back, and never beyond what an instant can be: the checkpoint's now only grows.
+    # Checkpoint time is monotonic and stays within the range of timestamps.
     now_ms = max(head.now_ms, min(command.now_ms, LATEST_INSTANT_MS - _HEADROOM_MS))
     commit = Commit(cache, replace(head, revision=head.revision + 1, now_ms=now_ms), command.actor, command.version)
     answers = tuple(_answer(commit, op) for op in command.ops)
@@ -160,7 +160,7 @@ def _answer(commit: Commit, op: Op) -> OpResult:
         commit.asked = op.operation  # type: ignore[union-attr]  # each has one
         result = idempotency.once(commit, op.operation, lambda: change(commit, op))  # type: ignore[union-attr]
         commit.asked = None
-    if commit.ended and (cancelled := dependants.follow(commit)):  # a worker has something to stop
+    if commit.ended and (cancelled := dependants.follow(commit)):  # tells the owner to wake workers
         result = replace(
             result, detail={**result.detail, "cancelled": [*result.detail.get("cancelled", ()), *cancelled]}
         )
@@ -183,7 +183,7 @@ def _accept_clock(commit: Commit, op: ops.AcceptClock) -> OpResult:
 
 
 def _note(commit: Commit, op: ops.Note) -> OpResult:
-    """Write lines of the trail; of refusals the newest `MAX_REFUSALS` are kept, since strangers can cause them without end."""
+    """Write audit events. Only `MAX_REFUSALS` refusals are kept, because unauthenticated callers can cause them."""
     for line in op.lines:
         fact = None if line.fields is UNSET else Fact(line.what, **asdict(line.fields))
         commit.event(Cause(line.actor, line.what, line.why if fact is None else None, fact=fact))
@@ -210,7 +210,7 @@ _ORDINARY: Final[Handlers] = {
     ops.ResumeOp: reports.resume,
     ops.Note: _note,
 }
-"""What the owner and its workers propose: the checkpoint itself tells a repetition."""
+"""Operations of the owner and workers. Stored state detects their repetition, so they need no key."""
 _CHANGES: Final[Handlers] = {
     **attestation.CHANGES,
     **backfill.CHANGES,
@@ -229,11 +229,11 @@ _CHANGES: Final[Handlers] = {
 """Operations that callers request; each is applied once per idempotency key."""
 
 _HEADROOM_MS: Final = 7 * 24 * 3_600_000
-"""What is ever added to now (a window, a pause, a rounding) stays an instant."""
+"""Keeps the current time plus a window or backoff within the range of timestamps."""
 
 
 def _is_storable(value: Struct) -> bool:
-    """Return whether every integer in an op fits the tables and can be written as an instant where it is one."""
+    """Return whether every integer in an operation fits both a column and a timestamp."""
     numbers, others = _numbered(type(value))
     for name in numbers:
         number = getattr(value, name)
@@ -260,7 +260,7 @@ _TEXTS: Final = (str, str | None, bool, tuple[str, ...], tuple[str, ...] | None)
 
 @cache
 def _numbered(kind: type[Struct]) -> tuple[tuple[str, ...], tuple[str, ...]]:
-    """Return the fields that hold an integer, and those that may hold some; most of an op is text, and never looked at."""
+    """Return the names of integer fields and of fields that may contain integers."""
     hints = get_type_hints(kind)
     numbers = tuple(name for name, held in hints.items() if held in _NUMBERS)
     return numbers, tuple(name for name, held in hints.items() if held not in _NUMBERS and held not in _TEXTS)

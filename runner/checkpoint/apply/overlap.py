@@ -1,4 +1,4 @@
-"""Overlap: where a new run stands when its schedule has open runs, and what becomes of those."""
+"""Overlap policies: whether a new run starts, queues, is skipped or cancels its predecessors."""
 
 from dataclasses import dataclass, replace
 from typing import Final, Literal
@@ -21,11 +21,11 @@ QUEUE_ALL: Final = "queue_all"
 CANCEL_PREVIOUS: Final = "cancel_previous"
 ALLOW: Final = "allow"
 DEFAULT_CONCURRENT: Final = 10
-"""Overlap `allow`: how many runs may be open at once where the schedule does not say."""
+"""Default concurrency limit under `allow`."""
 
 
 class Placement(Struct, frozen=True, gc=False):
-    """Where one occurrence stands: it has the slot, waits in line for it, runs beside it, or is skipped for a reason."""
+    """The overlap decision for one occurrence: take the slot, queue, run concurrently or skip."""
 
     holds_slot: bool = False
     beside: bool = False
@@ -39,14 +39,14 @@ class SlotState:
     """The state of a schedule's overlap slot while one batch is placed; `place` updates it.
 
     Attributes:
-        policy: what becomes of one that meets a run of an earlier batch.
-        room: how many may wait for a run of an earlier batch.
-        most: for `allow`: how many may go on at once, the one with the slot among them.
+        policy: applies when a run of an earlier batch is unfinished.
+        room: the queue limit.
+        most: the concurrency limit under `allow`, including the slot holder.
         taken: a run has the slot, of this batch or an earlier one.
-        held: runs of an earlier batch are in the way, with the slot or beside it; never under `allow`.
-        waiting: runs that wait for those.
-        beside: open runs beside the slot.
-        delivers: its runs are deliveries of a webhook, which know no overlap.
+        held: unfinished runs of an earlier batch block this one; never under `allow`.
+        waiting: the number of queued runs.
+        beside: the number of concurrent runs without the slot.
+        delivers: the runs are webhook deliveries, which are exempt from overlap.
         backlog: how a run that joins the line is marked.
         delayed: how many runs wait because of a backfill, while that overrides the policy; otherwise None.
     """
@@ -64,7 +64,7 @@ class SlotState:
 
     @property
     def stops_others(self) -> bool:
-        """Whether earlier runs have to make way."""
+        """Whether earlier runs must be cancelled."""
         return self.held and self.policy == CANCEL_PREVIOUS and self.delayed is None
 
     def cleared(self, displaced: "Displaced") -> "SlotState":
@@ -72,10 +72,10 @@ class SlotState:
         return replace(self, taken=displaced.slot_run_id is not None, held=False)
 
     def place(self, *, caught_up: bool) -> Placement:
-        """Give the next occurrence its place.
+        """Decide the next occurrence's placement, and count it.
 
         Args:
-            caught_up: it is catch-up; such runs wait for each other whatever the policy.
+            caught_up: catch-up runs queue behind each other under every policy.
         """
         if self.delivers:
             return Placement(beside=True, apart=True)
@@ -110,7 +110,7 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     taken = slot_run_id is not None
     held = spec.overlap != ALLOW and (taken or line.beside > 0)
     room = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
-    # With the slot a Pending run is the next: it waits only where there are others beside it, like the rest of the line.
+    # A Pending slot holder counts as queued only while concurrent runs block it.
     is_next = slot_run_id is not None and not line.beside and _is_pending(commit, slot_run_id)
     slot = SlotState(spec.overlap, room, beside_limit(spec), taken, held, line.pending - is_next, line.beside)
     if delayed or ((line.backfilled or line.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
@@ -138,7 +138,7 @@ def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
 
 
 def in_the_way(commit: Commit, schedule_id: str) -> str | None:
-    """Return the run that an occurrence of a schedule meets: the one with the slot, else the oldest beside it."""
+    """Return the run that blocks a new occurrence: the slot holder, or else the oldest concurrent run."""
     schedule = commit.cache.schedule(schedule_id)
     if schedule is not None and schedule.slot_run_id is not None:
         return schedule.slot_run_id
@@ -146,7 +146,7 @@ def in_the_way(commit: Commit, schedule_id: str) -> str | None:
 
 
 def beside_limit(spec: ScheduleSpec) -> int:
-    """Return how many runs beside the slot are too many for the run with the slot to be launched."""
+    """Return the number of concurrent runs at which the slot holder must wait."""
     return (spec.max_concurrent or DEFAULT_CONCURRENT) if spec.overlap == ALLOW else 1
 
 
@@ -157,11 +157,12 @@ def _is_pending(commit: Commit, run_id: str) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Displaced:
-    """What was done to earlier runs.
+    """The effect of `cancel_previous` on earlier runs.
 
     Attributes:
-        slot_run_id: the run that still holds the schedule's slot, since its stop is not confirmed yet; None if it is free.
-        cancelled: the run that held the slot, unless it was being stopped already.
+        slot_run_id: the run that still holds the schedule's slot, since its stop is not confirmed yet; None if it is
+            free.
+        cancelled: running runs that were cancelled.
         displaced: runs that waited and will not run.
     """
 
@@ -171,24 +172,22 @@ class Displaced:
 
     @property
     def detail(self) -> dict[str, list[str]]:
-        """Return the part of a caller's answer that lists these runs; empty lists are left out."""
+        """Return the result fields that list these runs, omitting empty lists."""
         runs = {"cancelled": list(self.cancelled), "displaced": list(self.displaced)}
         return {key: run_ids for key, run_ids in runs.items() if run_ids}
 
 
 def make_way(commit: Commit, schedule: Schedule, actor: str, fact: Fact) -> Displaced:
-    """Cancel the runs that go on, and displace those that wait in line, in the caller's commit.
+    """Cancel a schedule's running runs and skip its queued ones.
 
-    A run that an earlier policy let go on beside the slot is cancelled too. A run that goes on keeps the slot until its
-    stop is confirmed or attested, so a later run never starts beside it. A waiting run gives its place up at once.
-    One command ends only so many: what it leaves stays in line before the later run, and makes way for the next one.
+    A cancelled run keeps the slot until its stop is confirmed or attested, so its successor cannot overlap it. One
+    command handles a bounded number of runs; the rest stay queued until the next occurrence.
 
     Args:
-        actor: who is named in the trail.
         fact: identifies the occurrence that supersedes them.
     """
     holder = schedule.slot_run_id
-    # The line first: else the holder's end would pass the slot to one that is displaced a moment later.
+    # Queue first; otherwise the slot would pass to a run that is about to be skipped.
     line = [run_id for run_id in slot_queue.line(commit.tables, schedule.schedule_id) if run_id != holder]
     instants = 1 + len(commit.cache.dependants(schedule.spec.namespace, schedule.spec.name))
     most = max(0, commit.displaceable) // instants
@@ -207,7 +206,7 @@ def make_way(commit: Commit, schedule: Schedule, actor: str, fact: Fact) -> Disp
 
 
 def _displace(commit: Commit, run_id: str, cause: Cause) -> bool:
-    """Give a waiting run up for good; False for one that does not wait, or has an attempt whose end is not known."""
+    """Skip a Pending run. Return False if it is not Pending or has an unconfirmed attempt."""
     found = run_with_history(commit, run_id)
     assert found is not None, "who holds the slot or waits for it has a row"
     run, history = found

@@ -1,4 +1,4 @@
-"""Retention: deletes old runs and skips up to an instant, before which the schedule never plans again."""
+"""Retention: deletes old runs and skip ranges, and prevents their times from being planned again."""
 
 from collections import Counter
 from collections.abc import Sequence
@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.tables import payloads, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
-# In sets: a statement for each run takes several times as long.
+# Deleting in bulk is several times faster than one statement per run.
 _FORGET_RUNS: Final = tuple(
     f"DELETE FROM {table} WHERE run_id IN (SELECT value FROM json_each(?))"  # noqa: S608 -- three constants
     for table in ("events", "attempts", "runs")
@@ -29,10 +29,10 @@ _FORGET_SCHEDULE: Final = tuple(f"DELETE FROM {table} WHERE schedule_id = ?" for
 
 
 def prune(commit: Commit, op: Prune) -> OpResult:
-    """Delete what retention lets go of a schedule: runs with their attempts and events, skips with their events.
+    """Delete a schedule's expired runs and skip ranges, with their attempts and events.
 
-    A run goes whole: the first may take more rows than are left. Kept answers of operation keys stay as they are, and
-    a report about a run that is gone is answered `no_such_run`. The row of a deleted schedule goes last, after 30 days.
+    Runs are deleted whole, so the first may exceed the limit. Stored results of idempotency keys remain. Later reports
+    get `no_such_run`. A tombstone is removed last, after 30 days.
     """
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
@@ -53,7 +53,7 @@ def prune(commit: Commit, op: Prune) -> OpResult:
 
 def _forget_runs(commit: Commit, schedule: Schedule, runs: Sequence[PastRun]) -> None:
     released = [commit.cache.run(run.run_id) for run in runs if run.state == RunState.UNKNOWN.value]
-    # What waits for their end waits no longer.
+    # Dependent schedules stop waiting for these runs.
     commit.ended += [run for run in released if run is not None and run.scheduled_for_ms is not None]
     db, named = commit.tables, _listed([run.run_id for run in runs])
     for statement in _FORGET_RUNS:
@@ -77,7 +77,7 @@ def _listed(keys: Sequence[str | int]) -> str:
 
 
 def _mark(commit: Commit, schedule: Schedule, past: Past) -> int:
-    """Record the instant up to which the schedule's past is deleted, and return it.
+    """Advance and return the time up to which the schedule's history is pruned.
 
     The mark never passes the watermark, or occurrences that were never planned would count as pruned. (Under cluster
     version 1 it does for a disabled schedule.) The watermark of an `after` schedule is only its start, and no bound.

@@ -1,6 +1,6 @@
-"""How much a namespace may hold: a credential that is for some namespaces only cannot fill the disks of all.
+"""Namespace quotas, which keep a namespace-scoped credential from filling the cluster's disks.
 
-A credential for all namespaces is not bounded: its holder runs the cluster.
+Cluster-wide credentials are exempt.
 """
 
 import sqlite3
@@ -25,7 +25,7 @@ _encoder = msgspec.json.Encoder()
 
 
 class Growth(Struct, frozen=True, gc=False):
-    """What one change of a definition adds to its namespace; below zero if it takes away."""
+    """The change in a namespace's usage from one definition; may be negative."""
 
     namespace: str
     definitions: int
@@ -33,19 +33,19 @@ class Growth(Struct, frozen=True, gc=False):
 
 
 def of_schedule(spec: ScheduleSpec, stored: Schedule | None) -> Growth:
-    """Return what a schedule or rule adds in the place of its row; a deleted one comes back as another definition."""
+    """Return the usage that a schedule or rule adds. Reviving one counts as a new definition."""
     is_new = stored is None or stored.deleted_ms is not None
     return Growth(spec.namespace, int(is_new), _size(spec) - (0 if stored is None else _size(stored.spec)))
 
 
 def of_endpoint(spec: EndpointSpec, stored: Endpoint | None) -> Growth:
-    """Return what an endpoint adds in the place of its row."""
+    """Return the usage that an endpoint adds."""
     before = 0 if stored is None else _size(stored.spec)
     return Growth(spec.namespace, int(stored is None), _size(spec.spec) - before)
 
 
 def refusal(db: sqlite3.Connection, growths: Iterable[Growth], version: int = STORED_FACTS) -> OpResult | None:
-    """Return why a namespace has no room for what an apply adds to it, or None. What adds nothing is never refused."""
+    """Return the refusal if an apply exceeds a quota. A change that adds no usage always passes."""
     added: dict[str, tuple[int, int]] = {}
     for each in growths:
         definitions, size = added.get(each.namespace, (0, 0))

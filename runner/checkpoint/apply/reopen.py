@@ -1,4 +1,4 @@
-"""A run that has ended, opened again: one more attempt of the same occurrence, under the same idempotency key."""
+"""Reopens a finished run for another attempt under the same idempotency key."""
 
 from typing import Final
 
@@ -20,7 +20,7 @@ from fencepost.runner.schedule_spec import window_ms
 
 
 def rerun(commit: Commit, op: Rerun) -> OpResult:
-    """Run an occurrence of a command once more, now: same instant, same key, a new attempt with a higher fencing token.
+    """Rerun an occurrence now, with the same scheduled time and key and a higher fencing token.
 
     Its retries begin anew. Refused while anything of it is uncertain, and for one that succeeded unless that is meant.
     A result from before a restore needs an override too: the run may have been rerun after the backup.
@@ -57,10 +57,10 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
 
 
 def reopened(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs_of.Reopen, cause: Cause) -> OpResult:
-    """Make a run Pending again, a delivery beside all others.
+    """Make a finished run Pending again.
 
-    Any other takes its schedule's slot if that is free, else it waits in line, where run ids order: as the oldest it comes
-    before the others. So does one that ran beside the slot: its place there was given up when it ended.
+    A delivery runs concurrently. Any other run takes the overlap slot or queues by run id, ahead of newer runs, even if
+    it originally ran concurrently.
     """
     after, status = runs_of.step(history, reopen, now_ms=commit.now_ms)
     if status is None:

@@ -1,4 +1,4 @@
-"""Reports of workers, and attempts that the owner gives up; each report gets a final answer that ends its repetition."""
+"""Applies worker reports and missed deadlines. Every report gets a final result, so the worker can stop resending it."""
 
 from typing import Final
 
@@ -38,11 +38,11 @@ _ENDS: Final = (Finish, ConfirmStopped)
 
 
 def report(commit: Commit, op: ReportOp) -> OpResult:
-    """Record what a worker's report moves, and keep as evidence what it does not."""
+    """Apply a worker's report, or keep it as evidence if it changes no state."""
     last = op.report
     if not isinstance(last, _ENDS) or last.accepted is None:
         return _record(commit, last.run_id, last.attempt, op.worker, last)
-    # The acceptance that comes with an end is recorded before it, as if it had come alone.
+    # Apply the embedded acceptance first, as if it had been sent separately.
     accept = Accept(
         run_id=last.run_id,
         attempt=last.attempt,
@@ -55,12 +55,12 @@ def report(commit: Commit, op: ReportOp) -> OpResult:
 
 
 def lose(commit: Commit, op: LoseOp) -> OpResult:
-    """Record that the owner gives an attempt up."""
+    """Record that an attempt's outcome can no longer be confirmed."""
     return _record(commit, op.run_id, op.attempt, None, Lose(op.why, op.evidence, op.last_poll or None))
 
 
 def resume(commit: Commit, op: ResumeOp) -> OpResult:
-    """Record that a worker watches an attempt that was given up or handed over; refused where that settles nothing."""
+    """Record that a worker monitors a lost or handed-over attempt again."""
     return _record(commit, op.run_id, op.attempt, op.worker, Resume(op.incarnation, op.ledger))
 
 
@@ -71,8 +71,8 @@ def _record(commit: Commit, run_id: str, n: int, worker: str | None, *reports: A
         return OpResult("no_such_run")
     (run, history), attempt = found, first
     if worker not in {None, attempt.worker} and attempt.worker:
-        # Another worker has no such attempt, and learns nothing of it. A place that a restore made is of no worker:
-        # the one that launched it after the image was taken may report it.
+        # Hide the attempt from other workers. A placeholder created by a restore has no worker, so
+        # any worker may report it.
         return OpResult("no_such_run")
     proof_counts = run.on_unknown == "prove"
     awaited = run.state is RunState.PENDING and n > run.reopened_after
@@ -108,7 +108,7 @@ def _write(
     attempt = numbered(history.attempts, reported.n)
     assert attempt is not None, "it was read a moment ago"
     if (reported.state, reported.unresolved) == (attempt.state, attempt.unresolved):
-        put_attempt(commit, attempt, reported, cause)  # words and ids move no run
+        put_attempt(commit, attempt, reported, cause)  # the run's state is unaffected
         return
     after, status = runs_of.step(history, runs_of.Settle(reported), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"

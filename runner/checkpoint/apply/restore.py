@@ -1,6 +1,6 @@
-"""Begins a new generation in tables that came out of an image: nobody knows what happened since it was taken.
+"""Starts a new generation in tables restored from a backup.
 
-It is done before any voter has the tables, so no owner ever acts on an image that was not declared as restored.
+This runs before any voter opens the tables, so no owner can act on a backup as if it were current.
 """
 
 import sqlite3
@@ -26,14 +26,14 @@ _OPEN: Final = "SELECT run_id FROM runs WHERE ended_ms IS NULL ORDER BY run_id"
 
 
 class Restore(Struct, frozen=True):
-    """What a human declares.
+    """The parameters and attestation of a restore.
 
     Attributes:
-        generation: the one that begins; later than every generation that this cluster ever had.
-        now_ms: what was planned up to here and has no row may have run already.
+        generation: the new generation; higher than any that the cluster has had.
+        now_ms: unrecorded occurrences up to this time may have run.
         attester: states that no voter of an earlier generation is left.
-        statement: in these words, which go on the trail.
-        version: of the cluster's commands; what a restore brings about stays what it was in each.
+        statement: recorded in the audit log.
+        version: the cluster version whose rules apply.
     """
 
     generation: int
@@ -44,11 +44,10 @@ class Restore(Struct, frozen=True):
 
 
 def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
-    """Begin a generation, inside the caller's transaction; return how many runs were open, by what they are now.
+    """Start a generation inside the caller's transaction, and count the unfinished runs by their new state.
 
-    Every run of a command that has not ended becomes Unknown(restored), or stays Cancelling, and every delivery goes on.
-    An instant up to now that has no run may have run after the image was taken, so the owner plans it as
-    Skipped(restored).
+    Deliveries continue. Other unfinished runs become Unknown(restored) or stay Cancelling. The owner later records past
+    occurrences without a run as Skipped(restored), because they may have run after the backup.
     """
     cache = Cache(db, OpenAttempts(), RunCounts())
     before = cache.head()

@@ -1,4 +1,4 @@
-"""Writes what the run table decided to the rows, and hands the overlap slot on; decides nothing itself."""
+"""Stores the decisions of the run state machine, and passes the overlap slot on."""
 
 from collections.abc import Sequence
 from typing import Final
@@ -22,7 +22,7 @@ _SKIPPED: Final = RunState.SKIPPED
 
 
 def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) -> RunHistory:
-    """Return the history of a stored run, as the run table reads it."""
+    """Return a stored run as input for the run state machine."""
     return RunHistory(
         attempts=tuple(attempts),
         attempts_allowed=run.attempts_allowed,
@@ -38,7 +38,7 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
 
 
 def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
-    """Write a new run; if its row holds the schedule's slot, the schedule's row names it."""
+    """Insert a run with its audit event, and record it as the slot holder if it is one."""
     commit.cache.insert_run(run)
     commit.note(f"run:{run.run_id}")
     commit.event(cause, run_id=run.run_id, to_state=run.state.value)
@@ -49,12 +49,12 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
 def carry(
     commit: Commit, run: Run, before: RunHistory, after: RunHistory, cause: Cause, *, least_pause_ms: int = 0
 ) -> RunStatus:
-    """Write what a decision changed of a run: its attempts, its own row, and the holder of its schedule's slot.
+    """Store a run's transition: its attempts, its row, its audit events and the slot holder.
 
-    All of it is in one transaction, so the slot is never free while a run waits in line.
+    This is atomic, so the slot is never free while a run is queued.
 
     Args:
-        least_pause_ms: how long it waits at least if it is to be tried again.
+        least_pause_ms: minimum delay before a retry.
     """
     status = runs_of.conclude(after)
     became = None if status.state is run.state else status.state.value
@@ -73,10 +73,10 @@ def carry(
 def put_attempt(
     commit: Commit, before: Attempt | None, after: Attempt, cause: Cause, run_state: str | None = None
 ) -> bool:
-    """Write an attempt's row under this command's revision; return whether its state moved, which is a line of the trail.
+    """Store an attempt. If its state changed, write an audit event and return True.
 
     Args:
-        run_state: what its run becomes in the same step, for that line; None if it stays as it is.
+        run_state: the run's new state for that event; None if unchanged.
     """
     commit.put_attempt(replace(after, revision=commit.revision))
     from_state, to_state = None if before is None else _shown(before), _shown(after)
@@ -120,19 +120,19 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, l
     if ended and run.holds_slot:
         pass_slot_on(commit, run.schedule_id)
     elif _comes_back(run, status) and queries.slot_of(commit.tables, run.schedule_id) is None:
-        pass_slot_on(commit, run.schedule_id)  # to itself, unless others were in line before it
+        pass_slot_on(commit, run.schedule_id)  # possibly to this run
 
 
 def _comes_back(run: Run, status: RunStatus) -> bool:
-    """Return whether a run is tried again that had let go of its slot while its outcome was unknown."""
+    """Return whether a released Unknown run is about to be retried."""
     return run.ended_ms is not None and run.state is RunState.UNKNOWN and status.state is _PENDING
 
 
 def _shown(attempt: Attempt) -> str:
-    """Return the state as the trail shows it: a new mark on it is a transition too."""
+    """Return an attempt's state for the audit log, including `released` or `unresolved`."""
     if attempt.released and attempt.state not in TERMINAL:
         return f"{attempt.state.value} released"
-    return f"{attempt.state.value} unresolved" if attempt.unresolved else attempt.state._value_  # several times a run
+    return f"{attempt.state.value} unresolved" if attempt.unresolved else attempt.state._value_  # hot path
 
 
 def run_with_history(commit: Commit, run_id: str) -> tuple[Run, RunHistory] | None:

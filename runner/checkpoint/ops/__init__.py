@@ -1,8 +1,7 @@
 """The operations of a command, and their bytes in the log (docs/design/architecture.md, Ownership).
 
-A command is one compare-and-set: if epoch or revision differ nothing is applied; otherwise every op is applied or
-refused on its own and sees the ops before it. Everything an op needs is in it: apply has no clock and draws nothing.
-Instants are integers in milliseconds since the Unix epoch, UTC (`_ms`).
+A command is one compare-and-set on epoch and revision. Its operations are applied in order, and each succeeds or is
+refused on its own. They carry all inputs, because apply has no clock or randomness. Times are Unix milliseconds.
 """
 
 from typing import Final
@@ -118,7 +117,7 @@ __all__ = [
 ]
 
 VERSION: Final = 2
-"""The highest cluster version that this program knows, and can apply the commands of."""
+"""The highest cluster version that this release can apply."""
 
 
 class Acquire(Struct, frozen=True, tag="acquire"):
@@ -154,10 +153,10 @@ class Command(Struct, frozen=True):
     """One compare-and-set on the checkpoint.
 
     Attributes:
-        version: the cluster's, when it was proposed. It says how the command is applied, then and ever after.
+        version: the cluster version when it was proposed, which permanently fixes how it is applied.
         expect_epoch: the epoch under which the proposer owns (for Acquire: the one it read).
         expect_revision: the revision it read.
-        now_ms: the owner's trusted now; apply clamps it so that the checkpoint's now never goes back.
+        now_ms: the owner's trusted time; apply keeps it monotonic.
         actor: name of the voter that proposes.
     """
 
@@ -174,16 +173,14 @@ _decoder = msgspec.msgpack.Decoder(Command)
 
 
 def encode(command: Command) -> bytes:
-    """Return the bytes of a command for the log."""
     return _encoder.encode(command)
 
 
 def decode(raw: bytes) -> Command:
-    """Return the command of some committed bytes.
+    """Decode a committed log entry.
 
     Raises:
-        FailStop: the version, an op or a field is not known to this program: applying less than what was committed
-            would let voters differ, so this one stops.
+        FailStop: the command needs a newer release; applying only part of it would make voters diverge.
     """
     try:
         command = _decoder.decode(raw)

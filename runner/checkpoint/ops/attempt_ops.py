@@ -22,7 +22,7 @@ class ClaimOp(Struct, frozen=True, gc=False, tag="claim"):
 
     Attributes:
         authorities: the pools that the worker's credential is for.
-        namespaces: the tenants that it is for; None for all.
+        namespaces: the credential's namespaces; None for all.
         notification: required for the first claim of a notification, from cluster version 2.
     """
 
@@ -40,7 +40,7 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
     """Grant the one permit of an attempt to exactly the stored claim and one reservation.
 
     Attributes:
-        pools: what the credential that asks is for now, whatever it was at the claim; None for all.
+        pools: the credential's current pools, which may have changed since the claim; None for all.
         namespaces: likewise.
     """
 
@@ -52,10 +52,10 @@ class AdmitOp(Struct, frozen=True, gc=False, tag="admit"):
 
 
 class FenceOp(Struct, frozen=True, tag="fence"):
-    """State for ever that no permit exists for an attempt.
+    """Permanently rule out a permit for an attempt.
 
     Attributes:
-        worker: the worker that asks, with its binding's incarnation; None if the owner's deadline passed.
+        worker: the requesting worker; None if the owner's deadline passed.
     """
 
     run_id: str
@@ -65,7 +65,7 @@ class FenceOp(Struct, frozen=True, tag="fence"):
 
 
 class ReportOp(Struct, frozen=True, gc=False, tag="report"):
-    """Record what a worker reports of an attempt, as it came over the wire.
+    """Record a worker's report, exactly as received.
 
     Attributes:
         worker: name of the worker, as it authenticated.
@@ -100,11 +100,10 @@ class LoseOp(Struct, frozen=True, tag="lose"):
 
 
 class ResumeOp(Struct, frozen=True, tag="resume"):
-    """Record that a worker's poll lists an attempt as work that this life of it watches.
+    """Record that a worker's poll lists an attempt as monitored by this incarnation.
 
     Attributes:
         worker: its name, as it authenticated.
-        incarnation: the life that polls.
         ledger: identity of its ledger.
     """
 
@@ -116,6 +115,6 @@ class ResumeOp(Struct, frozen=True, tag="resume"):
 
 
 class CloseOp(Struct, frozen=True, tag="close"):
-    """A Pending run's closing instant has passed (refused unless it has, by the command's `now_ms`)."""
+    """Expire a Pending run; refused before its start deadline."""
 
     run_id: str

@@ -1,4 +1,4 @@
-"""Operations on the credentials that the voters share. Only digests are in them: hex sha256 of random 256-bit values."""
+"""Operations on replicated credentials. They contain only SHA-256 hex digests of random 256-bit tokens."""
 
 from msgspec import Struct
 
@@ -6,11 +6,10 @@ from fencepost.runner.checkpoint.ops.management_ops import Operation
 
 
 class AddCredential(Struct, frozen=True, tag="add_credential"):
-    """Make a credential, which one host may take up with its invitation.
+    """Create a credential that one host can redeem with its invitation.
 
     Attributes:
-        role: what it may do.
-        namespaces: the tenants that it may touch; None for all.
+        namespaces: the namespaces that it may access; None for all.
         pools: the pools that a worker may execute; None for all.
         invitation: digest of the invitation's secret.
     """
@@ -24,10 +23,10 @@ class AddCredential(Struct, frozen=True, tag="add_credential"):
 
 
 class RotateCredential(Struct, frozen=True, tag="rotate_credential"):
-    """Make a new invitation for a credential; the one before it is void.
+    """Replace a credential's invitation.
 
     Attributes:
-        hands_out: the roles that the caller may hand out; the credential's has to be one of them.
+        hands_out: the roles that the caller may manage.
     """
 
     operation: Operation
@@ -37,11 +36,11 @@ class RotateCredential(Struct, frozen=True, tag="rotate_credential"):
 
 
 class RevokeCredential(Struct, frozen=True, tag="revoke_credential"):
-    """End a credential, or only the value that it had before its newest one.
+    """Revoke a credential or its previous token.
 
     Attributes:
-        older: only the older value.
-        hands_out: the roles that the caller may hand out; the credential's has to be one of them.
+        older: revoke only the previous token.
+        hands_out: the roles that the caller may manage.
     """
 
     operation: Operation
@@ -51,12 +50,12 @@ class RevokeCredential(Struct, frozen=True, tag="revoke_credential"):
 
 
 class JoinCredential(Struct, frozen=True, tag="join_credential"):
-    """Take a credential up: the holder of its invitation names the value that it will present from now on.
+    """Redeem an invitation by registering a new token.
 
     Attributes:
         invitation: digest of the invitation's secret.
-        digest: of the new value.
-        host: what the host calls itself.
+        digest: of the new token.
+        host: the host's self-reported name.
     """
 
     operation: Operation

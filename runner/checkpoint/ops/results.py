@@ -1,40 +1,39 @@
-"""What applying a command answers."""
+"""The results of applying commands and operations."""
 
 from typing import Any, Literal
 
 from msgspec import Struct
 
 Kind = Literal[
-    "done",  # a management or owner op took effect; `detail` says what
-    "refused",  # it did not; `reason` says why, `detail["state"]` in which state the row is
+    "done",  # took effect; see `detail`
+    "refused",  # see `reason`, and `detail["state"]` for the row's state
     "claimed",
     "granted",  # `token`; `again` if this reservation had it already
     "denied",  # `reason`
     "permit_exists",
     "fenced",
     "recorded",
-    "evidence",  # kept beside the row, changed no state
+    "evidence",  # stored as evidence, without a state change
     "no_such_run",
 ]
 
 
 class News(Struct, frozen=True, omit_defaults=True):
-    """Something that happened, as it was when it did.
+    """An event that notification rules can subscribe to.
 
     Attributes:
-        kind: a `schedule_spec.NewsKind`, or `test`.
+        kind: a `NewsKind`, or `test`.
         namespace: where it happened; "" for the cluster itself.
         of: the schedule, endpoint, pool or voter, by its name.
-        at_ms: the command's now, milliseconds since the epoch, UTC.
-        run_id: the run that it happened to; None where there is none.
-        planned_ms: the instant of that run, or the first one that was missed.
+        at_ms: the command's time.
+        planned_ms: the run's scheduled time, or the first missed one.
         until_ms: the last one that was missed.
         count: how many were missed.
         reason: why, in snake_case.
         exit_code: of the command, None without one.
-        http_status: of the endpoint's last answer.
-        output: the end of what a command that failed wrote.
-        is_over: of the cluster's own troubles: it is no more.
+        http_status: of the endpoint's last response.
+        output: the tail of a failed job's output.
+        is_over: a cluster problem has ended.
     """
 
     kind: str
@@ -61,10 +60,10 @@ class OpResult(Struct, frozen=True, gc=False, omit_defaults=True):
     """The typed result of one op.
 
     Attributes:
-        detail: what a management caller is told, JSON-able; also the stored reply of its operation key.
-        again: this answer was given before (an idempotent repeat).
+        detail: JSON-compatible response fields, also stored under the idempotency key.
+        again: the operation was a repetition.
         changed: keys of the rows it changed (`run:ID`, `attempt:ID.N`, `schedule:ID`, `pool:NAME`, …), in order.
-        news: what happened by it to schedules and endpoints, for the owner's log.
+        news: the events that it caused, for the owner's log.
     """
 
     kind: Kind
@@ -95,6 +94,6 @@ class CommandResult(Struct, frozen=True, gc=False):
 
 
 def result_of(applied: object) -> CommandResult:
-    """Return what a proposal's `Applied.result` holds."""
+    """Narrow a proposal's `Applied.result` to its type."""
     assert isinstance(applied, CommandResult), "the node applies commands of the checkpoint alone"
     return applied

@@ -1,8 +1,4 @@
-"""Operations on schedules, and what the calendar plans of them.
-
-Everything an op needs is in it: apply has no clock and draws nothing. Instants are integers in milliseconds since the
-Unix epoch, UTC (`_ms`).
-"""
+"""Operations on schedules and their occurrences."""
 
 from typing import ClassVar, Literal
 
@@ -17,7 +13,7 @@ class Apply(Struct, frozen=True, tag="apply"):
     """Create or change the named schedules, pools and endpoints, all or none; leaves enabled/disabled and all others alone.
 
     Attributes:
-        bounded: the caller's credential is for some namespaces only, and what those hold is bounded.
+        bounded: the caller is namespace-scoped, so quotas apply.
         force: run a past `at` even if another schedule ran the same target at that time.
     """
 
@@ -33,7 +29,7 @@ class SetEnabled(Struct, frozen=True, tag="set_enabled"):
     """Enable or disable future planning of one schedule.
 
     Attributes:
-        catch_up: when it is enabled: what was due while it was disabled is planned after all, as `catch_up` says.
+        catch_up: on enabling, apply the catch-up policy to occurrences from the disabled period.
         until_ms: when it is disabled: the time at which it is enabled again.
     """
 
@@ -53,7 +49,7 @@ class EndPause(Struct, frozen=True, tag="end_pause"):
 
 
 class Delete(Struct, frozen=True, tag="delete"):
-    """End the planning of one schedule and leave a tombstone; its open runs go on."""
+    """Delete a schedule, leaving a tombstone. Unfinished runs continue."""
 
     operation: Operation
     namespace: str
@@ -69,7 +65,7 @@ class DeleteEndpoint(Struct, frozen=True, tag="delete_endpoint"):
 
 
 class EnableEndpoint(Struct, frozen=True, tag="enable_endpoint"):
-    """Send to an endpoint again, whatever it answered before."""
+    """Enable an endpoint and reset its circuit breaker."""
 
     operation: Operation
     namespace: str
@@ -80,7 +76,7 @@ class Trigger(Struct, frozen=True, tag="trigger"):
     """Create a manual run now, whose trigger id is the operation key.
 
     Attributes:
-        beside: it runs whatever else of the schedule is open, and no other run waits for it.
+        beside: bypass the overlap policy; the run neither waits nor blocks others.
     """
 
     operation: Operation
@@ -90,7 +86,7 @@ class Trigger(Struct, frozen=True, tag="trigger"):
 
 
 class Unplanned(Struct, frozen=True):
-    """A planned instant that a backfill leaves alone, since the calendar says that it does not run."""
+    """An occurrence that a backfill omits because the calendar excludes it."""
 
     at_ms: int
     why: Literal["excluded", "dst_gap"]
@@ -117,12 +113,12 @@ class SkipSlice(Struct, frozen=True):
 class Backfill(Struct, frozen=True, tag="backfill"):
     """Run past occurrences that never launched; the others are left alone and listed.
 
-    Refused (`stale_plan`) unless `schedule_revision` is the row's: the instants are of one definition.
+    Refused with `stale_plan` if the definition has changed since `schedule_revision`.
 
     Attributes:
         schedule_revision: revision that last changed the definition (not the row).
         instants: oldest first, none after the schedule's watermark.
-        unplanned: those in between that do not run; they are only listed in the answer.
+        unplanned: excluded occurrences, which are only listed in the result.
         include_skipped: also run occurrences that were skipped, unless that was deliberate.
         force: also run occurrences that may have run but have no recorded launch.
         shifted: those of `instants` whose period may have been served at another time.
@@ -142,20 +138,19 @@ class Backfill(Struct, frozen=True, tag="backfill"):
 
 
 class Materialise(Struct, frozen=True, gc=False, tag="materialise"):
-    """What the calendar planned of one schedule between two instants; overlap decides about each.
+    """One schedule's occurrences between two watermarks.
 
-    Refused (`stale_plan`) unless `schedule_revision` and `after_ms` are the row's: a plan is for one definition
-    and one watermark. Nothing in it may be later than the command's `now_ms` (`not_yet`).
+    Refused with `stale_plan` if the definition or watermark has changed, and with `not_yet` if it reaches into the
+    future.
 
     Attributes:
         schedule_revision: revision that last changed the definition (not the row).
         after_ms: the watermark the plan starts from, exclusive.
         until_ms: the new watermark, inclusive.
-        missed: ranges that are not run, oldest first; no instant of `due` lies within one.
-        due: instants of one batch that run if overlap allows, oldest first.
-        caught_up: how many of the first of `due` are more than a minute late: they wait for each other whatever the
-            overlap policy.
-        starts_ms: where jitter delays some: not before which instant each of `due` starts; empty if none is delayed.
+        missed: skipped ranges, oldest first, disjoint from `due`.
+        due: occurrences that run if the overlap policy allows, oldest first.
+        caught_up: how many leading items of `due` are over a minute late; they queue under every overlap policy.
+        starts_ms: the start time of each item of `due` after jitter; empty without jitter.
     """
 
     schedule_id: str
@@ -185,11 +180,11 @@ class PinZone(Struct, frozen=True, tag="pin_zone"):
 
 
 class Prune(Struct, frozen=True, tag="prune"):
-    """Forget terminal runs and skips of one schedule up to an explicit bound; nothing up to it materialises again.
+    """Delete a schedule's expired history. Pruned times are never planned again.
 
     Attributes:
-        before_ms: the bound, inclusive: what was planned, triggered or ended later stays.
-        limit: how many rows of runs, attempts and skips at most; what is left waits for the next command.
+        before_ms: runs scheduled, triggered or finished later are kept.
+        limit: maximum number of run, attempt and skip rows.
     """
 
     schedule_id: str
@@ -198,18 +193,17 @@ class Prune(Struct, frozen=True, tag="prune"):
 
 
 class Overdue(Struct, frozen=True, tag="overdue"):
-    """A schedule has not succeeded for longer than it is expected to; refused (`not_yet`) if it has, or that was told."""
+    """Report a missed `expect` deadline; refused with `not_yet` if it is not due or was already reported."""
 
     schedule_id: str
 
 
 class ClusterTrouble(Struct, frozen=True, tag="cluster_trouble"):
-    """The owner has seen a trouble of the cluster itself for long enough, or sees it no more.
+    """Report that a lasting cluster problem has begun or ended.
 
     Attributes:
-        kind: a pool has work and no worker (`no_worker`), or a voter is not there (`voter_away`).
+        kind: `no_worker` for a pool with runs but no worker, `voter_away` for an unreachable voter.
         of: the pool or the voter.
-        is_over: it is no more.
     """
 
     kind: ClusterNewsKind

@@ -1,7 +1,6 @@
 """The state machine of an attempt: its moves, their guards and their effects (docs/design/state-machines.md, Attempts).
 
-`MOVES` is the truth. `step` refuses a pair that is not in it, and names the state. A command that was recorded before
-gets the answer that it got before, whatever the table says of it now.
+`MOVES` defines all transitions, and `step` denies any other pair. A repeated command gets its original decision.
 """
 
 from dataclasses import dataclass
@@ -74,12 +73,11 @@ _PERMITTED: Final = (*UNCERTAIN, _SUCCEEDED, _FAILED, _CANCELLED, _QUIESCED)
 
 @dataclass(frozen=True, slots=True)
 class Move:
-    """A row that changes the attempt.
+    """A transition.
 
     Attributes:
-        to: the state it goes to; where there are several, `_target` decides. The last one is a delivery's, unless the
-            engine told the result.
-        unless: reasons to say no, asked in this order. A report that one of them stands against is kept as evidence.
+        to: the possible next states; the last one is for a delivery without a reported result.
+        unless: guards, checked in order. A report that fails one is kept as evidence.
     """
 
     to: tuple[AttemptState, ...]
@@ -93,7 +91,7 @@ class Keep:
 
 @dataclass(frozen=True, slots=True)
 class Answer:
-    """Unchanged, with this answer."""
+    """A fixed decision without a state change."""
 
     decision: Denied | PermitExists
 
@@ -160,7 +158,7 @@ _RESTORED: Final[dict[Pair, Row]] = {
 
 MOVES: Final = MappingProxyType[Pair, Row](
     {
-        # Every late report has an answer; the rows below say which ones still move something.
+        # Late reports are kept as evidence, unless an entry below overrides that.
         **_LATE,
         **_PERMIT_STANDS,
         **_ADMITTED_BEFORE,
@@ -175,7 +173,7 @@ MOVES: Final = MappingProxyType[Pair, Row](
         (_ACCEPTED, Cancel): Move((_CANCELLING,)),
         (_UNKNOWN, Cancel): Move((_CANCELLING,)),  # unresolved at once
         (_ADMITTED, Accept): Move((_ACCEPTED,), _SAME_LEDGER),
-        (_ACCEPTED, Accept): Keep(),  # of another execution: the same one was answered before
+        (_ACCEPTED, Accept): Keep(),  # a different execution; repeats never reach the table
         (_UNKNOWN, Accept): Move((_UNKNOWN,), _SAME_LEDGER_AND_EXECUTION),  # the execution id is kept
         (_CANCELLING, Accept): Move((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
         (_ADMITTED, Finish): Move(_RESULT, _SAME_LEDGER),
@@ -185,11 +183,11 @@ MOVES: Final = MappingProxyType[Pair, Row](
         (_ADMITTED, Forfeit): Move((_FAILED,), _SAME_LIFE),
         (_UNKNOWN, Forfeit): Move((_FAILED,), _SAME_LIFE),
         (_CANCELLING, Forfeit): Move((_CANCELLED,), _SAME_LIFE),
-        (_CANCELLING, ConfirmStopped): Move((_CANCELLED,), _SAME_LIFE),  # its life only counts if never consumed
-        # A late 2xx: a delivery that was given up for lost has arrived, and no other try is under way.
+        (_CANCELLING, ConfirmStopped): Move((_CANCELLED,), _SAME_LIFE),  # incarnation matters only if unconsumed
+        # A late 2xx for a delivery that was presumed lost, while no other attempt is in flight.
         (_FAILED, Finish): Move((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
         **{(state, HandOver): Move((state,), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
-        # A delivery's try is never Unknown: once its time is over nothing of it is left, and no answer was seen.
+        # A delivery is never Unknown: after its timeout it cannot be running, so it fails.
         **{
             (state, lost): Move((_UNKNOWN, _FAILED), (*guards, *_TIME_IS_OVER))
             for state in (_ADMITTED, _ACCEPTED)
@@ -202,7 +200,7 @@ MOVES: Final = MappingProxyType[Pair, Row](
         (_CANCELLING, Lose): Move((_CANCELLING, _CANCELLED), _TIME_IS_OVER),
         (_UNKNOWN, Attest): Move((_QUIESCED,), _ATTEST_GUARDS),
         (_CANCELLING, Attest): Move((_QUIESCED,), _ATTEST_GUARDS),  # only once it is unresolved
-        # Never after its worker's own word that it cannot tell: a poll may come late, and that word is for good.
+        # Not after the worker reported `cannot_tell`: that is final, and the poll may be stale.
         (_UNKNOWN, Resume): Move((_ADMITTED, _ACCEPTED), (*_SAME_LEDGER, Reason.OUT_OF_SIGHT, Reason.RELEASED)),
         **{(state, Resume): Move((state,), _ITS_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
     }
@@ -210,16 +208,14 @@ MOVES: Final = MappingProxyType[Pair, Row](
 
 
 def step(attempt: Attempt | None, command: Command, facts: Facts, *, now_ms: int) -> tuple[Attempt | None, Decision]:
-    """Decide one command against one attempt. Same inputs, same answer, on every machine.
+    """Apply one command to an attempt, deterministically.
 
     Args:
-        attempt: the row, or None for a launch that does not exist yet.
-        command: what is asked.
-        facts: what the rows around it say, and which worker reports.
-        now_ms: the command's clamped now, milliseconds since the epoch, UTC.
+        attempt: None if it does not exist yet.
+        facts: the state of related rows, and the reporting worker.
 
     Returns:
-        The row as it is afterwards (the same object if nothing changed), and the answer.
+        The updated attempt (the same object if unchanged) and the decision.
     """
     if attempt is None:
         return _first(command, facts, now_ms)
@@ -239,12 +235,12 @@ def holds_capacity(attempt: Attempt) -> bool:
 
 
 def was_launched(attempt: Attempt) -> bool:
-    """Return whether it may ever have run: neither fenced nor given back."""
+    """Return whether the job may have started."""
     return attempt.state not in {_CLAIMED, _NOT_LAUNCHED} and not was_given_back(attempt)
 
 
 def was_given_back(attempt: Attempt) -> bool:
-    """Return whether its worker proved that it never ran, for no fault of the work; no retry is used up then."""
+    """Return whether the worker proved that the job never started, through no fault of the job. This uses no retry."""
     return attempt.state in {_FAILED, _CANCELLED} and attempt.reason in {NOT_CONSUMED, NOT_STARTED}
 
 
@@ -275,7 +271,7 @@ def _move(row: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: i
 
 
 def _target(row: Move, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
-    """Return the state a command leads to: by the result, the receipt on record, the kind of work, or `on_unknown`."""
+    """Choose among a transition's states by result, execution id, target kind or `on_unknown`."""
     if len(row.to) == 1:
         return row.to[0]
     if isinstance(command, Finish):
@@ -304,7 +300,7 @@ def _stay(
 
 
 def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noqa: C901, PLR0912 - one line per command
-    """Return whether this very command was recorded before, so that its repeat gets the same answer.
+    """Return whether this exact command was already applied.
 
     The table itself has a row for a repeated Admit; an attestation names the revision it is about, so it never repeats.
     """
@@ -328,7 +324,7 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
         case Resume():
             same = state in {_ADMITTED, _ACCEPTED, _CANCELLING} and attempt.handed_by in {None, command.incarnation}
         case CannotTell():
-            # What it says of the work may be another thing than before, as after a restart of the worker.
+            # The reported liveness may have changed, for example after a worker restart.
             told = with_last_word(attempt, command).last_word == attempt.last_word
             return facts.worker == attempt.worker and _is_lost(attempt, CANNOT_TELL) and told
         case Quiet():
@@ -349,7 +345,7 @@ def _is_lost(attempt: Attempt, why: str) -> bool:
 
 
 def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int) -> Attempt:  # noqa: C901, PLR0911, PLR0912 - one line per command
-    """Return the attempt in its next state, with what the command leaves on it."""
+    """Return the attempt in its next state, with the fields that the command sets."""
     match command:
         case Admit(reservation=reservation, token=token):
             return replace(attempt, state=state, reservation=reservation, token=token, admitted_ms=now_ms)
@@ -397,7 +393,7 @@ def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int
         case Attest():
             return replace(attempt, state=state, unresolved=False, ended_ms=now_ms, last_word=GONE)
         case Restore() if attempt.timeout_ms is not None:
-            return replace(attempt, state=state, admitted_ms=now_ms)  # it may have been permitted since the image
+            return replace(attempt, state=state, admitted_ms=now_ms)  # it may have been permitted after the backup
         case Restore():
             return replace(attempt, state=state, reason=RESTORED, unresolved=state is _CANCELLING)
         case Claim():

@@ -1,6 +1,6 @@
 """The commands of an attempt, the facts that its guards need, and the decisions.
 
-A worker's reports are commands as they come over the wire.
+Worker reports are used as commands unchanged.
 """
 
 from typing import Final
@@ -28,7 +28,7 @@ NOT_CONSUMED: Final = "not_consumed"
 NOT_STARTED: Final = "not_started"
 """Reason of an attempt that its worker did not start, for certain, for no fault of the work."""
 CANNOT_TELL: Final = "cannot_tell"
-"""Reason of an attempt whose worker reports that its outcome is out of sight."""
+"""Reason of an attempt whose worker cannot observe its outcome."""
 
 
 class Claim(Struct, frozen=True, gc=False):
@@ -36,7 +36,7 @@ class Claim(Struct, frozen=True, gc=False):
 
     Attributes:
         authorities: the pools that the worker's credential is bound to.
-        timeout_ms: how long a delivery's try may take, as its endpoint says now; None for a command.
+        timeout_ms: a delivery's request timeout at the time of the claim; None for other work.
         kind: of the run's target.
     """
 
@@ -64,7 +64,7 @@ class Admit(Struct, frozen=True, gc=False):
         asked: the binding that the worker sent.
         stored: the binding as the checkpoint's own rows state it.
         token: fencing token of the permit, if it is granted now.
-        pools: what the asking credential is for; None for all.
+        pools: the requesting credential's pools; None for all.
         namespaces: likewise.
     """
 
@@ -77,14 +77,14 @@ class Admit(Struct, frozen=True, gc=False):
 
 
 class Fence(Struct, frozen=True, gc=False):
-    """State for ever that no permit exists; `worker` is None if the owner's deadline asks."""
+    """Permanently rule out a permit. `worker` is None if the owner's deadline passed."""
 
     why: str
     worker: str | None
 
 
 class Cancel(Struct, frozen=True, gc=False):
-    """Ask for the stop of what may run, and fence what cannot have been launched."""
+    """Request a stop, or fence the attempt if it has no permit."""
 
 
 class Lose(Struct, frozen=True, gc=False):
@@ -96,10 +96,9 @@ class Lose(Struct, frozen=True, gc=False):
 
 
 class Resume(Struct, frozen=True, gc=False):
-    """Its worker is heard to watch it, after it was given up or handed over.
+    """The worker monitors a lost or handed-over attempt again.
 
     Attributes:
-        incarnation: the life that watches it now.
         ledger: identity of that worker's ledger.
     """
 
@@ -108,11 +107,11 @@ class Resume(Struct, frozen=True, gc=False):
 
 
 class Attest(Struct, frozen=True, gc=False):
-    """A named human's statement that nothing of it is alive, about the row at one revision.
+    """An attestation that the attempt has stopped, valid for one row revision.
 
     Attributes:
-        despite: why it holds although the last word heard says that the work lives.
-        heard: that word, if the owner heard it in a poll.
+        despite: the reason for overriding a report that the job is alive.
+        heard: a sign of life from recent polls, added by the owner.
     """
 
     attester: str
@@ -152,25 +151,25 @@ COMMANDS: Final[tuple[type[Command], ...]] = (
     Restore,
 )
 REPORTS: Final = (Accept, Finish, ConfirmStopped, Forfeit, HandOver, CannotTell, Quiet, Lose)
-"""What is kept as evidence where it moves nothing."""
+"""Commands that are kept as evidence if they cause no transition."""
 
 
 class Facts(Struct, frozen=True, gc=False):
-    """What an attempt's guards need to know of the rows around it.
+    """The state outside an attempt that its guards need.
 
     Attributes:
         next_n: the launch number that may come next.
         attempt_open: the run has an attempt that is neither definite nor attested.
         slot_free_or_own: the run holds its schedule's slot, or the slot is free.
-        due_ms: instant before which neither claim nor permit is given.
-        closing_ms: the run's closing instant, or None.
-        retired: a human attested the incarnation quiescent.
+        due_ms: earliest time of a claim or permit.
+        closing_ms: the run's start deadline, or None.
+        retired: the whole incarnation was attested as stopped.
         frozen: no claims and no permits are given at all.
-        generation: of the checkpoint now; what an attempt of an earlier one is reported to have done is evidence.
+        generation: the current one; reports about earlier generations are only evidence.
         worker: name of the worker that reports, as it authenticated; None for the owner.
-        proof_counts: a host's proof of quiescence stands for a human's word (`on_unknown = "prove"`).
-        awaited: the run waits for another attempt since this one, so that a late 2xx of a delivery still counts.
-        endpoint: why a delivery's endpoint takes no try now; None if it does, and for a command.
+        proof_counts: the host's proof that the job stopped replaces an attestation (`on_unknown = "prove"`).
+        awaited: the run is waiting to retry this attempt, so a late 2xx still counts.
+        endpoint: why a delivery's endpoint accepts no attempt now, or None.
     """
 
     run_state: RunState = RunState.PENDING
@@ -195,7 +194,7 @@ NOTHING_BESIDE: Final = Facts()
 
 
 class Reason(Word):
-    """Why an answer is no."""
+    """Reason codes for denying a command."""
 
     ILLEGAL_MOVE = "illegal_move"
     ALREADY_PERMITTED = "already_permitted"
@@ -236,7 +235,7 @@ ENDPOINT_REASONS: Final = (Reason.ENDPOINT_OFF, Reason.ENDPOINT_RESTS, Reason.EN
 
 
 class Moved(Struct, frozen=True, gc=False):
-    """It took effect; `again` if it had before and nothing changes now."""
+    """The command took effect; `again` if it was a repetition."""
 
     again: bool = False
 
@@ -255,13 +254,13 @@ class PermitExists(Struct, frozen=True, gc=False):
 
 
 class Kept(Struct, frozen=True, gc=False):
-    """A report that changes no state and is kept beside the row; `why` if it would have been a move otherwise."""
+    """A report kept only as evidence; `why` names the guard that prevented a transition."""
 
     why: Reason | None = None
 
 
 class Denied(Struct, frozen=True, gc=False):
-    """No, and nothing changed."""
+    """The command was denied and had no effect."""
 
     reason: Reason
     state: AttemptState | None

@@ -1,4 +1,4 @@
-"""What stands against a command on an attempt: each reason of the table (`attempt.MOVES`), and whether it is true now."""
+"""The guard for each denial reason in `attempt.MOVES`."""
 
 from collections.abc import Callable
 from typing import Any, Final
@@ -19,7 +19,7 @@ from fencepost.runner.checkpoint.states.evidence import ALIVE
 from fencepost.worker.protocol import GRANT_EXPIRY_S, Accept, ConfirmStopped, Finish, Forfeit, Report
 
 NO_ANSWER: Final = "no_answer"
-"""Reason of a delivery's try of which no answer was seen, or not all of one."""
+"""Reason of a delivery attempt without a complete response."""
 
 _GRANT_EXPIRY_MS: Final = round(GRANT_EXPIRY_S * 1000)
 
@@ -27,7 +27,7 @@ _GRANT_EXPIRY_MS: Final = round(GRANT_EXPIRY_S * 1000)
 def first_against(
     unless: tuple[Reason, ...], attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> Reason | None:
-    """Return the first of some reasons that is true now, or None."""
+    """Return the first reason whose guard denies the command, or None."""
     guards = _GUARDS.get(type(command), _OF_A_REPORT)
     for reason in unless:
         if guards[reason](attempt, command, facts, now_ms):
@@ -36,20 +36,20 @@ def first_against(
 
 
 def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) -> bool:
-    """Return whether a report comes from the ledger that the attempt is bound to, of whichever process life."""
+    """Return whether a report comes from the attempt's worker and ledger, in any incarnation."""
     return facts.worker == attempt.worker and report.ledger == attempt.ledger
 
 
 def unused_until_ms(attempt: Attempt) -> int:
-    """Return until when its worker may still use the permit and launch it; 0 if that is over, or there is none."""
+    """Return when an unused permit expires; 0 if there is none or the worker has reported on it."""
     reported = attempt.execution_id is not None or attempt.last_word is not None
     return 0 if reported or attempt.admitted_ms is None else attempt.admitted_ms + _GRANT_EXPIRY_MS
 
 
 def may_be_answered_until_ms(attempt: Attempt) -> int | None:
-    """Return until when something of a delivery's try may be alive; None for a command, whose time nobody can know.
+    """Return the latest time at which a delivery can be in flight; None for other work.
 
-    Its worker uses the permit within a minute or never, and ends the try itself once its time limit has passed.
+    A worker uses a permit within a minute or never, and enforces the request timeout itself.
     """
     if attempt.timeout_ms is None or attempt.admitted_ms is None:
         return None
@@ -66,7 +66,7 @@ def _may_be_answered(attempt: Attempt, _: Command, __: Facts, now_ms: int) -> bo
 
 
 def _is_of_another_life(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
-    """What was never consumed proves nothing about another process life; what was consumed is told by the ledger."""
+    """Return whether another incarnation claims that the permit was never consumed, which it cannot prove."""
     never_consumed = isinstance(report, Forfeit) or (isinstance(report, ConfirmStopped) and not report.consumed)
     same_life = is_from_its_ledger(attempt, report, facts) and report.incarnation == attempt.incarnation
     return never_consumed and not same_life
@@ -82,7 +82,7 @@ def _is_incomplete(_: Attempt, attest: Attest, __: Facts, ___: int) -> bool:
 
 
 Guard = Callable[[Attempt, Any, Facts, int], bool]
-"""Whether a reason to say no to a command is true now: of the attempt, the command, the facts and the command's now."""
+"""Returns True to deny, given the attempt, command, facts and time."""
 
 _OF_A_REPORT: Final[dict[Reason, Guard]] = {
     Reason.LEDGER_DIFFERS: lambda attempt, report, facts, _: not is_from_its_ledger(attempt, report, facts),
@@ -141,4 +141,4 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
     Fence: {Reason.WORKER_DIFFERS: lambda attempt, fence, _, __: fence.worker not in {None, attempt.worker}},
     Lose: {Reason.MAY_BE_ANSWERED: _may_be_answered},
 }
-"""What can stand against each command; a report of any kind has `_OF_A_REPORT`."""
+"""Guards by command type. All reports share one table."""

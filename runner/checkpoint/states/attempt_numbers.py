@@ -1,7 +1,7 @@
-"""The numbers of a run's attempts: they only grow, and leave a gap where a restore has forgotten some.
+"""Attempt numbers, which increase and leave a gap after a restore.
 
-An image does not know the attempts that were made after it was taken. So whatever may have been tried then goes on with
-numbers that no earlier generation has given: no number of an attempt is ever permitted twice.
+A backup lacks later attempts, so affected runs continue in a range that no earlier generation used. No number is ever
+permitted twice.
 """
 
 from collections.abc import Sequence
@@ -10,15 +10,15 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Attempt, Head, Run
 
 OF_A_GENERATION: Final = 1_000_000
-"""How many attempts of one run a generation may number: more than any run can have."""
+"""Attempt numbers reserved per generation; more than any run can use."""
 OF_AN_OVERRIDE: Final = 1_000
 """How many attempt numbers are reserved for each forced backfill of pruned history."""
 MAX_GENERATION: Final = (2**31 - 1) // OF_A_GENERATION
-"""Whoever reads numbers of attempts takes 31 bits."""
+"""Attempt numbers must fit in 31 bits."""
 
 
 def next_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> int:
-    """Return the number that the next attempt of a run gets (`tables.schema.NEXT_ATTEMPT` says the same; a test compares them)."""
+    """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`."""
     instant_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert instant_ms is not None, "a run has an instant or was triggered at one"
     may_be_forgotten = head.restored_ms is not None and instant_ms <= head.restored_ms
@@ -36,7 +36,7 @@ def forced_base(head: Head, forced_backfills: int) -> int:
 
 
 def last_number(attempts: Sequence[Attempt]) -> int:
-    """Return the number of the newest of some attempts, 0 if there is none."""
+    """Return the latest attempt's number, or 0."""
     return attempts[-1].n if attempts else 0
 
 
@@ -49,7 +49,7 @@ def numbered(attempts: Sequence[Attempt], n: int) -> Attempt | None:
 
 
 def with_attempt(attempts: tuple[Attempt, ...], attempt: Attempt) -> tuple[Attempt, ...]:
-    """Return a run's attempts with one as it is now; a new one comes last."""
+    """Replace the attempt with the same number, or append a new one."""
     newest = last_number(attempts)
     if attempt.n >= newest:  # nearly always
         return (*(attempts if attempt.n > newest else attempts[:-1]), attempt)

@@ -119,7 +119,7 @@ def liveness_detail(
 
 
 def with_last_word(attempt: Attempt, report: Command) -> Attempt:
-    """Return the attempt with what its worker's report says of the work: whether it lives, or that it succeeded."""
+    """Return the attempt with `last_word` updated from its worker's report."""
     match report:
         case CannotTell(alive=alive):
             return replace(attempt, last_word=ALIVE if alive else GONE)

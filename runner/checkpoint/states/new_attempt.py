@@ -1,4 +1,4 @@
-"""How an attempt begins: as a claim, or as the place for what a restored checkpoint does not know."""
+"""Creates attempts from claims, and placeholders after a restore."""
 
 from typing import Final
 
@@ -9,7 +9,7 @@ RESTORED: Final = "restored"
 
 
 def claimed(claim: Claim, now_ms: int) -> Attempt:
-    """Return a launch as its claim makes it."""
+    """Return a new attempt in state Claimed."""
     return Attempt(
         run_id=claim.run_id,
         n=claim.n,
@@ -30,7 +30,7 @@ def claimed(claim: Claim, now_ms: int) -> Attempt:
 
 
 def restored(restore: Restore, now_ms: int) -> Attempt:
-    """Return an Unknown attempt without a claim: a place for what may have been launched since the image."""
+    """Return an Unknown placeholder for a launch that may have happened after the backup."""
     return Attempt(
         run_id=restore.run_id,
         n=restore.n,

@@ -1,4 +1,4 @@
-"""How long a run waits before its next attempt; whole numbers only, so that all voters agree."""
+"""Retry backoff, in integer arithmetic so that all voters agree."""
 
 import hashlib
 from collections.abc import Sequence
@@ -10,21 +10,20 @@ from fencepost.runner.checkpoint.states.attempt import was_launched
 IN_VAIN_MS: Final = 1_000
 LONGEST_IN_VAIN_MS: Final = 60_000
 LONGEST_PAUSE_MS: Final = 7 * 86_400_000
-"""No policy waits longer, so that now and a pause are always an instant that can be written down."""
+"""Upper bound on any backoff, which keeps retry times representable."""
 
-# The least factor over 1 is 1.001, and it makes a millisecond outgrow the longest pause in fewer steps than these.
+# Even the smallest factor, 1.001, grows 1 ms to the maximum within this many steps.
 _MOST_STEPS: Final = 21_000
 
 
 def pause_ms(run: Run, attempts: Sequence[Attempt]) -> int:
-    """Return how long a run waits for its next attempt, milliseconds.
+    """Return the delay before a run's next attempt.
 
-    After its k-th launch that did not succeed (since the last reopen): `backoff * factor ** (k - 1)`, rounded down, at
-    most `max`; of a delivery a part of that, which is the same whoever works it out. After attempts that were never launched: 1 s, doubled by each of them in a row, at most 1 min; the
-    policy is for failures of the work, and nothing of it ran. Reopened: nothing.
+    After k launches since the last reopen it is `backoff * factor ** (k - 1)`, capped at `max`, with deterministic
+    jitter for deliveries. Attempts that never launched use 1 s instead, doubling up to 1 min. A reopened run has no
+    delay.
 
     Args:
-        run: whose frozen policy is asked.
         attempts: of the run, oldest first.
     """
     recent = [attempt for attempt in attempts if attempt.n > run.reopened_after]
@@ -46,6 +45,6 @@ def pause_ms(run: Run, attempts: Sequence[Attempt]) -> int:
 
 
 def _spread(longest_ms: int, tried: Attempt) -> int:
-    """Return a pause of a half to the whole of a length: what failed together does not come back together."""
+    """Return 50 to 100% of a delay, deterministically, so that simultaneous failures do not retry together."""
     drawn = int.from_bytes(hashlib.sha256(f"{tried.run_id}/{tried.n}".encode()).digest(), "big")
     return longest_ms - drawn % (longest_ms // 2 + 1)

@@ -1,7 +1,7 @@
 """The state machine of a run: its state follows from its attempts and its own decisions (docs/design/state-machines.md, Runs).
 
-`conclude` is that function. `MOVES` says which reasons may move a run out of which state, and to where; `step` applies
-one, its consequences for the attempts included.
+`conclude` derives the state. `MOVES` lists the allowed transitions, and `step` applies one, including its effect on
+attempts.
 """
 
 from types import MappingProxyType
@@ -33,20 +33,20 @@ _QUIESCED = RunState.QUIESCED
 _SKIPPED = RunState.SKIPPED
 
 TERMINAL: Final = (_SUCCEEDED, _FAILED, _CANCELLED, _QUIESCED, _SKIPPED)
-# Succeeded and more only where nothing came of a rerun: the run stands as it did.
+# Includes earlier results, which a run returns to if its rerun never launches.
 _STOPPED: Final = (_CANCELLING, _CANCELLED, _QUIESCED, _SUCCEEDED, _FAILED)
 _GIVEN_UP: Final = (_UNKNOWN, _QUIESCED, _FAILED, _SKIPPED, _SUCCEEDED, _CANCELLED)
 
 
 class RunHistory(Struct, frozen=True, gc=False):
-    """What a run's state follows from: its attempts, and what was decided about the run itself.
+    """The inputs that determine a run's state.
 
     Attributes:
         attempts: oldest first.
-        attempts_allowed: launches in all, when failures are confirmed; counted since the last reopen. None for no limit.
-        delivers: it is a webhook's: it is tried until its closing instant, whatever was launched of it.
-        releases: its schedule lets go of what becomes Unknown.
-        closes_ms: the closing instant; for a command, while nothing of it was ever launched.
+        attempts_allowed: maximum number of launches since the last reopen; None for no limit.
+        delivers: it is a webhook delivery, whose deadline also applies to retries.
+        releases: its schedule releases Unknown attempts.
+        closes_ms: the start deadline; except for deliveries, it applies only until the first launch.
         cancelled: a cancel was committed.
         given_up: why no further attempt may follow (`missed_window`, `superseded`, `overlap`), or None.
         reopened_after: the attempts up to this launch number came before the last reopen.
@@ -73,7 +73,7 @@ class Start(Struct, frozen=True, gc=False):
 
 
 class Settle(Struct, frozen=True, gc=False):
-    """One of its attempts became this."""
+    """One of its attempts changed state."""
 
     attempt: Attempt
 
@@ -83,20 +83,20 @@ class Cancel(Struct, frozen=True, gc=False):
 
 
 class Close(Struct, frozen=True, gc=False):
-    """Its closing instant has passed."""
+    """Its start deadline has passed."""
 
 
 class Displace(Struct, frozen=True, gc=False):
-    """A later occurrence takes its place, or its schedule was changed before it was due."""
+    """A later occurrence supersedes it, or its schedule changed before it was due."""
 
 
 class Restore(Struct, frozen=True, gc=False):
     """The cluster was restored from a backup, and a new generation begins.
 
     Attributes:
-        n: the number that its next attempt had got in the generation that ends.
-        generation: the one that ends.
-        closes_ms: a delivery is tried at least until this instant: nobody knows what became of it since the image.
+        n: its next attempt number in the old generation.
+        generation: the old generation.
+        closes_ms: a delivery is retried at least until this time.
     """
 
     run_id: str
@@ -108,10 +108,10 @@ class Restore(Struct, frozen=True, gc=False):
 
 
 class Reopen(Struct, frozen=True, gc=False):
-    """An operator has its occurrence launched once more.
+    """An operator reruns it.
 
     Attributes:
-        closes_ms: its new closing instant.
+        closes_ms: its new start deadline.
         skipped: a Skipped command may be reopened too.
     """
 
@@ -137,7 +137,7 @@ MOVES: Final = MappingProxyType[tuple[RunState, type[Command]], tuple[RunState, 
         (_PENDING, Close): _GIVEN_UP,
         (_PENDING, Displace): _GIVEN_UP,
         (_PENDING, Restore): (_UNKNOWN, _PENDING),
-        (_PENDING, Settle): (_PENDING, _SUCCEEDED),  # the late answer to a delivery
+        (_PENDING, Settle): (_PENDING, _SUCCEEDED),  # a late response to a delivery
         (_ACTIVE, Settle): (_ACTIVE, _PENDING, _SUCCEEDED, _FAILED, _UNKNOWN, _QUIESCED, _CANCELLED, _SKIPPED),
         (_ACTIVE, Cancel): _STOPPED,
         (_ACTIVE, Displace): _GIVEN_UP,  # claimed before it was due: the claim is fenced
@@ -157,11 +157,11 @@ _AS_ITS_LAST: Final = {
     AttemptState.ACCEPTED: RunStatus(_ACTIVE),
     AttemptState.SUCCEEDED: RunStatus(_SUCCEEDED),
 }
-"""What a run is by its last attempt alone."""
+"""Run states that follow from the last attempt alone."""
 
 
 def conclude(history: RunHistory) -> RunStatus:
-    """Return the run's state: the one function of its attempts and its own decisions."""
+    """Derive a run's state from its history."""
     if history.cancelled:
         return _as_confirmed(history, _stopped(history))
     if history.given_up is not None:
@@ -173,15 +173,10 @@ def conclude(history: RunHistory) -> RunStatus:
 
 
 def step(history: RunHistory, command: Command, *, now_ms: int) -> tuple[RunHistory, RunStatus | None]:
-    """Decide one command against one run. Same inputs, same answer, on every machine.
-
-    Args:
-        history: the run, as it is before.
-        command: why it may move.
-        now_ms: the command's clamped now, milliseconds since the epoch, UTC.
+    """Apply one command to a run, deterministically.
 
     Returns:
-        The run as it is afterwards, its attempts included, and its status; None for that if the command is refused.
+        The updated history and status; the status is None if the command is refused.
     """
     before = conclude(history)
     targets = MOVES.get((before.state, type(command)))
@@ -194,13 +189,13 @@ def step(history: RunHistory, command: Command, *, now_ms: int) -> tuple[RunHist
 
 
 def closing_ms(history: RunHistory) -> int | None:
-    """Return the instant from which a Pending run is given up, or None for never."""
+    """Return the time at which a Pending run expires, or None for never."""
     known = history.delivers or not any(was_launched(attempt) for attempt in history.attempts)
     return history.closes_ms if known else None
 
 
 def is_over(history: RunHistory, status: RunStatus) -> bool:
-    """Return whether it holds its schedule up no more: it has ended, or all that is open of it was released."""
+    """Return whether a run no longer blocks its schedule: it finished, or all its open attempts were released."""
     if status.state in TERMINAL or status.state is _ACTIVE:
         return status.state is not _ACTIVE
     open_ones = [attempt for attempt in history.attempts if attempt.state not in attempts_of.TERMINAL]
@@ -215,7 +210,7 @@ def _excepted(history: RunHistory, command: Command) -> bool:
             skipped = conclude(history).state is _SKIPPED and not history.delivers and not command.skipped
             return skipped or any(attempt.state in UNCERTAIN for attempt in history.attempts)
         case Displace():
-            # A permit is out: this run is stopped by a cancel, not by taking its place.
+            # A run with a permit must be cancelled instead.
             return any(last.state in {AttemptState.ADMITTED, AttemptState.ACCEPTED} for last in history.attempts[-1:])
         case _:
             return False
@@ -258,7 +253,7 @@ def _decided(history: RunHistory, command: Command, was: RunState, now_ms: int) 
 def _settle(history: RunHistory, was: RunState, now_ms: int) -> RunHistory:
     history = _released(history)
     closing = closing_ms(history)
-    # What becomes Pending after its closing instant is closed at once: no pause, no further claim.
+    # A run that becomes Pending after its deadline expires immediately.
     if closing is not None and now_ms >= closing and was is not _PENDING and conclude(history).state is _PENDING:
         return replace(history, given_up=MISSED_WINDOW)
     return history
@@ -270,9 +265,9 @@ def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
 
 
 def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
-    """Leave a command to a human, and let a delivery go on: its receiver drops what it had already.
+    """Make a restored run Unknown, unless it is a delivery, whose receiver deduplicates retries.
 
-    What was cancelled stays so. A command of which nothing is open gets a place for what may have been launched since.
+    A cancellation stays in force. A run without an open attempt gets a placeholder.
     """
     restore = commands.Restore(command.run_id, command.n, command.pool, command.digest, command.generation)
     open_ones = [each for each in history.attempts if each.state not in attempts_of.TERMINAL]
@@ -288,7 +283,7 @@ def _with(history: RunHistory, attempt: Attempt) -> RunHistory:
 
 
 def _released(history: RunHistory) -> RunHistory:
-    """Let an attempt go that is Unknown, where its schedule says so."""
+    """Release the last attempt if it is Unknown and the policy says so."""
     last = history.attempts[-1]
     releases = history.releases and last.state is AttemptState.UNKNOWN
     return _with(history, replace(last, released=True)) if releases else history
@@ -330,7 +325,7 @@ def _abandoned(history: RunHistory, why: str) -> RunStatus:
 
 
 def _as_launched(history: RunHistory) -> RunStatus | None:
-    """Return what the last launch that has ended came to, also one before a reopen; None if there was none."""
+    """Return the result of the last finished launch, even before a reopen, or None."""
     ended = [each for each in history.attempts if was_launched(each) and each.state not in UNCERTAIN]
     if not ended:
         return None
@@ -339,12 +334,12 @@ def _as_launched(history: RunHistory) -> RunStatus | None:
 
 
 def _is_attested(history: RunHistory) -> bool:
-    """Return whether a human's word stands for the end of an attempt since the last reopen."""
+    """Return whether an attempt since the last reopen is Quiesced."""
     return any(each.state is AttemptState.QUIESCED and each.n > history.reopened_after for each in history.attempts)
 
 
 def _settled_without_success(history: RunHistory, otherwise: RunStatus) -> RunStatus:
-    """A state is only as definite as its evidence: what an earlier attempt leaves open comes first."""
+    """Return Unknown or Quiesced if any attempt requires it, else `otherwise`."""
     uncertain = [attempt for attempt in history.attempts if attempt.state in UNCERTAIN]
     if uncertain:
         return RunStatus(_UNKNOWN, uncertain[-1].reason)
@@ -354,12 +349,12 @@ def _settled_without_success(history: RunHistory, otherwise: RunStatus) -> RunSt
 
 
 def _invites(history: RunHistory, failed: Attempt) -> bool:
-    """Return whether its policy tries again after such a failure: a timeout or a refusal has no exit code to be named."""
+    """Return whether the retry policy covers this failure. With `on_exit_codes`, timeouts and refusals never match."""
     return history.retried_codes is None or (failed.reason == EXIT and failed.exit_code in history.retried_codes)
 
 
 def _has_arrived(history: RunHistory) -> bool:
-    """Return whether the answer to an earlier try came late, and told of success."""
+    """Return whether a delivery attempt since the last reopen succeeded, possibly through a late response."""
     return history.delivers and any(
         each.state is AttemptState.SUCCEEDED and each.n > history.reopened_after for each in history.attempts
     )

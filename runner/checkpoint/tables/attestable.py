@@ -1,4 +1,4 @@
-"""Reads the attempts that a human may attest, in a fixed order."""
+"""Queries the attempts that can be attested."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -19,34 +19,34 @@ _AWAITED: Final = (
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0"  # noqa: S608 -- the same
 
 Place = tuple[str, str, str, int]
-"""Worker, incarnation, run and attempt: where a listing goes on."""
+"""A pagination cursor: worker, incarnation, run and attempt."""
 FIRST: Final[Place] = ("", "", "", 0)
 
 
 def attestable(db: sqlite3.Connection, worker: str, incarnation: str, limit: int) -> list[Attempt]:
-    """Return what a human may attest of one incarnation, superseded attempts too; by run and attempt."""
+    """Return one incarnation's attestable attempts, ordered by run and number."""
     return list(queries.attempts_where(db, _OF_ONE, (worker, incarnation, limit)))
 
 
 def each_attestable(db: sqlite3.Connection, after: Place = FIRST) -> Iterator[Attempt]:
-    """Yield what a human may attest, by worker and incarnation, then by run and attempt; read as it is taken."""
+    """Lazily yield attestable attempts after a cursor."""
     return queries.attempts_where(db, _AFTER, after)
 
 
 def unresolved(db: sqlite3.Connection) -> int:
-    """Return of how many attempts a human has to resolve the end; one that was released holds nothing up."""
+    """Count the attestable attempts that are not released."""
     count: int = db.execute(_UNRESOLVED).fetchone()[0]
     return count
 
 
 def awaited(db: sqlite3.Connection, worker: str, incarnation: str) -> int:
-    """Return of how many attempts of an incarnation the end is still awaited: permitted, neither ended nor given up."""
+    """Count an incarnation's permitted attempts that are neither finished nor lost."""
     count: int = db.execute(_AWAITED, (worker, incarnation)).fetchone()[0]
     return count
 
 
 def last_moved_ms(db: sqlite3.Connection, attempt: Attempt) -> int | None:
-    """Return when an attempt's state last changed, milliseconds since the epoch; None if its trail is gone."""
+    """Return when an attempt last changed state; None if its events were pruned."""
     newest = "SELECT MAX(at_ms) FROM events WHERE run_id = ? AND attempt = ?"
     at_ms: int | None = db.execute(newest, (attempt.run_id, attempt.n)).fetchone()[0]
     return at_ms

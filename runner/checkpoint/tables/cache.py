@@ -1,4 +1,4 @@
-"""A write-behind cache of the checkpoint: rows in use, read once, changed as records, written a set at a time."""
+"""A write-behind cache of the checkpoint's rows."""
 
 import sqlite3
 from collections import Counter
@@ -28,10 +28,10 @@ from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, Run
 from fencepost.runner.checkpoint.tables.slot_queue import Line
 
 MAX_KNOWN: Final = 20_000
-"""Runs and schedules that stay known once they are written; where there are more, all are read anew."""
+"""The cache is cleared after a flush if it holds more runs and schedules than this."""
 
 SENDING: Final = frozenset({RunState.ACTIVE, RunState.CANCELLING})
-"""States of a delivery of which a try is under way."""
+"""States of a delivery with an attempt in flight."""
 
 _HAS_RUN: Final = "SELECT 1 FROM runs WHERE schedule_id = ? AND scheduled_for_ms = ?"
 
@@ -45,7 +45,7 @@ _DROP_LINE: Final = "DELETE FROM events WHERE revision = ? AND ordinal = ?"
 
 @dataclass(slots=True)
 class _Known:
-    """Rows as the tables will have them once all changes are written."""
+    """Cached rows, including unflushed changes."""
 
     head: Head | None = None
     schedules: dict[str, Schedule] = field(default_factory=dict)
@@ -65,13 +65,13 @@ class _Known:
 
 @dataclass(slots=True)
 class _Changes:
-    """What the tables lack: keys of known rows, and what is only ever added.
+    """Unflushed changes.
 
     Attributes:
-        runs: those that have a row, as it is; so with schedules and attempts.
-        instants: schedule and planned instant of each new run.
-        counts: how many runs of a schedule came to a state, and skipped instants.
-        ended: runs that no operation uses any more.
+        runs: the stored version of each changed run; likewise `schedules` and `attempts`.
+        instants: schedule id and scheduled time of each new run.
+        counts: transitions and skipped occurrences, for metrics.
+        ended: finished runs to evict.
     """
 
     head: Head | None = None
@@ -93,38 +93,37 @@ class _Changes:
 
 
 class Cache:
-    """The rows that commands have in use.
+    """Caches the rows that commands use, and writes them in batches.
 
-    The tables are the truth. Operations that plan, launch and end runs read and write rows only through this class.
-    All others work on the tables themselves, and then the cache forgets every row that could differ from them.
+    Operations that plan, launch and finish runs go through the cache. Others edit the tables directly, which clears it.
 
     Attributes:
-        credentials_changed: set by an operation that has changed credentials, for whoever looks after them.
+        credentials_changed: set by an operation that changed credentials.
     """
 
     def __init__(self, db: sqlite3.Connection, open_attempts: OpenAttempts, run_counts: RunCounts) -> None:
-        """Know nothing yet.
+        """Start empty.
 
         Args:
             db: the connection whose transactions the changes are part of.
             open_attempts: gets each attempt that is written.
-            run_counts: gets each move of a run that is written.
+            run_counts: receives each flushed run transition.
         """
         self.db, self._open_attempts, self._run_counts = db, open_attempts, run_counts
         self._known, self._changes = _Known(), _Changes()
         self.credentials_changed = False
 
     def tables(self) -> sqlite3.Connection:
-        """Return the connection, with all changes in its tables.
+        """Flush and return the connection.
 
-        Everything may be read there. Only what this cache never knows may be changed: ended runs with their attempts and
-        events, skips, targets, and answers under operation keys. Call this again after any other method.
+        Callers may read anything, but write only uncached rows: finished runs and their attempts, events, skips,
+        payloads and stored results. Call this again after any other method.
         """
         self.flush()
         return self.db
 
     def edited_tables(self) -> sqlite3.Connection:
-        """Return the same connection, to change anything: the cache forgets all rows."""
+        """Flush and clear the cache, and return the connection for arbitrary writes."""
         self.flush()
         self._known = _Known()
         return self.db
@@ -152,16 +151,14 @@ class Cache:
         if known.size > MAX_KNOWN:
             self._known = _Known()
 
-    # Reading: what is not known is in the tables as it is.
+    # Reads. Rows that are not cached are current in the tables.
 
     def head(self) -> Head:
-        """Return the register's own row."""
         if self._known.head is None:
             self._known.head = queries.head(self.db)
         return self._known.head
 
     def schedule(self, schedule_id: str) -> Schedule | None:
-        """Return one schedule, or None."""
         found = self._known.schedules.get(schedule_id)
         if found is None:
             found = queries.schedule(self.db, schedule_id)
@@ -170,21 +167,20 @@ class Cache:
         return found
 
     def rules(self, namespace: str | None) -> tuple[Schedule, ...]:
-        """Return the rules that `queries.rules` finds; of their rows only the definition is to be used."""
+        """Return `queries.rules`, cached. Only their definitions are current."""
         found = self._known.rules.get(namespace)
         if found is None:
             found = self._known.rules[namespace] = queries.rules(self.db, namespace)
         return found
 
     def dependants(self, namespace: str, name: str) -> tuple[str, ...]:
-        """Return the ids of the schedules that run after one; of all others of the namespace it is known then, too."""
+        """Return the ids of the schedules that depend on this one."""
         found = self._known.dependants.get(namespace)
         if found is None:
             found = self._known.dependants[namespace] = queries.dependants(self.db, namespace)
         return tuple(found[name].values()) if name in found else ()
 
     def run(self, run_id: str) -> Run | None:
-        """Return one run, or None."""
         found = self._known.runs.get(run_id)
         if found is None:
             found = queries.run(self.db, run_id)
@@ -197,13 +193,13 @@ class Cache:
         return found
 
     def attempts(self, run_id: str) -> tuple[Attempt, ...]:
-        """Return the attempts of a run that there is, oldest first."""
+        """Return an existing run's attempts, oldest first."""
         if run_id not in self._known.attempts:
             self._run(run_id)
         return self._known.attempts[run_id]
 
     def line(self, schedule_id: str) -> Line:
-        """Return what `slot_queue.line_of` does, with all changes in it."""
+        """Return a schedule's queue counts, including unflushed changes."""
         found = self._known.lines.get(schedule_id)
         if found is None:
             found = self._known.lines[schedule_id] = slot_queue.line_of(self.db, schedule_id)
@@ -217,18 +213,18 @@ class Cache:
         return slot_queue.next_in_line(self.db, schedule_id)
 
     def has_run(self, schedule_id: str, instant_ms: int) -> bool:
-        """Return whether a planned instant has a run."""
+        """Return whether the occurrence at this time has a run."""
         if instant_ms > self.line(schedule_id).newest_ms:
             return False
         is_new = (schedule_id, instant_ms) in self._changes.instants
         return is_new or self.db.execute(_HAS_RUN, (schedule_id, instant_ms)).fetchone() is not None
 
     def skip_at(self, schedule_id: str, first_ms: int) -> SkipRange | None:
-        """Return the skipped range that begins at an instant, or None."""
+        """Return the skip range that starts at this time, or None."""
         return queries.skip_at(self.db, schedule_id, first_ms)
 
     def pool(self, name: str) -> Pool | None:
-        """Return one pool with what is held of it, or None."""
+        """Return a pool with its occupied slots, or None."""
         found = self._known.pools.get(name)
         if found is None:
             found = queries.pool(self.db, name)
@@ -237,7 +233,7 @@ class Cache:
         return found
 
     def endpoint(self, namespace: str, name: str) -> Endpoint | None:
-        """Return one endpoint with how many tries of it are under way, or None."""
+        """Return an endpoint with its number of attempts in flight, or None."""
         found = self._known.endpoints.get((namespace, name))
         if found is None:
             found = queries.endpoint(self.tables(), namespace, name)
@@ -246,16 +242,15 @@ class Cache:
         return found
 
     def is_retired(self, worker: str, incarnation: str) -> bool:
-        """Return whether a human attested this process life quiescent."""
+        """Return whether this incarnation was attested as stopped, which bars it from claims and permits."""
         life = (worker, incarnation)
         if life not in self._known.retired:
             self._known.retired[life] = queries.is_retired(self.db, worker, incarnation)
         return self._known.retired[life]
 
-    # Changing: what is counted is read before the first change of it, so that no change is counted twice.
+    # Writes. Counters are loaded before the change, so that it is not counted twice.
 
     def put_head(self, head: Head) -> None:
-        """Change the register's own row."""
         self._known.head = self._changes.head = head
 
     def insert_run(self, run: Run) -> None:
@@ -273,7 +268,7 @@ class Cache:
         self._know(run, ())
 
     def put_run(self, run: Run) -> None:
-        """Change a run."""
+        """Update a run and the counters that depend on it."""
         before, line = self._run(run.run_id), self.line(run.schedule_id)
         line.count(before, -1)
         line.count(run, 1)
@@ -301,43 +296,42 @@ class Cache:
         self._known.attempts[attempt.run_id] = with_attempt(others, attempt)
 
     def move_endpoint(self, endpoint: Endpoint) -> None:
-        """Change how an endpoint fares."""
+        """Update an endpoint's circuit breaker."""
         key = (endpoint.namespace, endpoint.name)
         self._known.endpoints[key], self._changes.endpoints[key] = endpoint, None
 
     def move_schedule(self, schedule_id: str, *, revision: int, **moves: Unpack[ScheduleMoves]) -> None:
-        """Change what planning and pruning move of a schedule."""
+        """Update a schedule's planning columns."""
         before = self._schedule(schedule_id)
         self._changes.schedules.setdefault(schedule_id, before)
         self._known.schedules[schedule_id] = replace(before, revision=revision, **moves)
 
     def insert_skip(self, skip: SkipRange) -> None:
-        """Add a range of skipped instants. It is in its table at once, since nothing of that is ever known here."""
+        """Insert a skip range immediately; ranges are not cached."""
         writing.insert_skips(self.db, (skip,))
 
     def extend_skip(self, first_ms: int, skip: SkipRange) -> bool:
-        """Add instants to the range that begins at `first_ms`; False if it has another reason, or another run was in the way."""
+        """Extend the range that starts at `first_ms`. Return False if its reason or blocking run differs."""
         whose = (skip.schedule_id, first_ms, skip.reason, skip.blocked_by)
         return self.db.execute(_EXTEND_SKIP, (skip.last_ms, skip.count, skip.revision, *whose)).rowcount > 0
 
     def drop_skip(self, skip: SkipRange, *, with_line: bool = True) -> None:
-        """Take a range of skipped instants back, with its line of the trail unless that stays for a part of them."""
+        """Delete a skip range and, by default, its audit event."""
         db = self.tables()
         db.execute(_DROP_SKIP, (skip.schedule_id, skip.first_ms))
         if with_line:
             db.execute(_DROP_LINE, (skip.line_revision, skip.line_ordinal))
 
     def count(self, schedule_id: str, state: RunState, by: int = 1) -> None:
-        """Count runs of a schedule that came to a state, or instants of it that were skipped, for those who monitor."""
+        """Count run transitions or skipped occurrences for metrics."""
         if state in COUNTED:
             self._changes.counts[schedule_id, state] += by
 
     def add_event(self, event: Event) -> None:
-        """Add one line to the trail."""
         self._changes.events.append(event)
 
     def _count_tries(self, before: Run, run: Run) -> None:
-        """Keep the number of tries under way of an endpoint that is known; any other's is read with it."""
+        """Update the in-flight count of a cached endpoint."""
         known = self._known.endpoints.get((run.namespace, run.endpoint or ""))
         if known is not None:
             held = known.held + (run.state in SENDING) - (before.state in SENDING)

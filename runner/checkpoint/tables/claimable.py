@@ -1,8 +1,7 @@
-"""Runs that wait for a worker: read by pool and namespace, a bounded number of schedules at a time.
+"""Finds runs that are ready for a worker, in bounded scans by pool and namespace.
 
-A schedule has one candidate at most for its slot. Runs beside slots are read one by one, those due longest first.
-So a look costs one step per schedule that has a Pending run, and one per run beside a slot. Neither the runs in line
-behind the first nor those of pools without a worker add to it. It ends once there is enough for the room that there is.
+A scan costs one step per schedule with a Pending run, plus one per concurrent run. Queue lengths and pools without
+workers add no cost. It stops once it has enough runs for the free slots.
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
@@ -20,7 +19,7 @@ from fencepost.runner.schedule_spec import REMOTE, kind_needed
 from fencepost.worker.protocol.slots import Kind
 
 MAX_SCHEDULES: Final = 1_000
-"""Schedules looked at in one look, over all places."""
+"""Schedules examined per scan."""
 MAX_PLACES: Final = 200
 EARLIEST_MS: Final = -(1 << 63)
 
@@ -79,8 +78,8 @@ class Claimable(Struct, frozen=True, gc=False):
     Attributes:
         attempt: the number that its next attempt gets.
         needs: as in `Run.needs`.
-        call: what is called of a task, as it is stored; None for other work.
-        endpoint: where a delivery goes; None for a command.
+        call: the encoded task target; None for other work.
+        endpoint: the endpoint name of a webhook delivery; None for other work.
         extensions: those that its target uses; filled in only where they matter (`workers.target_support`).
     """
 
@@ -95,17 +94,16 @@ class Claimable(Struct, frozen=True, gc=False):
 
     @property
     def kind(self) -> Kind:
-        """The kind of its work."""
         return kind_needed(self.needs, self.endpoint)
 
 
 @dataclass(frozen=True, slots=True)
 class Walk:
-    """Where the next look goes on, if this one could not see all.
+    """Where the next scan continues.
 
     Attributes:
-        place: the last place of this look; None if it saw every place.
-        within: the last schedule seen, of each place that holds more.
+        place: the last pool and namespace scanned; None after a complete scan.
+        within: the last schedule seen in each one that has more.
     """
 
     place: Place | None = None
@@ -123,11 +121,10 @@ def claimable(
     is_taken: Callable[[Claimable], bool] = lambda _: True,
     only_notices: bool = False,
 ) -> tuple[tuple[Claimable, ...], Walk]:
-    """Return candidates of the places served, and where to go on; looks that follow each other see everything.
+    """Return claimable runs and the cursor for the next scan. Successive scans cover all runs.
 
-    The caller minds capacity: it names only pools that have room. `room` is how many attempts the workers can take.
-    `does` names what they have of `Run.needs`, and "" if they run commands; `is_taken` tells whether one of them takes a run.
-    While the cluster is frozen `only_notices` would be granted a claim.
+    `served` must list only pools with capacity. `room` is the number of free worker slots, `does` the supported
+    `Run.needs` values ("" for commands), and `is_taken` a further filter. Set `only_notices` during a freeze.
     """
     places, more = _places(db, served, walk.place)
     known = "\n".join(("", *sorted(does), ""))  # a name holds no newline
@@ -156,7 +153,7 @@ def claimable(
 def _aside(
     db: sqlite3.Connection, values: Mapping[str, Any], most: int, is_taken: Callable[[Claimable], bool]
 ) -> list[Claimable]:
-    """Return the first `most` runs beside slots, whatever the room: the oldest may be set aside, and nothing else leads past them."""
+    """Return about `most` concurrent runs, ignoring capacity, because the oldest may be quarantined."""
     found: list[Claimable] = []
     after: tuple[int, str] = (EARLIEST_MS, "")
     while len(found) < most:
@@ -172,10 +169,10 @@ def _aside(
 def _heads(
     db: sqlite3.Connection, values: Mapping[str, Any], start: str, most: int, is_taken: Callable[[Claimable], bool]
 ) -> tuple[list[Claimable], str | None]:
-    """Look at the schedules of one place from after `start` on, round to the first, until `values["limit"]` are ready.
+    """Scan the queue heads of one pool and namespace from `start`, wrapping around, until `values["limit"]` are ready.
 
     Returns:
-        What is ready, and the last schedule seen; None for that if all were seen.
+        The ready runs, and the last schedule seen or None after a complete scan.
     """
     found: list[Claimable] = []
     after, seen = start, 0
@@ -195,7 +192,7 @@ def _heads(
 
 
 def _places(db: sqlite3.Connection, served: Served, after: Place | None) -> tuple[list[Place], bool]:
-    """Return places where a run waits, those after the last look's first, and whether there are more."""
+    """Return pool and namespace pairs with Pending runs, wrapping around from `after`, and whether there are more."""
     found: list[Place] = []
     for start in (after, None) if after is not None else (None,):
         for place in _places_after(db, served, start):

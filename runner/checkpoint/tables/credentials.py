@@ -1,4 +1,4 @@
-"""The rows of the credentials that the voters share."""
+"""Reads and writes replicated credentials."""
 
 import json
 import sqlite3
@@ -18,28 +18,27 @@ _PUT: Final = (
 
 
 def listed(db: sqlite3.Connection) -> tuple[Credential, ...]:
-    """Return all of them, by name."""
+    """Return all credentials, ordered by name."""
     return tuple(map(_credential_of, db.execute(f"SELECT {_COLUMNS} FROM credentials ORDER BY name")))  # noqa: S608 -- as above
 
 
 def named(db: sqlite3.Connection, name: str) -> Credential | None:
-    """Return one of them, or None."""
+    """Return the credential with this name, or None."""
     row = db.execute(f"SELECT {_COLUMNS} FROM credentials WHERE name = ?", (name,)).fetchone()  # noqa: S608 -- as above
     return None if row is None else _credential_of(row)
 
 
 def put(db: sqlite3.Connection, credential: Credential) -> None:
-    """Write a row, whole."""
+    """Insert or replace a credential."""
     db.execute(_PUT, [json.dumps(each) if isinstance(each, tuple) else each for each in astuple(credential)])
 
 
 def delete(db: sqlite3.Connection, name: str) -> None:
-    """Delete a row."""
     db.execute("DELETE FROM credentials WHERE name = ?", (name,))
 
 
 def open_attempts(db: sqlite3.Connection, worker: str) -> int:
-    """Return how many attempts a worker has that have not ended, those of its copies included."""
+    """Count the unfinished attempts of a worker and its instances."""
     copies = (f"{worker}/", f"{worker}0")  # "0" is the letter after "/"
     query = "SELECT COUNT(*) FROM attempts WHERE ended_ms IS NULL AND (worker = ? OR (worker >= ? AND worker < ?))"
     count: int = db.execute(query, (worker, *copies)).fetchone()[0]
@@ -53,7 +52,7 @@ _REVOKED: Final = (
 
 
 def was_revoked(db: sqlite3.Connection, worker: str) -> bool:
-    """Return whether the trail tells that a worker's credential was revoked."""
+    """Return whether the audit log records the revocation of this worker credential."""
     values = (worker, legacy_text.REVOKED_WORKER.format(worker))
     return db.execute(_REVOKED, values).fetchone() is not None
 

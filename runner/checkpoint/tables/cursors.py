@@ -1,4 +1,4 @@
-"""Where a page of a list ended: the next one goes on after it, whatever has been added or changed meanwhile."""
+"""Pagination cursors, which stay valid while rows are added or changed."""
 
 import re
 from dataclasses import dataclass
@@ -11,15 +11,15 @@ _EVENT_MARK: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?", re.ASCII)
 
 
 class BadMark(Exception):
-    """A text is no mark of such a list."""
+    """The string is not a valid cursor."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
 class RunMark:
-    """The place of a run or of a skipped range among all: by instant, ranges before runs, by id.
+    """A position among runs and skip ranges, ordered by time, rank and id.
 
     Attributes:
-        at_ms: planned or triggered instant; of a range its last one.
+        at_ms: the scheduled or trigger time, or the end of a range.
         rank: 0 for a range, 1 for a run.
         id: of the run, or of the range's schedule.
     """
@@ -30,7 +30,7 @@ class RunMark:
 
     @classmethod
     def of(cls, row: Run | SkipRange) -> Self:
-        """Return the place of a row."""
+        """Return the cursor that points at this row."""
         if isinstance(row, SkipRange):
             return cls(row.last_ms, 0, row.schedule_id)
         at_ms = row.scheduled_for_ms if row.scheduled_for_ms is not None else row.triggered_ms
@@ -38,11 +38,7 @@ class RunMark:
 
     @classmethod
     def read(cls, text: str) -> Self:
-        """Return the mark that a text stands for.
-
-        Raises:
-            BadMark: it stands for none.
-        """
+        """Parse a cursor, or raise `BadMark`."""
         found = _RUN_MARK.fullmatch(text)
         if found is None:
             raise BadMark(text)
@@ -53,7 +49,7 @@ class RunMark:
 
     @property
     def first_run_id(self) -> str:
-        """Return what every run id before this place is less than: ids begin with 48 bits of their instant."""
+        """Return an exclusive upper bound for earlier run ids, which begin with a 48-bit timestamp."""
         if self.rank:
             return self.id
         digits = f"{max(self.at_ms, 0):012x}"
@@ -62,23 +58,19 @@ class RunMark:
 
 @dataclass(frozen=True, slots=True)
 class EventMark:
-    """The place of an event in the trail; a revision alone stands before all of its events."""
+    """A position in the audit log. A revision alone points before all of its events."""
 
     revision: int
     ordinal: int
 
     @classmethod
     def of(cls, event: Event) -> Self:
-        """Return the place of an event."""
+        """Return the cursor that points at this row."""
         return cls(event.revision, event.ordinal)
 
     @classmethod
     def read(cls, text: str) -> Self:
-        """Return the mark that a text stands for.
-
-        Raises:
-            BadMark: it stands for none.
-        """
+        """Parse a cursor, or raise `BadMark`."""
         found = _EVENT_MARK.fullmatch(text)
         if found is None:
             raise BadMark(text)

@@ -1,4 +1,4 @@
-"""Reads the deliveries of endpoints, and the instants of them that were missed; every read is by index."""
+"""Indexed queries for webhook deliveries and missed occurrences."""
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
@@ -35,7 +35,7 @@ def newest(
     before: RunMark | None,
     limit: int,
 ) -> list[Run | SkipRange]:
-    """Return deliveries in some states, newest instant first, from after a mark on; missed ranges with the Skipped ones."""
+    """Return a page of deliveries in these states, newest first. Skipped includes missed ranges."""
     last_id = _LAST_ID if before is None else before.first_run_id
     run_ids: list[str] = []
     found: list[Run | SkipRange] = []
@@ -54,7 +54,7 @@ def newest(
 def ended(
     db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, limit: int
 ) -> list[tuple[int, str]]:
-    """Return instant and id of an endpoint's deliveries that ended so, from an instant on, the oldest first."""
+    """Return the time and id of an endpoint's deliveries in these states since `since_ms`, oldest first."""
     from_id = RunMark(since_ms, 0, "").first_run_id
     rows = (db.execute(_ENDED, (*endpoint, state.value, from_id, limit)).fetchall() for state in states)
     return sorted(row for several in rows for row in several)[:limit]
@@ -68,7 +68,7 @@ def schedules_to(db: sqlite3.Connection, endpoint: EndpointName) -> Iterator[Sch
 def missed(
     db: sqlite3.Connection, schedule_id: str, since_ms: int = 0, *, newest_first: bool = False
 ) -> list[SkipRange]:
-    """Return the ranges of a schedule that were missed and reach beyond an instant."""
+    """Return a schedule's missed ranges that end at or after `since_ms`."""
     order = "last_ms DESC" if newest_first else "last_ms"
     rows = db.execute(
         f"{_SKIPS} AND last_ms >= ? AND reason = ? ORDER BY {order}", (schedule_id, since_ms, MISSED_WINDOW)

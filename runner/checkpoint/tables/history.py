@@ -1,4 +1,4 @@
-"""How many instants came to what, span by span: a picture of the last hours, however many runs are kept."""
+"""Counts occurrences per state and time bucket, at a cost independent of the number of retained runs."""
 
 import sqlite3
 from bisect import bisect_right
@@ -11,21 +11,21 @@ from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import RunMark
 
 MOST: Final = 200
-"""Instants of one span in one state that are counted; there may be more."""
+"""Cap on the count per state and bucket."""
 MANY: Final = 1_000
 """Runs that are read at once."""
 MEANT: Final = ("excluded", "dst_gap", "shadow")
-"""Reasons of skips that somebody meant."""
+"""Reasons of deliberate skips."""
 _ENDS: Final = tuple(state.value for state in RunState if state is not RunState.SKIPPED)
 
 Spans = list[dict[str, int]]
-"""For each span, oldest first: how many instants are in each state; one that none is in is left out."""
+"""Counts by state for each bucket, oldest first, without zeros."""
 
 
 def count_spans(
     db: sqlite3.Connection, since_ms: int, span_ms: int, spans: int, namespaces: Collection[str] | None
 ) -> Spans:
-    """Count runs and skipped instants in so many spans from an instant on; of some namespaces or of all."""
+    """Count runs and skipped occurrences in `spans` buckets starting at `since_ms`."""
     edges = [RunMark(since_ms + n * span_ms, 0, "").first_run_id for n in range(spans + 1)]
     among, values = "", sorted(namespaces or ())
     if namespaces is not None:
@@ -41,7 +41,7 @@ def count_spans(
 def _counted(
     db: sqlite3.Connection, edges: Sequence[str], state: str, among: str, values: Collection[str]
 ) -> Mapping[int, int]:
-    """Return how many runs are in a state, by span: all are read at once, or if there are many, some of each span."""
+    """Count one state's runs per bucket, in one query or, if there are many, one capped query per bucket."""
     within = f"SELECT run_id FROM runs WHERE state = ? AND run_id >= ? AND run_id < ?{among} LIMIT"  # noqa: S608 -- constants
     ids = db.execute(f"{within} {MANY}", (state, edges[0], edges[-1], *values)).fetchall()
     if len(ids) < MANY:
@@ -53,7 +53,7 @@ def _counted(
 def _add_skips(
     db: sqlite3.Connection, found: Spans, since_ms: int, span_ms: int, among: str, values: Collection[str]
 ) -> None:
-    """Add skipped instants, those of a range evenly from its first to its last one."""
+    """Add skipped occurrences, spreading each range evenly over its duration."""
     reasons = ", ".join(f"'{reason}'" for reason in MEANT)
     ranges = (
         f"SELECT first_ms, last_ms, count FROM skips WHERE last_ms >= ? AND reason NOT IN ({reasons}){among}"  # noqa: S608 -- constants

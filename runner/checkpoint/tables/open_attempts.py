@@ -1,4 +1,4 @@
-"""The open attempts as they are committed, in memory: an owner's turns and its workers' polls read them."""
+"""An in-memory index of committed open attempts, for the owner's loop and worker polls."""
 
 import sqlite3
 from collections.abc import Iterable, Mapping
@@ -14,22 +14,20 @@ ByWorker = Mapping[str, Mapping[AttemptKey, Attempt]]
 class OpenAttempts:
     """Every attempt that has a deadline, by worker, exactly as the committed tables have it.
 
-    They are read once; from then on each commit brings what it changed. A change that is applied but not committed is
-    not in here, since it may be taken back.
+    Loaded once and then updated by each commit. Uncommitted changes are excluded, because they may be rolled back.
     """
 
     def __init__(self) -> None:
-        """Know nothing yet."""
         self._known: dict[str, dict[AttemptKey, Attempt]] | None = None
         self._flushed: list[Attempt] = []
         self._misses_none = False
 
     def flushed(self, attempts: Iterable[Attempt]) -> None:
-        """Keep what the open transaction has changed, until it is committed."""
+        """Buffer changes until their transaction commits."""
         self._flushed.extend(attempts)
 
     def committed(self) -> None:
-        """Let readers see what was flushed."""
+        """Publish the buffered changes."""
         if self._known is not None:
             for attempt in self._flushed:
                 _put(self._known, attempt)
@@ -37,12 +35,12 @@ class OpenAttempts:
         self._misses_none = True
 
     def forget(self) -> None:
-        """Read the tables anew, each time until the next commit: it may hold changes that were taken in before this."""
+        """Invalidate the index until the next commit, which may include changes that are no longer buffered."""
         self._known, self._misses_none = None, False
         self._flushed.clear()
 
     def read(self, db: sqlite3.Connection) -> ByWorker:
-        """Return them by worker; `db` reads committed state."""
+        """Return open attempts by worker; `db` reads committed state."""
         if self._known is not None:
             return self._known
         found: dict[str, dict[AttemptKey, Attempt]] = {}

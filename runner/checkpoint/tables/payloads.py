@@ -1,4 +1,4 @@
-"""The rows that keep frozen targets, each under its digest."""
+"""Stores targets by digest."""
 
 import sqlite3
 from typing import Final
@@ -17,5 +17,5 @@ def keep(db: sqlite3.Connection, digest: str, target: bytes) -> None:
 
 
 def forget_unused(db: sqlite3.Connection, digest: str) -> None:
-    """Drop a target that no run and no schedule refers to any more; leave any other."""
+    """Delete a target unless a run or schedule refers to it."""
     db.execute(_UNUSED, (digest,))

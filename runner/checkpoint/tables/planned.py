@@ -1,4 +1,4 @@
-"""Which namespaces plan work, by pool and kind: a step for each, whatever the number of their schedules."""
+"""Lists the namespaces with enabled schedules per pool and target kind, with one index seek each."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.tables.schema import PLANNED, PLANS
 from fencepost.worker.protocol.slots import Kind
 
 MAX_PLANNED: Final = 200
-"""So many are read: where there are more, those are enough to tell that places are shared."""
+"""Read limit; this many suffice to show that slots are shared."""
 
 _AMONG: Final = f"FROM schedules INDEXED BY schedules_planned WHERE {PLANNED} AND {PLANS}"
 _NEXT: Final = f"SELECT {PLANS} {_AMONG} > ? ORDER BY {PLANS} LIMIT 1"
@@ -26,7 +26,7 @@ class Planned(Struct, frozen=True, gc=False):
 
 
 def planned_work(db: sqlite3.Connection) -> tuple[Planned, ...]:
-    """Return who plans work; rules plan none."""
+    """Return each combination of pool, kind and namespace that has an enabled schedule."""
     found: list[Planned] = []
     latest = ("",)
     while len(found) < MAX_PLANNED and (latest := db.execute(_NEXT, latest).fetchone()) is not None:
@@ -36,7 +36,7 @@ def planned_work(db: sqlite3.Connection) -> tuple[Planned, ...]:
 
 
 def calling(db: sqlite3.Connection, most: int) -> Iterator[tuple[Planned, str, str]]:
-    """Read enabled schedules that call tasks, `most` of them: where each plans, its name, and the digest of its call."""
+    """Yield the scope, name and target digest of up to `most` enabled task schedules."""
     for place in planned_work(db):
         if place.kind == "task" and most > 0:
             of = f"{place.pool}/{place.kind}/{place.namespace}"

@@ -1,4 +1,4 @@
-"""From rows of the checkpoint's tables to records, and from records to rows, a set at a time."""
+"""Converts rows to records, and writes records in batches."""
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
@@ -55,7 +55,7 @@ def schedule_of(row: Sequence[Any]) -> Schedule:
 
 
 def endpoint_of(row: Sequence[Any]) -> Endpoint:
-    """Return the record of a row of `ENDPOINT_COLUMNS` and the number of tries under way."""
+    """Return the record of a row of `ENDPOINT_COLUMNS` followed by the number of attempts in flight."""
     found = Endpoint(*row)
     return replace(found, spec=_endpoint_spec(row[2]), off=bool(found.off))
 
@@ -87,7 +87,7 @@ def run_of(row: Sequence[Any]) -> Run:
     return Run(*values)
 
 
-# SQLite's module binds a flag several times faster as the integer that it is.
+# sqlite3 binds an int several times faster than a bool.
 _WRITTEN_FLAGS: Final = (
     "unresolved",
     "released",
@@ -107,28 +107,26 @@ class Write(Generic[T]):
     """A statement that is run for each record of a set."""
 
     def __init__(self, statement: str, *columns: str) -> None:
-        """Make it; its question marks stand for these columns, which records have as attributes."""
+        """Bind the statement's placeholders to these attributes of each record."""
         self._statement = statement
         self._values = attrgetter(*(_BOUND.get(column, column) for column in columns))
 
     def __call__(self, db: sqlite3.Connection, records: Iterable[T]) -> None:
-        """Write the records."""
         rows = [*map(self._values, records)]
         if rows:
             db.executemany(self._statement, rows)
 
 
 class Change(Generic[T]):
-    """An update that leaves alone what seldom changes, and the indexes that hold it, where it is the same."""
+    """An UPDATE that omits rarely changed columns, and so their indexes, unless they differ."""
 
     def __init__(self, table: str, key: tuple[str, ...], often: tuple[str, ...], seldom: tuple[str, ...]) -> None:
-        """Make it of the names of columns."""
         self._seldom = attrgetter(*seldom)
         self._usual: Write[T] = _update(table, key, *often)
         self._whole: Write[T] = _update(table, key, *often, *seldom)
 
     def __call__(self, db: sqlite3.Connection, changes: Iterable[tuple[T, T]]) -> None:
-        """Write changed records; each pair is the record as its row has it, and as it is now."""
+        """Write pairs of stored and updated records."""
         usual: list[T] = []
         whole: list[T] = []
         for before, after in changes:
@@ -151,7 +149,7 @@ _CLAIMED: Final = (
     *("run_id", "n", "authority", "digest", "generation", "claimed_ms", "namespace"),
     *("worker", "incarnation", "ledger", "owner", "epoch", "timeout_ms"),
 )
-"""What an attempt is made with, and keeps."""
+"""The immutable columns of an attempt."""
 _INDEXED: Final = ("released", "ended_ms")
 _OTHERS: Final = tuple(name for name in Attempt.__struct_fields__ if name not in {*_CLAIMED, *_INDEXED})
 _COUNT: Final = (
@@ -197,5 +195,5 @@ def insert_events(db: sqlite3.Connection, events: Iterable[Event]) -> None:
 
 
 def count_runs(db: sqlite3.Connection, changes: Iterable[tuple[RunState, int]]) -> None:
-    """Count runs that are in a state now, or no longer."""
+    """Add deltas to the per-state run totals."""
     db.executemany(_COUNT, [(state.value, by) for state, by in changes])

@@ -1,4 +1,4 @@
-"""How many runs of each schedule came to which state since this process began: monitors ask for it."""
+"""Run counters per schedule and state, for metrics."""
 
 from collections import Counter
 from collections.abc import Mapping
@@ -9,38 +9,36 @@ from fencepost.runner.checkpoint.records import RunState
 COUNTED: Final = frozenset(
     {RunState.SUCCEEDED, RunState.FAILED, RunState.UNKNOWN, RunState.CANCELLED, RunState.QUIESCED, RunState.SKIPPED}
 )
-"""States in which a run has ended, or in which nobody can tell."""
+"""Terminal states and Unknown."""
 
 RunCount = tuple[str, RunState]
-"""A schedule's id, and the state that its runs came to."""
+"""A schedule id and a run state."""
 
 
 class RunCounts:
-    """Committed moves of runs, counted in memory: rows of them would cost each run a write.
+    """Counts committed transitions in memory, which saves a write per run.
 
-    The counts begin anew with the process. They are for rates: where leadership ended with commands on trial, some moves
-    may be missing. What is on record now is what the tables say.
+    The counters reset with the process and may miss transitions at a leader change. Use them for rates, not totals.
     """
 
     def __init__(self) -> None:
-        """Begin at nothing."""
         self._committed: Counter[RunCount] = Counter()
         self._flushed: Counter[RunCount] = Counter()
 
     def flushed(self, moves: Mapping[RunCount, int]) -> None:
-        """Keep what the open transaction holds, until it is committed."""
+        """Buffer changes until their transaction commits."""
         self._flushed.update(moves)
 
     def committed(self) -> None:
-        """Let readers see what was flushed."""
+        """Publish the buffered changes."""
         if self._flushed:
             self._committed.update(self._flushed)
             self._flushed.clear()
 
     def forget(self) -> None:
-        """Drop what was flushed and not committed: it was taken back."""
+        """Discard buffered changes after a rollback."""
         self._flushed.clear()
 
     def read(self) -> Mapping[RunCount, int]:
-        """Return the counts; nothing that may change."""
+        """Return the counters; callers must not modify them."""
         return self._committed

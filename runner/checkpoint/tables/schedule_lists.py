@@ -1,4 +1,4 @@
-"""Schedules as people list them: by name, some of them, and what came of the last instants of each."""
+"""Lists and filters schedules, with their recent results."""
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.tables.history import MEANT
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
 
 Only = Literal["disabled", "troubled"]
-"""Which of them: those that plan nothing, or those that no success has followed some trouble of."""
+"""Filters: disabled schedules, or those with a problem since their last success."""
 ONLY: Final[tuple[Only, ...]] = get_args(Only)
 
 _ALL: Final = "deleted_ms IS NULL AND listens = 0"
@@ -33,18 +33,16 @@ def each(
     match: str = "",
     only: Only | None = None,
 ) -> Iterator[Schedule]:
-    """Read schedules that are not deleted now, by namespace and name, and decode each only as it is taken.
+    """Fetch a page of schedules, ordered by namespace and name, and decode them lazily.
 
     Args:
-        db: the checkpoint.
-        namespaces: of which; None for all.
-        after: namespace and name of the last one of the page before.
+        namespaces: None for all.
+        after: the last namespace and name of the previous page.
         limit: how many; -1 for all.
-        rules: those whose trigger is news, instead of those that a calendar plans.
-        match: a part of NAMESPACE/NAME.
-        only: some of them.
+        rules: list notification rules instead.
+        match: a substring of NAMESPACE/NAME.
     """
-    kind = "listens > 0" if rules else "listens = 0"  # as the partial index has it: rules are few among many schedules
+    kind = "listens > 0" if rules else "listens = 0"  # matches the partial index
     where = ["deleted_ms IS NULL", kind, "(namespace, name) > (?, ?)", *([] if only is None else [_THAT[only]])]
     values: list[object] = list(after)
     if match:
@@ -58,7 +56,7 @@ def each(
 
 
 def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str) -> tuple[int, int, int]:
-    """Return how many schedules match, and how many of them are disabled, and in trouble; from an index alone."""
+    """Count all, disabled and unhealthy matching schedules, using only an index."""
     sums = ", ".join(f"IFNULL(SUM({_THAT[only]}), 0)" for only in ONLY)
     among = "" if namespaces is None else f" AND {_among(namespaces)}"
     found = f"SELECT COUNT(*), {sums} FROM schedules INDEXED BY schedules_listed WHERE {_ALL} AND {_MATCH}{among}"
@@ -67,7 +65,7 @@ def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str
 
 
 def troubled(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[tuple[str, str, str]]:
-    """Return the enabled schedules that no success has followed some trouble of: namespace, name, and what it was."""
+    """Return the namespace, name and problem of enabled, unhealthy schedules."""
     among = "" if namespaces is None else f" AND {_among(namespaces)}"
     where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{among} ORDER BY namespace, name LIMIT ?"
     return db.execute(
@@ -76,7 +74,7 @@ def troubled(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: 
 
 
 def recent(db: sqlite3.Connection, schedule_id: str, most: int) -> list[str]:
-    """Return what came of the newest planned instants of a schedule, so many at most, oldest first; not what was meant.
+    """Return the states of a schedule's latest `most` occurrences, oldest first, without deliberate skips.
 
     That is two seeks, however many runs are kept.
     """

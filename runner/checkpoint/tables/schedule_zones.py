@@ -1,4 +1,4 @@
-"""On whose clock schedules are planned."""
+"""Looks up the time zones of schedules."""
 
 import json
 import sqlite3

@@ -1,6 +1,6 @@
 """The checkpoint's tables: time-ordered keys, no rowid, nothing stored twice that a query can derive in bounded time.
 
-Booleans are 0 and 1; instants are milliseconds since the epoch, UTC; `revision` is the one that last changed the row.
+Booleans are 0 and 1, times are Unix milliseconds, and `revision` is the one that last changed the row.
 """
 
 import sqlite3
@@ -28,8 +28,8 @@ CREATE TABLE pools (
 # `digest` is of the target in `spec`. A deleted schedule keeps its row: the tombstone.
 # `deleted_digest`: the digest of the target that a tombstone had.
 # `defined_ms`: when its definition took effect.
-# `beside_limit`: the run with the slot is launched only while fewer runs than this are open beside it.
-# `tail_skip_ms`: first instant of the skip range that holds the newest planned instant, if that one was skipped.
+# `beside_limit`: the slot holder starts only while there are fewer concurrent runs than this.
+# `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
 _SCHEDULES: Final = """
 CREATE TABLE schedules (
     schedule_id TEXT PRIMARY KEY, namespace TEXT NOT NULL, name TEXT NOT NULL,
@@ -47,13 +47,13 @@ CREATE TABLE schedules (
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
-# The newest notice of each rule: `run_id` while it still gathers `news`, of which `count` happened in all.
+# Each rule's latest notification. `run_id` is set while it collects `news`; `count` includes unlisted events.
 _NOTICES: Final = """
 CREATE TABLE notices (
     schedule_id TEXT PRIMARY KEY, run_id TEXT, count INTEGER NOT NULL, news BLOB NOT NULL, quiet_until_ms INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID"""
 
-# What is wrong with the cluster itself, as long as it is: it is told once, whoever owns.
+# Current cluster problems, stored so that a new owner does not notify them again.
 _TROUBLES: Final = """
 CREATE TABLE troubles (kind TEXT NOT NULL, of TEXT NOT NULL, since_ms INTEGER NOT NULL, PRIMARY KEY (kind, of)) STRICT, WITHOUT ROWID"""
 
@@ -62,7 +62,7 @@ CREATE TABLE payloads (
     digest TEXT PRIMARY KEY, target BLOB NOT NULL
 ) STRICT, WITHOUT ROWID"""
 
-# `spec`: what a claim tells its worker. The rest is how it fares.
+# `spec` is sent to the worker with each claim. The columns with defaults are the circuit breaker.
 _ENDPOINTS: Final = """
 CREATE TABLE endpoints (
     namespace TEXT NOT NULL, name TEXT NOT NULL, spec BLOB NOT NULL, places INTEGER NOT NULL, revision INTEGER NOT NULL,
@@ -71,8 +71,8 @@ CREATE TABLE endpoints (
     PRIMARY KEY (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
-# `ended_ms`: since when it holds its schedule up no more; one that is Unknown may be released.
-# `closes_ms` is the end of the time in which it may start; `closing_ms` is the closing instant in force, NULL for none.
+# `ended_ms`: when the run finished, or was released while Unknown.
+# `closes_ms` is the start deadline; `closing_ms` repeats it while it applies, and is NULL otherwise.
 _RUNS: Final = """
 CREATE TABLE runs (
     run_id TEXT PRIMARY KEY, schedule_id TEXT NOT NULL, namespace TEXT NOT NULL, schedule TEXT NOT NULL,
@@ -89,7 +89,7 @@ CREATE TABLE runs (
     UNIQUE (schedule_id, scheduled_for_ms)
 ) STRICT, WITHOUT ROWID"""
 
-# `line_revision` and `line_ordinal` name its event, `blocked_by` the run that was in the way.
+# `line_revision` and `line_ordinal` are the key of the range's audit event.
 _SKIPS: Final = """
 CREATE TABLE skips (
     schedule_id TEXT NOT NULL, first_ms INTEGER NOT NULL, last_ms INTEGER NOT NULL,
@@ -99,7 +99,7 @@ CREATE TABLE skips (
     PRIMARY KEY (schedule_id, first_ms)
 ) STRICT, WITHOUT ROWID"""
 
-# `ended_ms` is set once the state is terminal. Indexes go by it: they need no change while an attempt goes on.
+# `ended_ms` is set in terminal states. Indexes use it, so they do not change while an attempt runs.
 _ATTEMPTS: Final = """
 CREATE TABLE attempts (
     run_id TEXT NOT NULL, n INTEGER NOT NULL, state TEXT NOT NULL, reason TEXT,
@@ -133,7 +133,7 @@ CREATE TABLE credentials (
     revision INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID"""
 
-# `kept_from_ms`: the later of the commit and the instant in the key itself; retention counts from it.
+# `kept_from_ms`: the later of the commit time and the key's timestamp; retention counts from it.
 _OPERATIONS: Final = """
 CREATE TABLE operations (
     key TEXT PRIMARY KEY, digest TEXT NOT NULL, result BLOB NOT NULL, kept_from_ms INTEGER NOT NULL
@@ -154,7 +154,7 @@ OPEN: Final = "ended_ms IS NULL AND state != 'Unknown'"
 IN_LINE: Final = "ended_ms IS NULL AND beside = 0 AND apart = 0"
 """SQL: the run has its schedule's slot or waits for it, or a restore left it uncertain without."""
 BESIDE: Final = "ended_ms IS NULL AND beside = 1 AND apart = 0"
-"""SQL: the run is open beside its schedule's slot, and overlap counts it."""
+"""SQL: the run is unfinished, runs concurrently without the slot, and counts toward overlap limits."""
 ATTESTABLE: Final = "(state = 'Unknown' OR (state = 'Cancelling' AND unresolved = 1))"
 """SQL: a human may attest it (`checkpoint.states.attempt.MOVES` and its guards say the same; a test compares them)."""
 
@@ -166,31 +166,31 @@ NEXT_ATTEMPT: Final = (
 """SQL: the number that the next attempt of a run gets (`checkpoint.states.attempt_numbers` says the same; a test compares them)."""
 
 SENDING: Final = "endpoint IS NOT NULL AND state IN ('Active', 'Cancelling')"
-"""SQL: a try of the run is under way, and holds a place of its endpoint."""
+"""SQL: a delivery attempt is in flight and holds one of its endpoint's slots."""
 TO_SEND: Final = "endpoint IS NOT NULL AND state = 'Pending'"
-"""SQL: the run is a delivery that waits for its next try."""
+"""SQL: the run is a delivery that waits for its next attempt."""
 
 SENDS_TO: Final = "json_extract(spec, '$.target.endpoint')"
 """SQL: the endpoint of a schedule of webhooks; NULL for one of commands."""
 
 CHANGES: Final = (
-    # The usual ones first: for each event that gets as far as the list SQLite builds that anew.
+    # Test frequent operations first, because SQLite rebuilds the IN list for each row that reaches it.
     "op != 'materialise' AND op != 'claim' AND op != 'admit' AND op != 'finish'"
     " AND op IN ('accept_clock', 'acquire', 'add', 'apply', 'attest', 'backfill', 'cancel', 'delete', 'disable', 'drain', 'enable',"
     " 'freeze', 'join', 'redeliver', 'replace', 'rerun', 'restore', 'revoke', 'rotate', 'trigger', 'undrain', 'unfreeze')"
 )
-"""SQL: the event tells what somebody asked for, or who came to own; all others follow from those, or from the clock."""
+"""SQL: the event records a requested change or a change of owner."""
 
 LAST_DIGEST: Final = "IFNULL(deleted_digest, digest)"
 """SQL: the digest of a schedule's target, also after it was deleted."""
 PLANNED: Final = "enabled = 1 AND listens = 0"
 """SQL: the schedule plans work."""
 PLANS: Final = "(json_extract(spec, '$.pool') || '/' || json_extract(spec, '$.target.kind') || '/' || namespace)"
-"""SQL: in which pool, of which kind, and whose; one text, since SQLite seeks by no more than one expression."""
+"""SQL: POOL/KIND/NAMESPACE as one string, because SQLite seeks on only one expression."""
 RUNS_AFTER: Final = "json_extract(spec, '$.trigger.schedule')"
 """SQL: the name of the schedule that this one runs after; NULL for any other trigger."""
 
-# How many instants are in each run state. A query could tell, but would take longer with every run that is kept.
+# Occurrences per run state, stored because counting them would scan all retained runs.
 # `rows.count_runs` counts runs, which are written and deleted in sets; triggers count skips.
 _TALLIES: Final = """
 CREATE TABLE tallies (
@@ -204,7 +204,7 @@ _COUNTED: Final = {
     "DELETE ON skips": (("'Skipped'", "-OLD.count"),),
 }
 
-# What each namespace holds: definitions that are not deleted, and the bytes of all.
+# Quota usage per namespace: live definitions, and bytes including tombstones.
 _STORED: Final = """
 CREATE TABLE stored (
     namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL
@@ -297,7 +297,7 @@ STATEMENTS: Final = (
 
 
 def complete(db: sqlite3.Connection) -> None:
-    """Add what this program's tables have beyond those of an earlier one: tables, columns without a value, and indexes."""
+    """Add the tables, nullable columns and indexes that an older database lacks."""
     known = {name for (name,) in db.execute("SELECT name FROM sqlite_schema")}
     for name, columns, statement in wanted():
         if name not in known:
@@ -311,7 +311,7 @@ def complete(db: sqlite3.Connection) -> None:
 
 @cache
 def wanted() -> tuple[tuple[str, tuple[tuple[str, str], ...], str], ...]:
-    """Return each table, index and trigger of a new file, in the order of their making: name, columns and statement."""
+    """Return the name, columns and statement of each schema object, in creation order."""
     with closing(sqlite3.connect(":memory:")) as db:
         for statement in STATEMENTS:
             db.execute(statement)

@@ -1,4 +1,4 @@
-"""Which runs of a schedule wait in line for its slot, and which are open beside it; every read is by index."""
+"""Indexed queries for a schedule's queued and concurrent runs."""
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
@@ -16,7 +16,7 @@ _COUNTS: Final = (
     " WHERE schedule_id = ? AND ended_ms IS NULL AND apart = 0 GROUP BY 1, 2, 3"
 )
 _NEWEST: Final = "SELECT IFNULL(MAX(scheduled_for_ms), -1) FROM runs WHERE schedule_id = ?"
-# What is uncertain without the slot (a restore leaves such runs) may be alive: it comes before what may be launched.
+# Unconfirmed runs without the slot, left by a restore, may be running and so come before Pending ones.
 _NEXT: Final = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_LINE} ORDER BY state = 'Pending', run_id LIMIT 1"
 _UNCERTAIN: Final = (
     "SELECT run_id FROM runs WHERE schedule_id = ? AND state IN ('Unknown', 'Cancelling') AND apart = 0 AND ended_ms IS NULL"
@@ -26,13 +26,13 @@ _UNCERTAIN: Final = (
 
 @dataclass(slots=True)
 class Line:
-    """How many runs of one schedule are open, and up to where any are on record.
+    """Counts of one schedule's unfinished runs.
 
     Attributes:
-        in_line: with the slot, or without it and not beside it.
+        in_line: runs that hold the overlap slot or are queued for it.
         pending: of those, how many are Pending.
-        beside: beside the slot, as far as overlap counts them.
-        newest_ms: no planned instant after this one has a run.
+        beside: concurrent runs that count toward overlap limits.
+        newest_ms: the latest scheduled time that has a run.
         backfilled: of those in line, how many a backfill created.
         delayed: of those in line, how many queued behind a backfill.
     """
@@ -45,7 +45,7 @@ class Line:
     delayed: int = 0
 
     def count(self, run: Run, by: int) -> None:
-        """Count a run as it stands: in with 1, out with -1."""
+        """Add a run to the counts (`by` = 1) or remove it (-1)."""
         if run.ended_ms is not None or run.apart:
             return
         if run.beside:
@@ -60,7 +60,7 @@ class Line:
 
 
 def line_of(db: sqlite3.Connection, schedule_id: str) -> Line:
-    """Return how many runs of a schedule are open, where they stand, and which is the newest on record."""
+    """Count a schedule's queued and concurrent runs."""
     counts = db.execute(_COUNTS, (schedule_id,)).fetchall()
     in_line = [(pending, count) for beside, pending, _, count in counts if not beside]
     return Line(
@@ -97,19 +97,19 @@ def previous_duration_ms(db: sqlite3.Connection, run: Run) -> int:
 
 
 def open_beside(db: sqlite3.Connection, schedule_id: str) -> list[str]:
-    """Return the open runs beside a schedule's slot that overlap counts, oldest first."""
+    """Return the concurrent runs that count toward overlap limits, oldest first."""
     found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {BESIDE} ORDER BY run_id"
     return [row[0] for row in db.execute(found, (schedule_id,))]
 
 
 def to_stop_beside(db: sqlite3.Connection, schedule_id: str) -> list[str]:
-    """Return the open runs beside a schedule's slot that nobody has cancelled yet, oldest first."""
+    """Return the concurrent runs that are not yet being cancelled, oldest first."""
     found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {BESIDE} AND state != 'Cancelling' ORDER BY run_id"
     return [row[0] for row in db.execute(found, (schedule_id,))]
 
 
 def has_later(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> bool:
-    """Return whether a run of a later planned instant is open and overlap counts it."""
+    """Return whether an unfinished run scheduled after `at_ms` counts toward overlap limits."""
     later = (
         "SELECT 1 FROM runs WHERE schedule_id = ? AND ended_ms IS NULL AND apart = 0 AND scheduled_for_ms > ? LIMIT 1"
     )
@@ -117,5 +117,5 @@ def has_later(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> bool:
 
 
 def uncertain(db: sqlite3.Connection, schedule_id: str) -> list[str]:
-    """Return the runs of a schedule that overlap counts and whose end nobody can confirm, oldest first."""
+    """Return the Unknown and unresolved runs that count toward overlap limits, oldest first."""
     return [row[0] for row in db.execute(_UNCERTAIN, (schedule_id,))]

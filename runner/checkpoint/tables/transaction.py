@@ -1,4 +1,4 @@
-"""One command while it is applied: what all its operations share, and how they write rows."""
+"""The context that the operations of one command share."""
 
 import sqlite3
 from collections.abc import Callable, Mapping
@@ -18,16 +18,16 @@ from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.events import encode_fact
 
 MAX_DISPLACED: Final = 1_200
-"""How many instants one command may end for later ones, those of schedules that run after them included.
+"""How many occurrences one command may supersede, including those of dependent schedules.
 
-Where 32 schedules run after one, and 32 after each of those, each still gives up more at every instant than comes.
+This drains a backlog even with two levels of 32 dependents each.
 """
 MAX_EVIDENCE_CHARS: Final = 5_000
-"""Of one event: more than an attestation or a report may hold."""
+"""Per event; longer than any attestation or report."""
 
 
 class Cause(Struct, frozen=True, gc=False):
-    """Who moved a row, by which operation, and why; written on each event.
+    """The actor, operation and details of an audit event.
 
     Attributes:
         actor: name of the voter, worker or principal that asked.
@@ -44,17 +44,15 @@ class Cause(Struct, frozen=True, gc=False):
 
 @dataclass(slots=True)
 class Commit:
-    """The open command.
+    """The command being applied.
 
     Attributes:
-        cache: what the ordinary operations read and write.
-        head: the register's row, with this command's revision and clamped now already in it.
+        head: already has this command's revision and time.
         voter: name of the voter that proposed.
-        version: of the command: what it brings about stays what it was, however much later programs know.
+        version: the command's cluster version, whose behavior every later release must reproduce.
         ended: planned runs that ended in the running op, for the schedules that run after theirs.
-        asked: who asked for the running op, if it is a change that somebody asked for.
-        displaceable: how many instants this command may still end for later ones.
-        now_ms: the command's clamped now, milliseconds since the epoch, UTC.
+        asked: the caller and key of the current operation, if it has them.
+        displaceable: the remaining budget of `MAX_DISPLACED`.
         revision: the revision that this command makes; every row it changes carries it.
     """
 
@@ -76,16 +74,16 @@ class Commit:
 
     @property
     def db(self) -> sqlite3.Connection:
-        """The tables, to change anything in them. Read this property anew each time: the cache forgets what it knows."""
+        """The connection for arbitrary writes. Each access clears the cache, so do not keep the value."""
         return self.cache.edited_tables()
 
     @property
     def tables(self) -> sqlite3.Connection:
-        """The tables, to read them, and to change only rows of ended runs. Read this property anew each time."""
+        """The connection for reads and for writes to uncached rows. Each access flushes, so do not keep the value."""
         return self.cache.tables()
 
     def note(self, key: str) -> None:
-        """Name a changed row in the running op's result."""
+        """Add a row's key to the current operation's `changed`."""
         self._changed[key] = None
 
     def take_changed(self) -> tuple[str, ...]:
@@ -95,11 +93,11 @@ class Commit:
         return changed
 
     def tell(self, news: News) -> None:
-        """Name something that happened in the running op's result."""
+        """Add an event to the current operation's `news`."""
         self._news.append(news)
 
     def take_news(self) -> tuple[News, ...]:
-        """Return what happened since the last call, in order."""
+        """Return the events emitted since the last call, in order."""
         news = tuple(self._news)
         self._news.clear()
         return news
@@ -114,7 +112,7 @@ class Commit:
         to_state: str | None = None,
         run_state: str | None = None,
     ) -> int:
-        """Add one line to the trail; returns its ordinal in this revision."""
+        """Append an audit event and return its ordinal within this revision."""
         comment = self.asked.because if self.asked is not None and self.asked.principal == cause.actor else None
         why, observed, fact = cause.why, cause.evidence, None
         if cause.fact is not None and self.version >= STORED_FACTS:
@@ -132,7 +130,7 @@ class Commit:
         return self._ordinal - 1
 
     def put_attempt(self, attempt: Attempt) -> None:
-        """Write an attempt's row, whole."""
+        """Store an attempt and mark it as changed."""
         self.cache.put_attempt(attempt)
         self.note(f"attempt:{attempt.run_id}.{attempt.n}")
 

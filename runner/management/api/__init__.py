@@ -1,1 +1,1 @@
-"""The requests of operators and recovery staff, and their answers."""
+"""Request handling for the management API."""

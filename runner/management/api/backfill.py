@@ -1,4 +1,4 @@
-"""Backfill: turns a span of time into the op that makes runs of its past instants, or into a preview of each."""
+"""Turns a time range into a backfill operation or its dry-run result."""
 
 import sqlite3
 from collections.abc import Mapping, Sequence
@@ -38,7 +38,7 @@ _UNSENT: Final = Operation("", "", "")
 
 @dataclass(frozen=True, slots=True)
 class Span:
-    """Of which schedule, and from when to when, both inclusive; milliseconds since the epoch, UTC."""
+    """A schedule and an inclusive time range."""
 
     namespace: str
     name: str
@@ -48,17 +48,17 @@ class Span:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What one definition of a schedule plans in a span, oldest first."""
+    """The runnable and the excluded occurrences of a range, oldest first."""
 
     instants: tuple[int, ...]
     unplanned: tuple[Unplanned, ...]
 
 
 def span_of(namespace: str, name: str, first: str, last: str) -> Span:
-    """Return the span that two texts name.
+    """Parse the `from` and `to` of a request.
 
     Raises:
-        Problem: 400: one of them is no instant, or they are the wrong way round.
+        Problem: 400 for an invalid timestamp or a reversed range.
     """
     span = Span(namespace, name, moment_of(first, "from"), moment_of(last, "to"))
     if span.last_ms < span.first_ms:
@@ -67,10 +67,10 @@ def span_of(namespace: str, name: str, first: str, last: str) -> Span:
 
 
 def parsed(body: BackfillBody) -> ParsedRequest:
-    """Return what a body asks for.
+    """Return the dry run or the change that a backfill request asks for.
 
     Raises:
-        Problem: 400: it names no span of time.
+        Problem: 400 for an invalid timestamp or a reversed range.
     """
     span = span_of(body.namespace, body.name, body.first, body.last)
     query = partial(_read, body=body, span=span)
@@ -148,10 +148,10 @@ def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
 
 
 def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
-    """Work out what the stored definition plans in a span.
+    """Enumerate the stored definition's occurrences in a range, in steps.
 
     Raises:
-        Problem: 422: there is more than one op takes, or some of it is not planned yet.
+        Problem: 422 if there are too many, or some are not planned yet.
     """
     instants: list[int] = []
     unplanned: list[Unplanned] = []
@@ -193,12 +193,12 @@ def _until(schedule: Schedule, reached_ms: int) -> str:
 
 
 def too_many(span: Span, at_ms: int, what: str = "one backfill") -> Problem:
-    """Return the refusal of a span with more than `MAX_WAITING` instants, of which `at_ms` is the first too many."""
+    """Return the 422 for a range with over `MAX_WAITING` occurrences, suggesting a split at `at_ms`."""
     before, at, last = (instant_text(each) for each in (at_ms - 1, at_ms, span.last_ms))
     words = f"{what} takes at most {MAX_WAITING} instants, and there are more; split it"
     return refused(f"{words}: first to {before}, then from {at} to {last}")
 
 
 def refused(words: str) -> Problem:
-    """Return the answer to a span that cannot be looked at as a whole."""
+    """Return a 422 with this message."""
     return Problem(422, "Unprocessable Content", f"Refused: {words}.", "not_done")

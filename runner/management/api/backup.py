@@ -1,4 +1,4 @@
-"""What a backup is made from: a copy of the asked voter's own tables, whether it owns, leads or is cut off."""
+"""Serves a copy of this voter's database for backups, even without a leader."""
 
 from base64 import b64encode
 from typing import Final
@@ -11,14 +11,14 @@ from fencepost.runner.management.api.replies import STALE, demand_tables, unavai
 
 SQLITE: Final = "application/vnd.sqlite3"
 MOST_BEHIND: Final = 1_000
-"""Entries: a voter that keeps up applies them within a moment. One that was down may lack days."""
+"""Log entries by which a voter may lag and still serve a backup."""
 
 
 async def tables_copy(node: Member, request: Request) -> Reply:
-    """Answer with the copy, and its sha256 (RFC 9530); `fencepost backup` makes a backup of it.
+    """Respond with a copy of the database and its SHA-256 digest (RFC 9530).
 
     Raises:
-        Problem: 503: this voter has none to give now.
+        Problem: 503 if this voter has no usable copy now.
     """
     known(request, set())
     status = node.status()

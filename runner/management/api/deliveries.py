@@ -1,4 +1,4 @@
-"""Deliveries of webhooks: what has not arrived, and the op that sends it once more."""
+"""Lists webhook deliveries and builds redelivery operations."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -24,16 +24,16 @@ from fencepost.runner.management.api.request_kinds import Change, DrawId, Page, 
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
 from fencepost.runner.schedule_spec import Missed
 
-STEP: Final = 200  # instants or ranges of a calendar between which everything else has a turn
+STEP: Final = 200  # calendar items between yields to the event loop
 NOT_ARRIVED: Final = (RunState.PENDING, RunState.ACTIVE, RunState.CANCELLING, RunState.FAILED, RunState.SKIPPED)
 
 
 @dataclass(frozen=True, slots=True)
 class Again:
-    """What is to be sent once more: all of an endpoint from an instant on.
+    """A request to redeliver an endpoint's webhooks since a given time.
 
     Attributes:
-        delivered: also what succeeded.
+        delivered: include successful deliveries.
     """
 
     endpoint: tuple[str, str]
@@ -43,7 +43,7 @@ class Again:
 
 @dataclass(frozen=True, slots=True)
 class _Stretch:
-    """A missed range, and from where on its instants are to be sent."""
+    """A missed range and the time from which it is redelivered."""
 
     schedule: Schedule
     skip: SkipRange
@@ -52,11 +52,11 @@ class _Stretch:
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What there is to send.
+    """The runs and missed occurrences selected for redelivery.
 
     Attributes:
-        more_from_ms: there is more than one op takes, from this instant on; None if there is not.
-        unclear: ranges of which the present definition does not plan the instants any more.
+        more_from_ms: where to continue if the selection exceeds one operation.
+        unclear: ranges that the current definition does not reproduce.
     """
 
     run_ids: tuple[str, ...]
@@ -73,10 +73,10 @@ def listed(
     before: RunMark | None,
     limit: int,
 ) -> Page:
-    """Return deliveries, newest instant first: those that have not arrived, or those in a state; missed ranges too.
+    """Return a page of deliveries and missed ranges, newest first; by default the undelivered ones.
 
     Raises:
-        Problem: 404: there is no such endpoint to see.
+        Problem: 404 for an unknown or hidden endpoint.
     """
     found = (
         queries.endpoints(db, namespaces=principal.namespaces) if named is None else [_endpoint(db, principal, named)]
@@ -95,28 +95,28 @@ def listed(
 
 
 def rehearsed(db: sqlite3.Connection, asked: Again, principal: Principal) -> Steps[RedeliveryForm]:
-    """Return the steps to what would be sent; writes nothing.
+    """Compute the result of a redelivery's dry run, in steps.
 
     Raises:
-        Problem: 404 or 409: there is no such endpoint to see, or it is off.
+        Problem: 404 for an unknown or hidden endpoint, 409 for a disabled one.
     """
     return _told(_found(db, asked, principal))
 
 
 def deferred(db: sqlite3.Connection, asked: Again, principal: Principal) -> Steps[Change]:
-    """Return the steps to the change that sends it.
+    """Build the `Change` of a bulk redelivery, in steps.
 
     Raises:
-        Problem: 404 or 409: there is no such endpoint to see, it is off, or there is nothing to send.
+        Problem: 404 for an unknown or hidden endpoint; 409 if it is disabled or no delivery matches.
     """
     return _change(_found(db, asked, principal), asked)
 
 
 def one_run(db: sqlite3.Connection, run_id: str, principal: Principal, *, delivered: bool) -> Change:
-    """Return the change that sends one run once more, if there is one to see that can be.
+    """Build the `Change` that redelivers one run.
 
     Raises:
-        Problem: 409: its endpoint is off.
+        Problem: 409 if its endpoint is disabled.
     """
     run = queries.run(db, run_id)
     if run is not None and run.endpoint is not None and may_touch(principal, run.namespace):
@@ -125,7 +125,7 @@ def one_run(db: sqlite3.Connection, run_id: str, principal: Principal, *, delive
 
 
 def nothing(operation: Operation, _: DrawId) -> Redeliver:
-    """Return an op for a key whose result is on record, which is what will be answered."""
+    """Return an empty operation for a retry, which gets the stored result of its key."""
     return Redeliver(operation, ())
 
 
@@ -163,7 +163,7 @@ def _endpoint(db: sqlite3.Connection, principal: Principal, named: tuple[str, st
 
 
 def _demand_on(endpoint: Endpoint | None) -> None:
-    """Refuse to send to an endpoint that is off: nothing would go there, and the runs would fail at their deadline."""
+    """Raise a 409 for a disabled endpoint, whose deliveries would only expire."""
     if endpoint is not None and endpoint.off:
         name = f"{endpoint.namespace}/{endpoint.name}"
         words = f"endpoint {name} is off, and nothing is sent to it; `fencepost endpoint enable {name}` first, then ask again"
@@ -183,7 +183,7 @@ def _found(db: sqlite3.Connection, asked: Again, principal: Principal) -> Steps[
 
 
 def _chosen(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> Steps[Found]:
-    """Take what fits into one op, the oldest first."""
+    """Select the oldest runs and missed occurrences that fit into one operation."""
     missed: list[tuple[_Stretch, list[int]]] = []
     unclear: list[SkipRange] = []
     room = MAX_WAITING
@@ -206,7 +206,7 @@ def _chosen(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> S
 
 
 def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
-    """Return the first instants of a stretch, or None if the definition does not plan the range as it is on record."""
+    """Return up to `most` times of a missed range; None if the current definition does not reproduce it."""
     row, skip = each.schedule, each.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     try:
@@ -224,7 +224,7 @@ def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
 
 
 def _parted(each: _Stretch, instants: Sequence[int]) -> Steps[MissedInstants]:
-    """Return the part of an op that takes these instants out of their range."""
+    """Split a missed range into these occurrences and the remainder."""
     row, skip = each.schedule, each.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     before = yield from _range(timing, skip.first_ms - 1, instants[0] - 1)
@@ -235,7 +235,7 @@ def _parted(each: _Stretch, instants: Sequence[int]) -> Steps[MissedInstants]:
 
 
 def _range(timing: Timing, after_ms: int, until_ms: int) -> Steps[list[Missed]]:
-    """Return what is planned in a span as one range, or as several if something in it does not run."""
+    """Return the occurrences in a span as ranges, grouped by skip reason."""
     found: list[Missed] = []
     for n, each in enumerate(pieces(timing, after_ms, until_ms), 1):
         reason = each.skipped or "missed_window"

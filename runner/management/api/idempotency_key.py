@@ -13,9 +13,9 @@ from fencepost.runner.management.api.parameters import BECAUSE
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
 MOST_CHARS: Final = 500
-"""Of somebody's own words about a change."""
+"""Maximum length of `because`."""
 SKEW_MS: Final = 3_600_000
-"""So far ahead may the clock of a client be. A key keeps its place in the checkpoint until 7 days after it was minted."""
+"""How far a client's clock may be ahead. Keys are retained until 7 days after their timestamp."""
 
 
 def operation_of(request: Request) -> Operation:
@@ -24,7 +24,7 @@ def operation_of(request: Request) -> Operation:
     The digest covers path, query and body: the same key on another path is another request.
 
     Raises:
-        Problem: 400: no key, or not a UUIDv7; or words that cannot go on record.
+        Problem: 400 for a missing or invalid key, or an invalid `because`.
     """
     key = request.headers.get("idempotency-key")
     if key is None:
@@ -40,16 +40,12 @@ def operation_of(request: Request) -> Operation:
 
 
 def is_ahead(operation: Operation, now_ms: int) -> bool:
-    """Return whether a key was minted later than any client's clock should say."""
+    """Return whether a key's timestamp is more than `SKEW_MS` in the future."""
     return (uuid7_ms(operation.key) or 0) > now_ms + SKEW_MS
 
 
 def demand_near(db: sqlite3.Connection, *, operation: Operation) -> None:
-    """Refuse a key that is ahead of what is on record, too, unless it has its answer already.
-
-    Raises:
-        Problem: 400.
-    """
+    """Raise a 400 for a key that is also ahead of checkpoint time, unless it has a stored result."""
     if is_ahead(operation, queries.head(db).now_ms) and queries.kept_operation(db, operation.key) is None:
         raise _refused("Idempotency-Key was minted over an hour from now; correct this host's or the client's clock.")
 

@@ -1,4 +1,4 @@
-"""What schedules run after, and what keeps them from running: for a list of them each row is looked at once."""
+"""Resolves dependency chains and the conditions that block them."""
 
 import sqlite3
 from collections.abc import Iterable
@@ -19,25 +19,20 @@ from fencepost.runner.management.forms.blocked import blocked_form, in_the_way, 
 from fencepost.runner.schedule_spec import After
 
 Line = tuple[Schedule, ...]
-"""A schedule, and those that it runs after, the nearest first: a calendar plans the last one."""
+"""A schedule followed by its upstream schedules. The last one has the calendar."""
 
 
 class Lines:
-    """Schedules as they run after each other, in one state of the checkpoint."""
+    """Caches dependency chains and their blockers for one snapshot of the checkpoint."""
 
     def __init__(self, db: sqlite3.Connection, calls: Calls, rows: Iterable[Schedule] = ()) -> None:
-        """Look at nothing yet.
-
-        Args:
-            calls: what workers say against a schedule's call.
-            rows: schedules that were read already.
-        """
+        """Start with the rows that the caller has already read."""
         self._db, self._calls, self._freeze = db, calls, freeze_of(db)
         self._rows: dict[tuple[str, str], Schedule | None] = {(row.spec.namespace, row.spec.name): row for row in rows}
         self._held: dict[str, BlockedForm | None] = {}
 
     def of(self, row: Schedule) -> Line:
-        """Return the line of a schedule. That of a deleted one ends early where those that it ran after are forgotten."""
+        """Return a schedule's dependency chain. A deleted schedule's chain stops at a pruned tombstone."""
         line = [row]
         while isinstance(row.spec.trigger, After) and len(line) <= queries.MAX_CHAIN:
             name = (row.spec.namespace, row.spec.trigger.schedule)
@@ -50,7 +45,7 @@ class Lines:
         return tuple(line)
 
     def blocked(self, line: Line) -> BlockedForm | None:
-        """Return what keeps a schedule, or one that it runs after, from running until somebody resolves it; None if nothing does."""
+        """Return the first condition that blocks a schedule or its upstream schedules, or None."""
         for each in line:
             held = self._blocked(each)
             if held is not None:
@@ -71,7 +66,7 @@ class Lines:
 
 
 def meets(db: sqlite3.Connection, row: Schedule) -> str | None:
-    """Return how the run stands that holds a schedule's overlap slot, and whether others are skipped; None if none does."""
+    """Describe the run that holds a schedule's overlap slot, or return None."""
     holder = None if row.slot_run_id is None else queries.run(db, row.slot_run_id)
     if holder is None:
         return None

@@ -1,4 +1,4 @@
-"""Finds the run that a person means: by its id, by the last digits of it, or by its schedule, whose latest run it is then."""
+"""Resolves a run from its id, a suffix of its id, or a schedule name, which selects the latest run."""
 
 import re
 import sqlite3
@@ -16,20 +16,20 @@ from fencepost.runner.management.api.permissions import may_touch, visible_sched
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
 
 ENDING: Final = re.compile(r"[0-9a-f-]{8,35}")
-AT_ONCE: Final = 5_000  # ids that one step looks at: some 2 ms
+AT_ONCE: Final = 5_000  # ids per step; about 2 ms
 MOST_NAMED: Final = 10
 
 Query = Callable[[sqlite3.Connection, str], object]
-"""Answers for the run of an id; refuses if there is none."""
+"""Builds the response for a run id, or raises a 404."""
 CallsQuery = Callable[[sqlite3.Connection, str, Calls], object]
-"""The same, and is told what the owner hears of calls."""
+"""A `Query` that also receives `Calls`."""
 
 
 def of_named(named: str, principal: Principal, answer: CallsQuery) -> Read:
-    """Return how to find a run, and to answer for it.
+    """Return a read that resolves a run reference and passes the id to `answer`.
 
     Raises:
-        Problem: as the query is carried out: 404, there is no such run to see; 409, several are meant.
+        Problem: when evaluated: 404 for no visible match, 409 for several.
     """
     return Read(partial(_found, named=named.lower(), principal=principal, answer=answer), of_calls=True)
 
@@ -52,10 +52,10 @@ def _found(db: sqlite3.Connection, named: str, principal: Principal, answer: Cal
 
 
 class _Search:
-    """A walk through the ids of all runs, a step at a time: an index by their endings would cost each run that is made."""
+    """Scans all run ids for a suffix, in steps. A suffix index would slow down every run."""
 
     def __init__(self, db: sqlite3.Connection, ending: str, principal: Principal, answer: Query) -> None:
-        """Look at all runs that have not ended: they are few, and so none is missed that ends meanwhile."""
+        """Scan the few unfinished runs first, so that none is missed by finishing during the search."""
         self._ending, self._principal, self._answer = ending, principal, answer
         self._matches: set[str] = set()
         self._left = [state for state in RunState if state in TERMINAL]
@@ -65,7 +65,7 @@ class _Search:
                 self._note(queries.run_ids(db, state))
 
     def look(self, db: sqlite3.Connection) -> object:
-        """Look at the next ids of runs that have ended; return the steps to a further look, or the answer at the end."""
+        """Scan the next batch of finished runs; return the next step or the response."""
         ids = queries.run_ids(db, self._left[0], before=self._before, limit=AT_ONCE)
         self._note(ids)
         self._before = ids[-1] if len(ids) == AT_ONCE else None
@@ -77,7 +77,7 @@ class _Search:
         self._matches.update(each for each in ids if each.endswith(self._ending))
 
     def _further(self) -> Steps[Read]:
-        yield  # everything else has its turn
+        yield  # to the event loop
         return Read(self.look)
 
     def _answered(self, db: sqlite3.Connection) -> object:

@@ -1,4 +1,4 @@
-"""Reads a request's query and body; what is not valid there is a Problem (400) that names it."""
+"""Parses query parameters and bodies. Invalid input raises a 400 `Problem` that names it."""
 
 from collections.abc import Callable
 from dataclasses import replace
@@ -25,7 +25,7 @@ from fencepost.runner.management.api.request_kinds import (
 )
 
 BECAUSE: Final = "because"
-"""Why somebody asks for a change, in their own words; every change takes that."""
+"""The parameter with the caller's reason, which every change accepts."""
 DEFAULT_ROWS: Final = 50
 RIGHT_INSTANT: Final = "write 2026-12-01T10:00:00Z"
 B = TypeVar("B")
@@ -34,7 +34,7 @@ M = TypeVar("M", RunMark, EventMark)
 
 
 def known(request: Request, names: set[str]) -> None:
-    """Return if the query has no other parameters."""
+    """Reject query parameters other than these."""
     if request.method == "POST":
         names = {*names, BECAUSE}
     for name in request.query:
@@ -44,7 +44,7 @@ def known(request: Request, names: set[str]) -> None:
 
 
 def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None = None) -> B:
-    """Return the body."""
+    """Decode and validate a JSON body."""
     if request.content_type not in {"", "application/json"}:
         raise Problem(415, "Unsupported Media Type", "Send the body as application/json.", "not_done")
     try:
@@ -60,11 +60,7 @@ def named(request: Request, parameter: str = "schedule") -> tuple[str, str] | No
 
 
 def pair(text: str, parameter: str) -> tuple[str, str]:
-    """Return the namespace and name of `NAMESPACE/NAME`.
-
-    Raises:
-        Problem: 400: it has another form.
-    """
+    """Return the namespace and name of `NAMESPACE/NAME`."""
     namespace, slash, name = text.partition("/")
     if not (namespace and slash and name):
         raise bad(f"{parameter} is {text!r}; write NAMESPACE/NAME.")
@@ -72,7 +68,7 @@ def pair(text: str, parameter: str) -> tuple[str, str]:
 
 
 def schedule(request: Request) -> tuple[str, str]:
-    """Return the namespace and name in two parameters."""
+    """Return the required `namespace` and `name` parameters."""
     namespace, name = request.query.get("namespace", ""), request.query.get("name", "")
     if not (namespace and name):
         raise bad("The query names no schedule; say namespace=NAMESPACE and name=NAME.")
@@ -80,17 +76,13 @@ def schedule(request: Request) -> tuple[str, str]:
 
 
 def instant_ms(request: Request, name: str) -> int | None:
-    """Return an instant in milliseconds since the epoch, UTC unless it says otherwise; None without the parameter."""
+    """Parse an optional timestamp parameter; the default zone is UTC."""
     text = request.query.get(name)
     return None if text is None else moment_of(text, name)
 
 
 def moment_of(text: str, name: str) -> int:
-    """Return the instant that a text names, milliseconds since the epoch; UTC unless it says otherwise.
-
-    Raises:
-        Problem: 400: it names none.
-    """
+    """Parse the timestamp of the field `name`; the default zone is UTC."""
     at_ms = parse_utc_ms(text)
     if at_ms is None:
         raise bad(f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {RIGHT_INSTANT}.")
@@ -110,7 +102,7 @@ def resolve_relative_times(request: Request, now_ms: int) -> Request:
 
 
 def mark(request: Request, read: Callable[[str], M]) -> M | None:
-    """Return where a list goes on."""
+    """Parse the optional `before` cursor."""
     text = request.query.get("before")
     if text is None:
         return None
@@ -121,7 +113,7 @@ def mark(request: Request, read: Callable[[str], M]) -> M | None:
 
 
 def state(request: Request) -> RunState | None:
-    """Return the state that runs are to be in."""
+    """Parse the optional `state` filter."""
     text = request.query.get("state")
     if text is None:
         return None
@@ -134,7 +126,7 @@ def state(request: Request) -> RunState | None:
 def number(
     request: Request, name: str = "limit", default: int = DEFAULT_ROWS, *, least: int = 1, most: int = MOST_ROWS
 ) -> int:
-    """Return a number from `least` to `most`."""
+    """Parse an integer parameter between `least` and `most`."""
     text = request.query.get(name, str(default))
     is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(most))
     if not is_short_number or not least <= int(text) <= most:
@@ -151,7 +143,7 @@ def flag(request: Request, name: str) -> bool:
 
 
 def bad(detail: str) -> Problem:
-    """Return the answer to a request that is not valid."""
+    """Return a 400 with this message."""
     return Problem(400, "Bad Request", detail, "not_done")
 
 
@@ -169,11 +161,7 @@ def namespaced_body(request: Request, form: type[N]) -> N:
 
 
 def check_statement(body: AttestBody | AttestIncarnationBody | RerunBody) -> None:
-    """Return if the words of an attestation or a rerun can go on record.
-
-    Raises:
-        Problem: 400, naming the part that cannot.
-    """
+    """Require each text field of an attestation or rerun to be one non-blank line."""
     for key in ("attester", "statement", "evidence", "despite_evidence"):
         text = getattr(body, key, None)
         if text is None:

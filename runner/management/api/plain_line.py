@@ -1,4 +1,4 @@
-"""Whether a person's words can go on record."""
+"""Validates user text for the audit log."""
 
 import unicodedata
 from typing import Final
@@ -7,8 +7,8 @@ _UNSEEN: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Cs", "Zl", "Zp"})
 
 
 def is_one_plain_line(text: str) -> bool:
-    """Return whether a text goes on record as one visible line.
+    """Return whether text is a single line without control or invisible characters.
 
-    A second line, an escape or a change of writing direction could pass for another record.
+    Line breaks, escapes and bidirectional overrides could forge another record.
     """
     return not any(unicodedata.category(letter) in _UNSEEN for letter in text)

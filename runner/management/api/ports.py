@@ -1,4 +1,4 @@
-"""What management needs of the loop and of the other voters."""
+"""Interfaces to the owner's loop, the Raft node and other voters."""
 
 import sqlite3
 from collections.abc import Callable, Collection, Mapping, Sequence
@@ -22,12 +22,12 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """What hosts that join are told, as this voter's configuration has it.
+    """The configuration that joining hosts receive.
 
     Attributes:
-        admission_urls: where workers call, and hosts that join.
-        ca: the certificates that hosts of this cluster trust, in PEM; None where they speak no TLS with each other.
-        issue: returns the certificate of a worker for its request, both in PEM, or raises ValueError; None likewise.
+        admission_urls: the URLs for workers and joining hosts.
+        ca: the trusted CA certificates in PEM; None without TLS.
+        issue: signs a worker's PEM certificate request, or raises ValueError; None without TLS.
     """
 
     admission_urls: Sequence[str]
@@ -53,13 +53,11 @@ class Contact(Protocol):
     """A worker that polls the owner."""
 
     @property
-    def name(self) -> str:
-        """Name of the worker."""
-        ...
+    def name(self) -> str: ...
 
     @property
     def incarnation(self) -> str:
-        """The process life that polled last."""
+        """The incarnation that polled last."""
         ...
 
     @property
@@ -69,7 +67,7 @@ class Contact(Protocol):
 
     @property
     def pools(self) -> frozenset[str] | None:
-        """Those that it serves; None for all."""
+        """The pools that it serves; None for all."""
         ...
 
     @property
@@ -79,35 +77,35 @@ class Contact(Protocol):
 
     @property
     def takes_nothing(self) -> bool:
-        """Whether it has no room although it runs nothing."""
+        """Whether it is idle but offers no slots."""
         ...
 
     @property
     def places(self) -> Places | None:
-        """How many attempts it takes at once; None if it did not say."""
+        """Its slot limits, if reported."""
         ...
 
     @property
     def taken(self) -> Sequence[Taken]:
-        """What is at work there."""
+        """Its occupied slots."""
         ...
 
 
 class Owner(Protocol):
-    """The one serialized loop, as an adapter sees it."""
+    """The owner's loop."""
 
     @property
     def drives(self) -> bool:
-        """Whether this voter acquired the checkpoint and drives it now."""
+        """Whether this voter is the active owner."""
         ...
 
     @property
     def epoch(self) -> int | None:
-        """The epoch under which this voter drives, or None."""
+        """This voter's epoch as owner, or None."""
         ...
 
     def owner(self) -> str | None:
-        """Return the owning voter's name as far as this one knows; itself if it drives."""
+        """Return the owner's name, as far as this voter knows."""
         ...
 
     async def submit(self, op: Op) -> OpResult:
@@ -122,10 +120,10 @@ class Owner(Protocol):
     async def read_output(
         self, worker: str, of: tuple[str, int], stream: StreamName, offset: int, *, back: bool = False
     ) -> OutputPiece:
-        """Return a piece of what an attempt of a worker wrote: from an offset on, or `back` from there.
+        """Fetch a chunk of an attempt's output from its worker, starting at `offset` or, with `back`, ending there.
 
         Raises:
-            NotRead: the worker is away, or did not answer.
+            NotRead: the worker is unreachable or did not respond.
         """
         ...
 
@@ -140,16 +138,15 @@ class Owner(Protocol):
     def call_trouble(
         self, target: Target | None, pool: str, namespace: str, *, drained: Collection[str]
     ) -> CallTrouble | None:
-        """Return why workers cannot make a call, or not all of them; None if nothing is known against it.
+        """Return why some or all workers cannot run a target, or None.
 
         Args:
-            target: the call; None to ask whether any worker serves the pool, whatever is to be done there.
-            drained: names of workers that are given no more work.
+            target: None to check only that a worker serves the pool.
         """
         ...
 
     def upcoming(self, until_ms: int, most: int) -> Sequence[str]:
-        """Return the ids of the schedules that fire next, up to an instant, the first one first."""
+        """Return the ids of the schedules due by `until_ms`, soonest first."""
         ...
 
     def clock_state(self) -> str:
@@ -158,7 +155,7 @@ class Owner(Protocol):
 
 
 class Tables(Protocol):
-    """What a voter has committed, to read."""
+    """Read access to a voter's committed state."""
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a query in one snapshot."""
@@ -166,10 +163,10 @@ class Tables(Protocol):
 
 
 class Member(Node, Protocol):
-    """The voter below, with what changes the cluster itself; `fencepost.cluster.node.Node` fits."""
+    """The Raft node, including membership changes; implemented by `fencepost.cluster.node.Node`."""
 
     async def replace(self, name: str, disk_id: str, within_s: float) -> int:
-        """Have a voter's disk replaced and return the index of the entry that names the new one. Idempotent.
+        """Admit a voter's replacement disk and return the index of its log entry. Idempotent.
 
         Raises:
             NotApplied: definitely not done.
@@ -181,16 +178,16 @@ class Member(Node, Protocol):
         """Copy this voter's committed tables for one reader, who closes the file.
 
         Raises:
-            NotApplied: it has no copy to give now; the text says why.
+            NotApplied: no copy is available now.
         """
         ...
 
 
 class Relay(Protocol):
-    """The way to another voter's management, one hop over the cluster listener; `fencepost.cluster.api.relay.RelayClient` fits."""
+    """Forwards requests over the cluster listener; implemented by `fencepost.cluster.api.relay.RelayClient`."""
 
     async def relay(self, voter: str, request: RelayRequest, /) -> Reply:
-        """Ask another voter with the caller's own bearer.
+        """Forward a request with the caller's bearer token.
 
         Raises:
             Unreachable: it was definitely not handled.

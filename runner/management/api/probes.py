@@ -28,14 +28,14 @@ DAY_MS: Final = 86_400_000
 
 
 async def get_status(management: Management, request: Request) -> Reply:
-    """Answer with this voter's own view, owner or not."""
+    """Respond with this voter's view of the cluster."""
     if request.query:
         raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
     return answered(await management.reader(request.principal).read(_status_form(management, request)))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
-    """Answer with the numbers of `status`, and how schedules fare, in the format of Prometheus."""
+    """Respond with Prometheus metrics."""
     known(request, {"schedules"})
     most = number(request, "schedules", SCHEDULES, least=0, most=MOST_SCHEDULES)
     status = _status_form(management, request)
@@ -58,22 +58,21 @@ def _status_form(management: Management, request: Request) -> Callable[[sqlite3.
         principal=request.principal,
         employed=management.bearers.names("worker"),
     )
-    # A request may have waited for its turn: clocks are compared only then.
+    # Compare clocks when the query runs, because it may have been queued.
     return lambda db: of(
         db, ahead=ahead_s(management.node.clocks(), management.clock.wall_ms(), management.clock.mono_s())
     )
 
 
 async def get_healthz(_: Request) -> Reply:
-    """Answer that this process serves."""
+    """Respond with 200 while the process is serving."""
     return answered(Healthy(healthy=True))
 
 
 async def get_readyz(management: Management, _: Request) -> Reply:
-    """Answer whether this voter sees a leader and can do its part: 200, else 503 and why not.
+    """Respond with 200 if this voter is healthy and knows a leader, otherwise with 503 and the reason.
 
-    An owner that does not believe the clocks cannot: nothing new runs until they agree or are accepted. None can while
-    the disks of most voters are nearly full.
+    An owner is not ready after a clock step, and no voter is while most disks are nearly full.
     """
     status = management.node.status()
     why = status.trouble or (None if status.leader is not None else "this voter knows of no leader")

@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Reader:
-    """Reads, and works on what was read, for one credential, which takes turns with everything else."""
+    """Runs one credential's queries within its share of the event loop."""
 
     node: Member
     turns: LoopBudget
@@ -41,7 +41,7 @@ class Reader:
     log_url: str | None
 
     async def reply(self, parsed: Read, stale_index: int | None = None) -> Reply:
-        """Return the answer to a read, once all its steps and rows are worked out."""
+        """Evaluate a read completely, including lazy rows, and encode the response."""
         form = await self.resolve(parsed)
         if isinstance(form, ShowForm) and self.log_url is not None:
             form = replace(form, log_url=render_log_url(self.log_url, form, self.clock.wall_ms()))
@@ -54,7 +54,7 @@ class Reader:
         return answered(rows, stale_index=stale_index, next_page=form.next)
 
     async def resolve(self, found: object) -> object:
-        """Return what a query, and the steps and queries that follow from it, come to; all else runs between steps."""
+        """Follow nested reads and steps to their final value, yielding to the event loop in between."""
         while isinstance(found, Read | Generator):
             if isinstance(found, Read):
                 found = await self.read(self._query(found))
@@ -75,7 +75,7 @@ class Reader:
         return of_calls if read.of_calls else query
 
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query as the node does. All who waited for the tables go on at once: who has no turn then waits anew."""
+        """Run a query in this credential's turn. The turn is checked after waiting for the tables, when many readers wake."""
 
         def asked(db: sqlite3.Connection) -> tuple[T] | None:
             if not self.turns.has_one(self.account):
@@ -88,14 +88,14 @@ class Reader:
         return found[0]
 
     async def work(self, piece: Callable[[], T]) -> T:
-        """Do a piece of work once there is a turn for it."""
+        """Run a function in this credential's next turn."""
         await self.turns.wait(self.account)
         with self.turns.taken(self.account, self.clock.mono_s):
             return piece()
 
 
 def _stepped(steps: Steps[object]) -> tuple[object] | None:
-    """Take a step; return what all of them come to, or None before the last one."""
+    """Advance a generator. Return its result in a tuple once it finishes, otherwise None."""
     try:
         next(steps)
     except StopIteration as end:

@@ -1,4 +1,4 @@
-"""The replacement of a voter's disk: a change of the cluster itself, so no op and no revision of the checkpoint."""
+"""Replaces a voter's disk. This is a membership change, not a checkpoint operation."""
 
 from typing import Final
 
@@ -15,15 +15,15 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import answered, not_applied, unavailable, uncertain
 
-REPLACE_S: Final = 8.0  # shorter than a relay waits for its answer
+REPLACE_S: Final = 8.0  # shorter than the relay timeout
 
 _log = structlog.get_logger("runner.management")
 
 
 async def replaced(node: Member, owner: Owner, body: ReplaceBody, principal: str) -> Reply:
-    """Have a disk accepted by this voter, which owns and so leads.
+    """Admit a replacement disk, as the leader.
 
-    Without a disk in the request it is the one that is linked now; one that is accepted already is answered as done.
+    The default is the disk that is connected now. Admitting the same disk again succeeds.
 
     Raises:
         Problem: refused or not done, or of unknown outcome; the detail names which.
@@ -55,6 +55,6 @@ async def replaced(node: Member, owner: Owner, body: ReplaceBody, principal: str
     line = Line(principal, "replace_voter", f"{body.voter}, by disk {disk_id}", LineFields(body.voter, disk_id))
     try:
         await owner.submit(Note((line,)))
-    except (NotApplied, OutcomeUnknown) as fault:  # the log has the entry, and every voter its line above
+    except (NotApplied, OutcomeUnknown) as fault:  # the replacement itself is already committed
         said.warning("the trail may lack this replacement", why=str(fault))
     return answered(Replaced(body.voter, disk_id, entry))

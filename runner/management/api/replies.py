@@ -1,4 +1,4 @@
-"""Answers: forms as JSON, refusals and faults as problems that carry their certainty."""
+"""Builds JSON responses, and errors that state whether the request took effect."""
 
 from collections.abc import Mapping
 from types import MappingProxyType
@@ -23,7 +23,7 @@ DISKS_LOW: Final = (
 
 CONFLICT: Final = 409
 TITLES: Final = MappingProxyType({404: "Not Found", 409: "Conflict", 422: "Unprocessable Content"})
-# What is wrong with the request itself, whatever the state of things.
+# Reasons that mean an invalid request (422) rather than a conflict with the current state (409).
 UNPROCESSABLE: Final = frozenset(
     {
         "attestation_too_long",
@@ -51,12 +51,11 @@ UNPROCESSABLE: Final = frozenset(
 
 
 def answered(form: object, *, stale_index: int | None = None, next_page: str | None = None) -> Reply:
-    """Return a form as JSON.
+    """Return a 200 with a JSON body.
 
     Args:
-        form: what to say.
-        stale_index: the applied index of a voter that could not ask the owner.
-        next_page: of a list that goes on: what to ask for next.
+        stale_index: set if this voter responded without reaching the owner.
+        next_page: the cursor of the next page.
     """
     headers = {} if stale_index is None else {STALE: str(stale_index)}
     headers |= {} if next_page is None else {NEXT: next_page}
@@ -64,10 +63,10 @@ def answered(form: object, *, stale_index: int | None = None, next_page: str | N
 
 
 def decided(result: OpResult, says: Mapping[str, object] = MappingProxyType({})) -> Reply:
-    """Return what the checkpoint decided about a change; a refusal is final, and certainly not done.
+    """Return the response for a committed result. A refusal is final and had no effect.
 
     Args:
-        says: what is said of every change of this kind that was done.
+        says: further fields of a successful response.
     """
     if result.kind == "done":
         return answered({**result.detail, **says, "again": result.again})
@@ -93,7 +92,7 @@ def not_found(kind: str, name: str) -> Problem:
 
 
 def not_applied(fault: NotApplied) -> Problem:
-    """Return the answer to a change that was appended nowhere."""
+    """Return the error for a change that never entered the log."""
     if fault.why is Why.TOO_LARGE:
         return Problem(413, "Content Too Large", "The change is too large for one command; split it.", "not_done")
     if fault.why is Why.FAILED_TRIAL:
@@ -116,17 +115,17 @@ def not_applied(fault: NotApplied) -> Problem:
 
 
 def unavailable(detail: str) -> Problem:
-    """Return the answer to a change that no voter can take now: certainly not done."""
+    """Return a 503 for a request that certainly had no effect."""
     return Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=RETRY_S)
 
 
 def demand_tables(status: Status) -> None:
-    """Refuse to answer from the tables of a voter that has not got those of its cluster: they lack most of it, or all."""
+    """Raise a 503 if this voter has not yet received the cluster's state."""
     if status.no_tables is not None:
         raise unavailable(f"{status.name} does not have the cluster's tables yet: {status.no_tables}")
 
 
 def uncertain(detail: str) -> Problem:
-    """Return the answer to a change whose outcome is unknown."""
+    """Return a 503 for a change whose outcome is unknown."""
     detail = f"{detail}; repeat it with the same Idempotency-Key."
     return Problem(503, "Outcome Unknown", detail, "unknown", retry_after_s=RETRY_S)

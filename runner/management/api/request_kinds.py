@@ -1,4 +1,4 @@
-"""What a parsed request asks for: something to read, or an op to submit."""
+"""The kinds of parsed request: reads, changes and owner-only requests."""
 
 import sqlite3
 from collections.abc import Awaitable, Callable, Generator, Iterable, Mapping
@@ -13,22 +13,22 @@ from fencepost.worker.protocol import Target
 
 MOST_ROWS: Final = 1_000
 PLAIN_ROWS: Final = 200
-"""Runs or lines of the trail that are put into form at once: each costs some microseconds."""
+"""Runs or events converted between yields to the event loop; each takes microseconds."""
 
 T = TypeVar("T")
 DrawId = Callable[[], str]
 Steps: TypeAlias = Generator[None, None, T]
-"""Work in short steps that need no checkpoint any more; the event loop runs everything else in between."""
+"""A computation without database access that yields to the event loop between steps."""
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """A part of a list.
+    """One page of a list.
 
     Attributes:
-        rows: the forms, perhaps worked out only as they are taken.
-        next: what to ask for to get the next page; None if this is the last one.
-        at_once: how many rows are worked out before everything else has a turn.
+        rows: possibly lazy.
+        next: the next page's cursor; None on the last page.
+        at_once: rows evaluated between yields to the event loop.
     """
 
     rows: Iterable[object]
@@ -37,14 +37,14 @@ class Page:
 
 
 Calls: TypeAlias = Callable[[Target | None, str, str], CallTrouble | None]
-"""What the owner hears of a call from its workers, or of a pool alone; the call comes with its pool and its namespace."""
+"""Returns why workers cannot run a target (or, for None, anything) in a pool and namespace."""
 
 
 @dataclass(frozen=True, slots=True)
 class Read:
-    """Ask what is so; the query returns the form to answer with, or raises a Problem.
+    """A query that returns the response or raises a `Problem`.
 
-    The rows of a `Page`, and a form that takes steps, may be worked out after the query.
+    It may also return a lazy `Page`, `Steps` or another `Read`.
 
     Attributes:
         of_calls: the query is also given `Calls`, as `calls`.
@@ -58,10 +58,10 @@ class Read:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """Ask for an op; built only where it is submitted, from the operation and a source of fresh ids.
+    """An operation that the owner builds from the caller's key and an id generator.
 
     Attributes:
-        says: what the answer to a change that was done says, whatever was done.
+        says: further fields of a successful response.
         from_terms: derives further fields of the response from the owner's configuration, before the commit.
         explain: derives further fields of the answer from the committed result.
     """
@@ -74,11 +74,11 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class DeferredChange:
-    """Ask for an op that the owner works out from what the checkpoint holds.
+    """A change that the owner computes from stored state.
 
     Attributes:
         query: returns the change, or the steps to it or to a further query; all of them may raise a Problem.
-        again: asked for under a key whose result is on record, which is what will be answered.
+        again: a placeholder for retries, which get the stored result.
     """
 
     query: Callable[[sqlite3.Connection], Change | Steps[Change] | Steps[Read]]

@@ -1,4 +1,4 @@
-"""The three ways into management: the listener's routes, the end of a relay, and this process's standard input."""
+"""Entry points of the management API: the listener, relayed requests and standard input."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
@@ -53,7 +53,7 @@ def management_routes(management: Management) -> list[Route]:
 
 
 def probe_routes(management: Management) -> list[Route]:
-    """Return the routes for whoever watches this voter from other machines; without a bearer they tell nothing but a state."""
+    """Return the routes of the probes listener. Its unauthenticated responses contain no details."""
 
     async def readyz(request: Request) -> Reply:
         status = (await probes.get_readyz(management, request)).status
@@ -67,24 +67,24 @@ def probe_routes(management: Management) -> list[Route]:
 
 
 def join_route(management: Management) -> Route:
-    """Return the route by which new hosts take up their credentials, for the admission listener."""
+    """Return the join route, which the admission listener also serves."""
     return next(each for each in management_routes(management) if each.path == JOIN)
 
 
 class LocalEnd:
-    """Answers requests that are made in this process, those of its standard input.
+    """Handles requests from this process's standard input.
 
-    A person or program that writes to a runner's standard input is on its host. Its requests need no bearer, and
-    may ask what `MANAGEMENT` opens to standard input. With a bearer it is that principal's.
+    Such a caller is on the host, so routes that `MANAGEMENT` opens to stdin need no token. A token, if given, sets the
+    principal.
     """
 
     def __init__(self, management: Management, bearers: Bearers, refused: Refused = lambda _: None) -> None:
-        """Keep all; the bearers are those of the management listener, and `refused` is told what its own is told."""
+        """Use the management listener's tokens, and report 401 and 403 responses to `refused`."""
         self._bearers, self._refused = bearers, refused
         self._table = RouteTable((each.method, each.path, each) for each in management_routes(management))
 
     async def answer(self, method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
-        """Answer as the management listener would; a Problem is its reply."""
+        """Handle a request as the listener would, returning errors as replies."""
         bearer = headers.get("authorization")
         principal = LOCAL if bearer is None else self._bearers.authenticate([bearer.encode()])
         try:
@@ -127,8 +127,8 @@ def relay_handler(
     """Return the receiving end of a relay, for `cluster_routes`.
 
     Args:
-        bearers: of the management listener: the caller is judged here anew, whatever the sending voter thought of it.
-        refused: is told whom the sending voter let in, and this one refuses.
+        bearers: the management listener's tokens; the caller is authenticated again here.
+        refused: receives the requests that this voter rejects with 401 or 403.
     """
     return RelayEnd(management, bearers, refused).answer
 
@@ -142,7 +142,7 @@ class RelayEnd:
     refused: Refused
 
     async def answer(self, relayed: RelayRequest) -> Reply:
-        """Judge the caller, then answer.
+        """Authenticate and authorize the original caller, then handle the request.
 
         Raises:
             Problem: 401, 404, 405, 403 as a listener would, then as `Management.answer_relayed`.
@@ -168,7 +168,7 @@ class RelayEnd:
             endpoint,
             Request(
                 method=relayed.method,
-                path=unquote(path),  # as the listener that was asked first saw it: operation digests cover it
+                path=unquote(path),  # must match the first listener's, for the idempotency digest
                 params=params,
                 query=_query(query),
                 headers={name: value for name, value in headers.items() if value is not None},
@@ -180,7 +180,7 @@ class RelayEnd:
 
 
 def _tell(refused: Refused, problem: Problem, principal: Principal | None, where: str) -> None:
-    """Tell of a request that was refused for who sent it."""
+    """Report a 401 or 403 for the audit log."""
     if problem.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
         refused(Refusal(None if principal is None else principal.name, where, "management"))
 

@@ -1,4 +1,4 @@
-"""What a run's command wrote: read from the worker that keeps it, a piece at a time."""
+"""Fetches a job's output from its worker, one chunk at a time."""
 
 import sqlite3
 from base64 import b64decode
@@ -26,7 +26,7 @@ _STREAMS: Final[tuple[StreamName, ...]] = get_args(StreamName)
 
 @dataclass(frozen=True, slots=True)
 class ReadOutput:
-    """Ask for a piece of what an attempt of a run wrote, from an offset on or `back` from there; without an attempt, the newest one."""
+    """A request for output that starts at `offset` or, with `back`, ends there. The default attempt is the latest."""
 
     run_id: str
     attempt: int | None
@@ -36,7 +36,7 @@ class ReadOutput:
 
 
 def parsed(request: Request) -> ReadOutput:
-    """Return what a request wants to read; raises a Problem."""
+    """Parse an output request, or raise a 400."""
     known(request, {"attempt", "stream", "offset", "before"})
     stream = next((each for each in _STREAMS if each == request.query.get("stream", "out")), None)
     if stream is None:
@@ -53,11 +53,11 @@ def parsed(request: Request) -> ReadOutput:
 
 
 async def output(node: Member, owner: Owner, wanted: ReadOutput, principal: Principal) -> Reply:
-    """Ask the worker, as the owner that it polls.
+    """Fetch one chunk through the worker's poll.
 
     Raises:
-        Problem: 404 or 409: there is no such run or attempt, or nothing of it was launched; 410: the worker keeps nothing
-            of it any more; 503: the worker is away, or did not answer.
+        Problem: 404 or 409 for an unknown or unlaunched attempt, 410 if the output is lost, 503 if the worker is
+            unreachable.
     """
     attempt = await node.read(partial(_attempt, wanted=wanted, principal=principal))
     of = (wanted.run_id, attempt.n)
@@ -83,7 +83,7 @@ async def output(node: Member, owner: Owner, wanted: ReadOutput, principal: Prin
 
 
 def _attempt(db: sqlite3.Connection, wanted: ReadOutput, principal: Principal) -> Attempt:
-    """Return the attempt that is meant: the newest one, unless one is named."""
+    """Return the requested or latest launched attempt, or raise a 409 if it has no captured output."""
     run = visible_run(db, principal, wanted.run_id)
     if run.needs == REMOTE:
         detail = "What a remote job writes stays with its engine; `fencepost show` has its result."

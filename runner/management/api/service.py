@@ -1,6 +1,6 @@
-"""One voter's management: the owner answers reads if it can be reached, and the outcome of a change is never guessed.
+"""Dispatches management requests to the owner, with stale local reads as the fallback.
 
-A voter that does not own relays a request once, with the caller's own bearer. It never relays a relayed request.
+Other voters relay a request once, with the caller's bearer token. The outcome of a change is never guessed.
 """
 
 import asyncio
@@ -54,10 +54,9 @@ BARRIER_S: Final = 3.0
 UNAVAILABLE: Final = 503
 CHANGES_AT_ONCE: Final = 500
 CHANGES_PER_S: Final = 10.0
-"""Of each credential, once it has asked for as many as it may at once: enough for people and for their programs."""
+"""Sustained rate limit per credential, after its burst."""
 SCARCE_CHANGES_PER_S: Final = 0.1
-"""The same of a credential for some namespaces while the disks are nearly full: what space is left is for changes that make
-some, and a day of these takes a few MiB of it."""
+"""The rate for namespace-scoped credentials while disks are nearly full; a few MiB per day."""
 
 _log = structlog.get_logger("runner.management")
 
@@ -69,12 +68,12 @@ class Management:
     Attributes:
         name: this voter's name.
         memory: of the node's state machine.
-        timing: every length of time in force, seconds, for `status`.
-        bearers: whom the listeners let in.
-        terms: what hosts that join are told.
-        changes: what each credential may ask of this voter, if it owns.
-        turns: in which each credential's reads are worked out here.
-        certificates: tells when each certificate ends that this voter lives on, by its holder, milliseconds since the epoch.
+        timing: the effective timeouts in seconds, for `status`.
+        bearers: the accepted bearer tokens.
+        terms: the configuration for joining hosts.
+        changes: the rate limiter for changes.
+        turns: shares read time fairly between credentials.
+        certificates: returns each certificate's expiry time, by holder.
     """
 
     name: str
@@ -107,11 +106,11 @@ class Management:
         if self.owner.drives:
             return await self._answer_as_owner(endpoint, parsed, request)
         if not isinstance(parsed, OwnerRequest) or parsed.is_change:
-            operation_of(request)  # what no owner would take for a key is refused here
+            operation_of(request)  # reject an invalid key before relaying
         return await self._relay(request)
 
     async def answer_relayed(self, endpoint: Endpoint, request: Request) -> Reply:
-        """Answer what another voter relayed: as the owner, or not at all.
+        """Handle a relayed request, only as the owner.
 
         Raises:
             Problem: as `answer`; 503 `not_done` if this voter does not own (any more).
@@ -148,7 +147,7 @@ class Management:
         return await self.reader(principal).reply(parsed) if await self._still_leads() else None
 
     async def _still_leads(self) -> bool:
-        """Return whether this voter can confirm that within `BARRIER_S`; its tables hold all that was committed then."""
+        """Confirm leadership within `BARRIER_S`. On success the tables contain every committed change."""
         try:
             async with asyncio.timeout(BARRIER_S):
                 await self.node.barrier()
@@ -171,9 +170,9 @@ class Management:
         return Reader(self.node, self.turns, principal.account, self.clock, self.owner, self.log_url)
 
     async def _deferred(self, parsed: DeferredChange, operation: Operation, principal: Principal) -> Change:
-        """Return the change that the checkpoint as it stands makes of a request.
+        """Compute a deferred change from the current state.
 
-        A key whose result is on record is answered with that, whatever has become of the rest since.
+        A retry skips the computation and gets its stored result.
         """
 
         def query(db: sqlite3.Connection) -> object:
@@ -207,7 +206,7 @@ class Management:
         operation = await self._admit(request)
         try:
             change, op = await self._built(endpoint, parsed, operation, request)
-        except Problem:  # what a voter that is behind does not know proves nothing
+        except Problem:  # this voter may be stale, so confirm leadership and retry
             if not await self._still_leads():
                 raise unavailable(f"{self.name} could not confirm that it still leads") from None
             change, op = await self._built(endpoint, parsed, operation, request)
@@ -229,7 +228,7 @@ class Management:
         return decided(result, {**change.says, **change.explain(result.detail), **terms})
 
     def _demand_pace(self, principal: Principal) -> None:
-        """Raise a Problem if a credential asks for changes faster than one may; this process's standard input may as it likes."""
+        """Raise a 429 if a credential exceeds its rate limit. Standard input is exempt."""
         if principal is not LOCAL:
             is_scarce = principal.namespaces is not None and not has_disk_space(self.node.status())
             per_s = SCARCE_CHANGES_PER_S if is_scarce else CHANGES_PER_S
@@ -238,10 +237,10 @@ class Management:
     async def _built(
         self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request
     ) -> tuple[Change, Op]:
-        """Return a change and its operation.
+        """Build a change's operation and check the endpoint's precondition.
 
         Raises:
-            Problem: it is refused by what this voter knows.
+            Problem: it is invalid according to this voter's state.
         """
         change = parsed
         if isinstance(change, DeferredChange):
@@ -276,13 +275,13 @@ class Management:
 
 
 def _is_local(request: Request) -> bool:
-    """Return whether the caller has no bearer: another voter judges every caller anew, and would refuse it."""
+    """Return whether the caller has no bearer token, so that its request cannot be relayed."""
     return "authorization" not in request.headers
 
 
 def _relayed(request: Request) -> RelayRequest:
-    """Return a request as it goes to the owner: the caller's bearer, key and body as they came."""
-    path = request.target.partition("?")[0]  # as it was sent: once decoded, a `%2F` would part a segment in two
+    """Wrap a request for the relay, with its token, key and body unchanged."""
+    path = request.target.partition("?")[0]  # undecoded, because `%2F` would split a segment
     query = urlencode(request.query)
     return RelayRequest(
         method=request.method,

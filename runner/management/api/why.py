@@ -1,4 +1,4 @@
-"""Why: says of each planned instant of a span what became of it, or what is in its way."""
+"""Explains the outcome of each occurrence in a time range."""
 
 import sqlite3
 from collections.abc import Callable, Iterator, Sequence
@@ -50,16 +50,16 @@ class _Calendar:
 
 
 def last_day(namespace: str, name: str, last: str) -> Span:
-    """Return the day that ends at an instant; raises a Problem as `span_of`."""
+    """Return the 24 hours that end at `last`, or raise a 400."""
     span = span_of(namespace, name, last, last)
     return replace(span, first_ms=span.last_ms - DAY_MS)
 
 
 def parsed(span: Span, principal: Principal, *, newest: bool = False) -> Read:
-    """Return what is asked of a span.
+    """Return the read that explains a range.
 
     Args:
-        newest: if it has more instants than one answer takes, tell of the newest ones; else that is refused.
+        newest: truncate a range with too many occurrences to the latest ones, instead of refusing it.
     """
     return Read(partial(_looked, span=span, principal=principal, newest=newest), of_calls=True)
 
@@ -81,13 +81,13 @@ def _looked(db: sqlite3.Connection, span: Span, principal: Principal, newest: bo
 def _worked_out(
     span: Span, line: Line, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
 ) -> Steps[Read]:
-    """Work out what the stored definition plans in a span.
+    """Enumerate the stored definition's occurrences in a range, in steps.
 
     Args:
-        forms: yields it after an instant.
+        forms: yields the occurrences after a time.
 
     Raises:
-        Problem: 422: there is more than one answer takes.
+        Problem: 422 if there are too many.
     """
     planned: Planned = {}
     try:
@@ -118,9 +118,9 @@ def _worked_out(
 
 
 def _end_of(span: Span, planner: Schedule) -> Steps[Span]:
-    """Return the end of a span that has as many instants as one answer takes, or all of it; hour by hour, from its end.
+    """Shorten a range to its last `MAX_WAITING` occurrences.
 
-    A calendar looks only ahead, and a whole day may have 86,400.
+    Searches backward hour by hour, because calendars only iterate forward and a day may have 86,400.
     """
     when, found = timing_of(planner.spec, planner.anchor_ms, offsets=planner.zone_offsets), list[int]()
     until_ms = span.last_ms + 1
@@ -149,7 +149,7 @@ def _told(
     newest: bool,  # noqa: FBT001 -- by its name, as all of them
     calls: Calls,
 ) -> list[WhyForm]:
-    """Return the answer for each instant; what an earlier definition planned is there too, as far as it is on record."""
+    """Explain each occurrence, including recorded ones from earlier definitions."""
     row = queries.schedule_named(db, span.namespace, span.name)
     lines = Lines(db, calls)
     line = () if row is None else lines.of(row)

@@ -1,1 +1,1 @@
-"""From a schedule as people write it to the schedule that is stored."""
+"""Validates definitions and converts them to their stored form."""

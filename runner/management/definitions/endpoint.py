@@ -1,4 +1,4 @@
-"""One endpoint, from a body to its definition in the op; the same checks wherever it was written."""
+"""Validates an endpoint from a file or a request."""
 
 from typing import Final
 
@@ -42,7 +42,7 @@ def endpoint_of(body: EndpointBody) -> EndpointSpec:
 
 
 def _check_url(url: Value) -> None:
-    """Return if a URL can be meant; one that is a secret is judged where it is read, at each try."""
+    """Validate a literal URL. The worker validates a secret URL on each attempt."""
     if not isinstance(url, str):
         return
     if len(url) > MAX_URL_CHARS:

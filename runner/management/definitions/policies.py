@@ -1,4 +1,4 @@
-"""Checks the policies of a schedule; a file and a body are judged alike."""
+"""Validates schedule policies. Each function raises `BadPolicy` for an invalid value."""
 
 from typing import Final
 
@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.states.retry_backoff import LONGEST_PAUSE_MS
 from fencepost.runner.schedule_spec import DEFAULT_DEADLINE_S, CatchUp, Retry
 
 MOST: Final = 2**31 - 1
-"""No number of a definition is larger."""
+"""The largest integer in a definition."""
 LARGEST_FACTOR: Final = 100
 LONGEST_RETENTION_S: Final = 3_650 * 86_400
 DEFAULT_CONCURRENT: Final = 10
@@ -23,23 +23,19 @@ _CODES: Final = range(1, 256)
 
 
 class BadPolicy(ValueError):
-    """A part of a schedule is not valid: the path of its key in the schedule's body, and the fault."""
+    """An invalid value in a definition; `keys` is its path."""
 
     def __init__(self, keys: tuple[str | int, ...], words: str) -> None:
-        """Keep both."""
         super().__init__(words)
         self.keys = keys
 
 
 def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = True) -> Retry:
-    """Return a retry policy as the checkpoint keeps it: whole numbers only.
+    """Validate a retry policy and convert it to integers.
 
     Args:
-        delivers: it is a webhook's, which is tried until its deadline unless a limit is given.
-        has_exit_code: it is a command's.
-
-    Raises:
-        BadPolicy: a value is out of range, or two do not go together.
+        delivers: the target is a webhook, which by default retries until its deadline.
+        has_exit_code: the target is a command.
     """
     attempts = body.attempts if delivers or body.attempts is not None else 1
     if attempts is not None and attempts > MOST:
@@ -63,11 +59,7 @@ def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = T
 
 
 def retention_of(retention_s: int) -> int:
-    """Return for how long ended runs are kept, seconds.
-
-    Raises:
-        BadPolicy: it is out of range.
-    """
+    """Validate `retention`."""
     if not 1 <= retention_s <= LONGEST_RETENTION_S:
         words = f"{retention_s} s is out of range; 1 s to {LONGEST_RETENTION_S // 86_400} d is right"
         raise BadPolicy(("retention_s",), words)
@@ -75,22 +67,14 @@ def retention_of(retention_s: int) -> int:
 
 
 def keep_of(keep: int | None) -> int | None:
-    """Return how many ended runs are kept; None for as many as their retention keeps.
-
-    Raises:
-        BadPolicy: it is out of range.
-    """
+    """Validate `keep`, the number of finished runs to retain."""
     if keep is not None:
         _within(("keep",), keep, MOST)
     return keep
 
 
 def catch_up_of(body: CatchUpBody) -> CatchUp:
-    """Return a catch-up policy.
-
-    Raises:
-        BadPolicy: a value is out of range.
-    """
+    """Validate and convert a catch-up policy."""
     if not 1 <= body.window_s <= MAX_WINDOW_S:
         words = f"{body.window_s} s is out of range; 1 s to {MAX_WINDOW_S // 86_400} d is right"
         raise BadPolicy(("catch_up", "window_s"), words)
@@ -99,22 +83,14 @@ def catch_up_of(body: CatchUpBody) -> CatchUp:
 
 
 def jitter_of(jitter_ms: int) -> int:
-    """Return by how much a start may be delayed, milliseconds.
-
-    Raises:
-        BadPolicy: it is out of range.
-    """
+    """Validate `jitter`."""
     if not 0 <= jitter_ms <= MAX_JITTER_MS:
         raise BadPolicy(("jitter_ms",), f"{jitter_ms} ms is out of range; 0 s to 24 h is right")
     return jitter_ms
 
 
 def deadline_of(deadline_s: int | None) -> int:
-    """Return until when a delivery is tried, seconds after its instant.
-
-    Raises:
-        BadPolicy: it is out of range.
-    """
+    """Validate a delivery's `deadline`, or return the default."""
     if deadline_s is None:
         return DEFAULT_DEADLINE_S
     if not LEAST_DEADLINE_S <= deadline_s <= MAX_WINDOW_S:
@@ -123,11 +99,7 @@ def deadline_of(deadline_s: int | None) -> int:
 
 
 def expect_of(expect_s: int | None) -> int | None:
-    """Return how long after a success the next one is overdue, seconds; None for never.
-
-    Raises:
-        BadPolicy: it is out of range.
-    """
+    """Validate `expect`, the longest allowed time between successes."""
     if expect_s is not None and not 1 <= expect_s <= LONGEST_RETENTION_S:
         words = f"{expect_s} s is out of range; 1 s to {LONGEST_RETENTION_S // 86_400} d is right"
         raise BadPolicy(("expect_s",), words)
@@ -135,22 +107,14 @@ def expect_of(expect_s: int | None) -> int | None:
 
 
 def max_runs_of(max_runs: int | None) -> int | None:
-    """Return how many planned occurrences become runs in all; None for no limit.
-
-    Raises:
-        BadPolicy: it is out of range.
-    """
+    """Validate `max_runs`."""
     if max_runs is not None:
         _within(("max_runs",), max_runs, MOST)
     return max_runs
 
 
 def max_concurrent_of(overlap: Overlap, max_concurrent: int | None) -> int | None:
-    """Return how many runs of a schedule may be open at once; None for any overlap policy but `allow`.
-
-    Raises:
-        BadPolicy: it is out of range, or goes with another policy.
-    """
+    """Return the concurrency limit, which only `allow` has."""
     if overlap != "allow":
         _absent("max_concurrent", max_concurrent, "allow", overlap)
         return None
@@ -161,11 +125,7 @@ def max_concurrent_of(overlap: Overlap, max_concurrent: int | None) -> int | Non
 
 
 def queue_limit_of(overlap: Overlap, queue_limit: int | None) -> int:
-    """Return how many runs may wait in line; the default for any overlap policy but `queue_all`, where it counts.
-
-    Raises:
-        BadPolicy: it is out of range, or goes with another policy.
-    """
+    """Return the queue limit, which only `queue_all` may set."""
     if overlap != "queue_all":
         _absent("queue_limit", queue_limit, "queue_all", overlap)
     if queue_limit is None:
@@ -187,7 +147,7 @@ def _absent(key: str, value: int | None, goes_with: Overlap, overlap: Overlap) -
 
 
 def _codes(given: tuple[int, ...] | None) -> tuple[int, ...] | None:
-    """Return the codes in order and once each: a change of their order is none of the policy."""
+    """Validate, sort and deduplicate exit codes, so that reordering them is not an edit."""
     if given is None:
         return None
     for code in given:

@@ -1,1 +1,1 @@
-"""The JSON that people send and get, and how rows become it."""
+"""Converts stored rows to responses and renders their text."""

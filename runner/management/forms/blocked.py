@@ -1,4 +1,4 @@
-"""What keeps a schedule from running, each in one line that ends in the command that resolves it."""
+"""Explains why a schedule is blocked, with the command that resolves it."""
 
 from typing import Final, Literal
 
@@ -13,7 +13,7 @@ from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import WebhookTarget
 
 WAITING: Final = frozenset({"frozen", "no_task"})
-"""What keeps a schedule's instants waiting: they are not skipped, and may run once it is over."""
+"""Conditions under which occurrences wait instead of being skipped."""
 _UNITS: Final = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 _STATES: Final = {
     RunState.PENDING: "is waiting to start",
@@ -31,11 +31,11 @@ _STATES: Final = {
 def blocked_form(
     row: Schedule, freeze: Freeze | None, uncertain: Run | None, call: CallTrouble | None
 ) -> BlockedForm | None:
-    """Return what keeps a schedule from running, the first thing to resolve first; None if nothing does.
+    """Return the first condition that blocks a schedule, or None.
 
     Args:
-        uncertain: the run in the way whose end nobody can confirm.
-        call: what workers say against its call.
+        uncertain: a blocking run with an unconfirmed outcome.
+        call: why workers cannot run its target.
     """
     if row.deleted_ms is not None:
         summary = f"deleted at {instant_text(row.deleted_ms)}"
@@ -66,7 +66,7 @@ def _form(
 
 
 def after_freeze(spec: ScheduleSpec) -> str:
-    """Return what becomes of the instants of a schedule that fall due while the cluster is frozen."""
+    """Describe how a schedule will catch up after a freeze."""
     late_s = window_ms(spec) // 1_000
     late = next(f"up to {late_s // size_s} {unit} late" for size_s, unit in _UNITS if late_s % size_s == 0)
     is_dense = isinstance(spec.trigger, Every) and spec.trigger.interval_s * 1_000 < LATENESS_MS
@@ -82,17 +82,17 @@ def after_freeze(spec: ScheduleSpec) -> str:
 
 
 def uncalled(call: CallTrouble) -> str:
-    """Return why nobody makes a schedule's call, and what becomes of its runs."""
+    """Explain that a schedule's runs wait because no worker can run its task."""
     return f"{call.words}; its runs wait for a worker that can be called"
 
 
 def name_of(row: Schedule) -> str:
-    """Return a schedule as people name it."""
+    """Return NAMESPACE/NAME."""
     return f"{row.spec.namespace}/{row.spec.name}"
 
 
 def in_the_way(run: Run) -> Advice:
-    """Return how an open run stands that others of its schedule meet, and what to do about it."""
+    """Describe a blocking run and the next step."""
     state = stands(run)
     return state._replace(summary=f"a run is in the way: it {state.summary}")
 

@@ -1,4 +1,4 @@
-"""What management answers of credentials: whose they are and what they are for, and never a value."""
+"""Builds credential responses, which never contain tokens."""
 
 import sqlite3
 from collections.abc import Iterable

@@ -1,4 +1,4 @@
-"""What management answers of deliveries: what has not arrived yet, and what a redelivery would send."""
+"""Builds responses about webhook deliveries."""
 
 from collections.abc import Sequence
 

@@ -1,4 +1,4 @@
-"""What is known of an uncertain run and what is not, in words that recovery staff can act on."""
+"""Explains waiting runs and unknown outcomes."""
 
 import re
 from collections.abc import Sequence
@@ -65,9 +65,7 @@ def waits_for(
     Args:
         slot_run_id: the run that owns the schedule's overlap slot.
         first_in_line: the schedule's oldest Pending run.
-        pool: the run's pool.
-        now_ms: the checkpoint's instant.
-        call: what workers say against its call, or that none serves its pool.
+        call: why workers cannot run its target.
         shared: another namespace plans work for the same pool.
     """
     if run.state is not RunState.PENDING:
@@ -116,7 +114,7 @@ def _quiesced(attempt: Attempt) -> list[str]:
 
 
 def _hope(run: Run, uncertain: Sequence[Attempt]) -> str:
-    """Return what could still resolve it, and what a person has to make sure of."""
+    """Explain what can still resolve these attempts, and what to verify before attesting."""
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
         later = "Set `on_unknown` in the schedule to release future runs automatically."
         return f"{later} Verify that any external work started by the task has stopped."
@@ -129,16 +127,16 @@ def _hope(run: Run, uncertain: Sequence[Attempt]) -> str:
 
 
 def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
-    """Return whether a later life of the worker said that the process is dead in which a function was called.
+    """Return whether a restarted worker reported that an in-process task died with its process.
 
-    Of a command and a remote job such a life may still find the real end; of a function nobody can.
+    Unlike that of a command or a remote job, its result can never be recovered.
     """
     is_call = run.needs not in {None, REMOTE} and not has_keeper(attempt)
     return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
 
 
 def _may_be_found_again(run: Run, attempt: Attempt) -> bool:
-    """Return whether the next life of the worker can find the real end: of what goes on without it, and was not looked for yet."""
+    """Return whether the job outlives its worker, so that a restarted worker may still recover its result."""
     goes_on = run.needs == REMOTE or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
     return goes_on and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
 

@@ -1,4 +1,4 @@
-"""What a schedule plans next, and why: each instant, on the schedule's own clock, with the rule that decided."""
+"""Lists a schedule's next occurrences, with local times and explanations."""
 
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -18,13 +18,13 @@ from fencepost.runner.management.forms.blocked import after_freeze, name_of, sta
 from fencepost.runner.schedule_spec import window_ms
 
 MOST_COUNTED: Final = 1_000
-"""The most runs that are counted to find what is left of `max_runs` at a later instant."""
+"""How many runs are counted to project the remaining `max_runs`."""
 
 StartMs = Callable[[int], int]
 
 
 def planned_until_ms(planner: Schedule, head: Head, blocked: BlockedForm | None) -> int:
-    """Return up to where nothing of a schedule is to come; while the cluster is frozen, what is due still is."""
+    """Return the time after which occurrences are still to come. During a freeze, that includes overdue ones."""
     is_frozen = blocked is not None and blocked.why == "frozen"
     return planner.watermark_ms if is_frozen else max(planner.watermark_ms, head.now_ms)
 
@@ -38,15 +38,12 @@ def dated(
     blocked: BlockedForm | None = None,
     meets: str | None = None,
 ) -> Iterator[tuple[int, PlannedForm]]:
-    """Yield the instants of a schedule strictly after one, as `following` or `explained` does, while `max_runs` has room.
-
-    Beside each form stands its instant, milliseconds since the epoch.
+    """Yield the time and response of each occurrence after `after_ms`, within `max_runs`.
 
     Args:
-        planned_ms: what is due up to here is planned already, and in what `max_runs` has left no more.
-        blocked: what keeps the schedule from running; then every instant is explained.
-        meets: of the run that the very next instant meets if that is still open then, in words; while the cluster is
-            frozen all instants meet it.
+        planned_ms: occurrences up to this time are already counted toward `max_runs`.
+        blocked: if set, every occurrence is explained.
+        meets: describes the slot holder; added to the next occurrence, or to all during a freeze.
 
     Raises:
         BadExpression: as `occurrences`.
@@ -78,7 +75,7 @@ def dated(
 def once_succeeded(
     forms: Iterator[tuple[int, PlannedForm]], row: Schedule, after: Schedule
 ) -> Iterator[tuple[int, PlannedForm]]:
-    """Yield what `dated` explains of a calendar, as the instants of a schedule that runs after another one."""
+    """Present an upstream schedule's occurrences as those of its dependent."""
     if row.has_run_out:
         return
     for at_ms, form in forms:
@@ -90,7 +87,7 @@ def once_succeeded(
 
 
 def awaited_form(run: Run, timezone: str) -> ExplainedForm:
-    """Return the instant of a schedule that waits for this run of the one that it runs after."""
+    """Describe the dependent occurrence that waits for this upstream run."""
     assert run.scheduled_for_ms is not None, "only planned runs are waited for"
     skipped = "blocked" if run.state is RunState.UNKNOWN else None
     because = f"waits for {run.namespace}/{run.schedule}: its run {stands(run)}"
@@ -99,7 +96,7 @@ def awaited_form(run: Run, timezone: str) -> ExplainedForm:
 
 
 def following(when: Timing, after_ms: int) -> Iterator[PlannedForm]:
-    """Yield the instants strictly after one that run.
+    """Yield the occurrences after `after_ms` that are not skipped.
 
     Raises:
         BadExpression: as `occurrences`.
@@ -108,7 +105,7 @@ def following(when: Timing, after_ms: int) -> Iterator[PlannedForm]:
 
 
 def explained(when: Timing, after_ms: int) -> Iterator[ExplainedForm]:
-    """Yield the planned instants strictly after one, those too that are skipped, with the reason in words.
+    """Yield all occurrences after `after_ms`, including skipped ones, with explanations.
 
     Raises:
         BadExpression: as `occurrences`.
@@ -117,7 +114,7 @@ def explained(when: Timing, after_ms: int) -> Iterator[ExplainedForm]:
 
 
 def _left(row: Schedule, when: Timing, planned_ms: int, after_ms: int) -> int | None:
-    """Return how many runs a schedule may still plan after an instant; None for no limit that is in reach."""
+    """Return how much of `max_runs` remains at `after_ms`; None if unlimited or too much to count."""
     if row.spec.max_runs is None:
         return None
     left = max(0, row.spec.max_runs - row.planned_runs)

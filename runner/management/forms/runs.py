@@ -1,7 +1,6 @@
 """What management answers of runs, attempts and events (docs/reference/http-api.md), and how rows become it.
 
-Instants are texts; a key whose value is `UNSET` is left out. Argument lists and environments of commands are in none of
-these forms: they may hold secrets.
+They omit arguments and environments, which may contain secrets.
 """
 
 from collections.abc import Sequence
@@ -86,7 +85,7 @@ def range_form(row: SkipRange, timezone: str) -> RangeForm:
 def show_form(
     run: Run, attempts: Sequence[Attempt], events: list[EventForm], waiting: WaitingForm | None, timezone: str
 ) -> ShowForm:
-    """Return a run with all that is recorded of it, and what it waits for."""
+    """Return a run's details, with its attempts and events."""
     return ShowForm(
         **_occurrence(run, timezone),
         not_before=instant_text(run.not_before_ms),
@@ -105,7 +104,7 @@ def show_form(
 
 
 def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str) -> UnknownForm:
-    """Return an attempt that a human may attest."""
+    """Return the list entry of an attestable attempt."""
     return UnknownForm(
         namespace=run.namespace,
         schedule=run.schedule,
@@ -130,7 +129,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
 
 
 def event_form(event: Event, schedule: tuple[str, str] | None, *, with_evidence: bool) -> EventForm:
-    """Return one line of the trail; `schedule` is that of its run."""
+    """Render an audit event; `schedule` is its run's namespace and name."""
     fact, why, evidence = describe_event(event, with_evidence=with_evidence)
     return EventForm(
         revision=event.revision,

@@ -1,4 +1,4 @@
-"""Turns a stored schedule back into what people write, and into its row of a list."""
+"""Converts stored schedules to apply bodies and list entries."""
 
 from collections.abc import Sequence
 from typing import Final, cast
@@ -21,7 +21,7 @@ _DEFAULT: Final = {field.name: field.default for field in msgspec.structs.fields
 
 
 def body_of(spec: ScheduleSpec) -> ScheduleBody:
-    """Return what a person would write for a definition; `definitions.schedule.spec_of` makes the same one of it."""
+    """Convert a stored definition back to its apply body; the inverse of `definitions.schedule.spec_of`."""
     delivers = isinstance(spec.target, WebhookTarget)
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else ()
     after = spec.trigger.schedule if isinstance(spec.trigger, After) else None
@@ -51,7 +51,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
 
 
 def retry_body(policy: Retry) -> RetryBody:
-    """Return a retry policy as people write it."""
+    """Convert a stored retry policy back to its apply body."""
     factor = policy.factor_milli / 1_000
     return RetryBody(policy.attempts, policy.backoff_ms, factor, policy.max_ms, policy.on_exit_codes)
 

@@ -1,4 +1,4 @@
-"""What became, or will become, of one planned instant: a word, and a line that ends in the next command."""
+"""Explains one occurrence: a code, and a sentence with the next command."""
 
 from collections.abc import Iterable
 from itertools import groupby
@@ -50,18 +50,18 @@ _DOUBTS: Final = MappingProxyType(
 
 
 def ran(at: str, run: Run, blocked: BlockedForm | None) -> WhyForm:
-    """Return what became of an instant that has a run; `blocked`: what keeps its schedule from running now."""
+    """Explain an occurrence that has a run."""
     if run.state is RunState.PENDING and blocked is not None and blocked.why == "no_task":
         return WhyForm(at, run.state.value, run.run_id, blocked.says)
     return WhyForm(at, run.state.value, run.run_id, f"its run {stands(run)}")
 
 
 def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint: str | None = None) -> WhyForm:
-    """Return why an instant was skipped.
+    """Explain a skipped occurrence.
 
     Args:
-        blocker: the run that was in its way, unless it is forgotten.
-        endpoint: where it would have gone, if it was a webhook's.
+        blocker: the blocking run, unless it was pruned.
+        endpoint: the endpoint's name, for a webhook.
     """
     if skip.blocked_by is not None:
         since = "is forgotten by now" if blocker is None else stands(blocker)
@@ -80,16 +80,16 @@ def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint:
 
 
 def not_followed(form: ExplainedForm, row: Schedule, above: Schedule) -> WhyForm:
-    """Return why a schedule that runs after another one has nothing to do with an instant, whatever that one does."""
+    """Explain an occurrence that predates a schedule's dependency."""
     since = instant_text(row.watermark_ms)
     return WhyForm(form.at, BEFORE_CREATION, None, f"it runs after {name_of(above)} for instants since {since}")
 
 
 def awaited(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
-    """Return why an instant has no run yet, or none at all, of a schedule that runs after another one.
+    """Explain a dependent occurrence that has no run.
 
     Args:
-        theirs: what that other one has on record of the instant.
+        theirs: the upstream schedule's record for the same time.
     """
     other = f"{theirs.namespace}/{theirs.schedule}"
     if isinstance(theirs, SkipRange):
@@ -166,7 +166,7 @@ def gathered(rows: Iterable[tuple[WhyForm, str | None]]) -> list[WhyForm]:
 
 
 def to_come(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, is_due: bool) -> WhyForm:
-    """Return what is to become of an instant that the schedule has not reached."""
+    """Explain an occurrence that is not planned yet."""
     if is_due and form.skipped is None and blocked is not None:
         return WhyForm(form.at, blocked.why, blocked.run_id, blocked.says)
     if is_due and row.has_run_out:

@@ -1,1 +1,1 @@
-"""Where runs come from: the calendar, a person, a delivery that is sent again, or news."""
+"""Creates runs: scheduled, manual, dependent, backfilled, redelivered and notification runs."""

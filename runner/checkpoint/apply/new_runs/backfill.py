@@ -209,7 +209,7 @@ def _fault(instants: Sequence[int], planned_ms: int) -> str | None:
     if any(later <= earlier for earlier, later in pairwise(instants)):
         return "malformed_plan"
     if any(at_ms < 0 for at_ms in instants):
-        return "out_of_range"  # a run id tells time from 1970 on
+        return "out_of_range"  # run ids encode times from 1970
     return "not_yet" if any(at_ms > planned_ms for at_ms in instants) else None
 
 

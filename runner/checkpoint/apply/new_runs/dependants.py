@@ -1,4 +1,4 @@
-"""Schedules that run after another one: the command in which a planned run ends decides what becomes of theirs."""
+"""Creates or skips the runs of dependent schedules, in the command that finishes the upstream run."""
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
@@ -14,11 +14,11 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
 
 def follow(commit: Commit) -> tuple[str, ...]:
-    """Give each dependant its instant for every planned run that ended in this operation; return the runs that it cancelled.
+    """Decide the dependent occurrences of each scheduled run that just finished; return the runs cancelled for them.
 
-    Where that run succeeded, the instant runs if overlap allows. Any other end skips it, and a rerun that succeeds after
-    all takes the skip back. So an instant is decided once, however often the other schedule runs it.
-    A backfilled run is followed by backfilled runs, also for times before the dependant existed.
+    Where that run succeeded, the instant runs if overlap allows. Any other end skips it, and a rerun that succeeds
+    after all takes the skip back. So an instant is decided once, however often the other schedule runs it. A backfilled
+    run is followed by backfilled runs, also for times before the dependant existed.
     """
     cancelled: list[str] = []
     while commit.ended:
@@ -33,7 +33,7 @@ def follow(commit: Commit) -> tuple[str, ...]:
 
 
 def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
-    """Put an instant on record unless it is; return the earlier runs that were cancelled for it."""
+    """Record a dependent occurrence as a run or a skip, once. Return the runs cancelled for it."""
     at_ms, succeeded = _instant_of(run), run.state is RunState.SUCCEEDED
     if commit.cache.has_run(schedule.schedule_id, at_ms) or _predates_dependency(commit, schedule, at_ms):
         return ()
@@ -66,9 +66,9 @@ def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool
 
 
 def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool) -> tuple[str, ...]:
-    """Do with an instant what the overlap policy says; its window and its deadline count from now.
+    """Apply the overlap policy to a dependent occurrence. Its window and deadline start now.
 
-    Earlier runs make way for it, later ones do not. While the cluster is frozen none does: what runs goes on.
+    It never cancels a later run, nor any run while the cluster is frozen.
     """
     schedule_id, slot = schedule.schedule_id, slot_state_of(commit, schedule, at_ms, delayed=delayed)
     cancelled: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""From which instant on a schedule plans once it is created, edited or revived."""
+"""Determines where planning starts when a schedule is created, edited or revived."""
 
 from collections.abc import Iterator
 from typing import Final, NamedTuple
@@ -51,11 +51,9 @@ def past_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> li
 def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
     """Return the watermark of a definition that takes effect now.
 
-    An instant counts only if it is later than the definition that plans it. The exception is one that `at` names for
-    the first time and that is late within its window: the watermark lies just before it, so that it runs once. What
-    recurs beside it, in a union, is held back by `Schedule.defined_ms`.
-    One that runs after another schedule keeps its watermark through edits: its instants come late, and out of order.
-    The end of its shadow moves it, as `let_go` says.
+    Only occurrences after the apply are planned. The exception is a new `at` time within the catch-up window: the
+    watermark goes just before it, and `Schedule.defined_ms` holds back any recurring triggers. An `after` schedule
+    keeps its watermark, because its occurrences arrive late and out of order, unless it leaves shadow mode.
     """
     if stored is not None and keeps_waiting(spec, stored):
         return stored.watermark_ms
@@ -65,9 +63,9 @@ def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int
 
 
 def never_comes(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> bool:
-    """Return whether the trigger is new, names all its instants, and none of them would ever be planned.
+    """Return whether a new trigger consists only of `at` times that can no longer be planned.
 
-    Each is more than the window ago, or not later than what this schedule has planned, pruned or lost to a restore.
+    Such a time is outside the catch-up window, or already planned, pruned or lost to a restore.
     """
     is_new = stored is None or stored.deleted_ms is not None or stored.spec.trigger != spec.trigger
     parts = _parts(spec.trigger)
@@ -78,7 +76,7 @@ def never_comes(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> bool
 
 
 def names_too_many(spec: ScheduleSpec) -> bool:
-    """Return whether `at` names more instants than may fall due in one look, whenever that is."""
+    """Return whether `at` lists more times than one plan can hold."""
     return sum(1 for _ in _named(spec.trigger)) > MAX_WAITING
 
 
@@ -99,10 +97,10 @@ def _named(trigger: TriggerSpec) -> Iterator[int]:
 
 
 def _floor_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int:
-    """Return the instant up to which a schedule plans nothing any more."""
+    """Return the time up to which a schedule can no longer plan."""
     floors_ms = [head.now_ms - window_ms(spec) - 1, head.restored_ms or 0]
     if stored is not None:
         floors_ms += [stored.watermark_ms, stored.pruned_before_ms or 0]
         if stored.spec.shadow and stored.deleted_ms is None:
-            floors_ms.append(head.now_ms)  # what was due until now was another scheduler's
+            floors_ms.append(head.now_ms)  # the other scheduler was responsible until now
     return max(floors_ms)

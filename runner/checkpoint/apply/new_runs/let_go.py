@@ -1,4 +1,4 @@
-"""Puts on record what a schedule waited for when an edit ended that: it runs after another one, or runs at all, only since."""
+"""Records the occurrences that a dependent schedule stops waiting for when it is edited."""
 
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.records import Schedule
@@ -9,9 +9,9 @@ from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 
 def let_go(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
-    """Skip each instant for which a schedule waits, if its new definition does not wait for the same.
+    """Skip the occurrences that wait for upstream runs, unless the new definition keeps waiting.
 
-    One command skips only so many; the watermark keeps the others from running.
+    One command records a bounded number; the watermark prevents the rest from running.
     """
     trigger = stored.spec.trigger
     if not isinstance(trigger, After) or keeps_waiting(spec, stored) or not stored.enabled or stored.has_run_out:
@@ -28,9 +28,9 @@ def let_go(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
 
 
 def keeps_waiting(spec: ScheduleSpec, stored: Schedule) -> bool:
-    """Return whether an edit leaves a schedule after the same one, and does not end its shadow.
+    """Return whether an edit keeps the same upstream schedule and does not leave shadow mode.
 
-    What another scheduler was to run until the end of the shadow must not run here as well.
+    Occurrences from the shadow period belong to the other scheduler and must not also run here.
     """
     is_same = isinstance(spec.trigger, After) and stored.spec.trigger == spec.trigger
     return is_same and stored.deleted_ms is None and (spec.shadow or not stored.spec.shadow)

@@ -1,4 +1,4 @@
-"""Turns what the calendar planned into runs and skips: each planned instant once, however often it is proposed."""
+"""Turns a plan into runs and skip ranges. Each occurrence is recorded once, however often it is proposed."""
 
 from dataclasses import dataclass
 from heapq import merge
@@ -34,7 +34,7 @@ from fencepost.worker.protocol import WebhookTarget
 
 @dataclass(slots=True)
 class _Planning:
-    """A schedule while a batch of it is written: its slot, its newest skip and its count of runs move."""
+    """A schedule's mutable state while one batch is written."""
 
     schedule: Schedule
     slot: SlotState
@@ -48,7 +48,7 @@ class _Planning:
 
 
 class _Due(Struct, frozen=True, gc=False):
-    """An instant that runs if overlap allows."""
+    """An occurrence that runs if the overlap policy allows."""
 
     at_ms: int
     start_ms: int | None
@@ -58,9 +58,8 @@ class _Due(Struct, frozen=True, gc=False):
 def materialise(commit: Commit, op: Materialise) -> OpResult:
     """Turn one batch into runs and skips, and move the watermark.
 
-    If the overlap slot is free, the first instant's run gets it, and the others wait in line. If a run of an earlier
-    batch holds it, the overlap policy decides for each. Once a schedule has had `max_runs`, the rest of the plan is
-    dropped.
+    If the overlap slot is free, the first run takes it and the rest queue. If an earlier batch holds it, the overlap
+    policy decides. Occurrences beyond `max_runs` are dropped.
     """
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
@@ -85,7 +84,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
                 planning.planned_runs = counted_runs(schedule.spec, planning.planned_runs, each.count)
                 count_for_dependants(commit, schedule, each.count)
         elif not commit.cache.has_run(op.schedule_id, each.at_ms):
-            # One row per occurrence, whatever the watermark says.
+            # One row per occurrence, regardless of the watermark.
             place = planning.slot.place(caught_up=each.caught_up)
             if place.skipped is None:
                 made.append(_make(commit, planning, each, place))
@@ -116,7 +115,7 @@ def count_for_dependants(commit: Commit, schedule: Schedule, possible_runs: int)
 
 
 def _make_way(commit: Commit, planning: _Planning, op: Materialise) -> Displaced | None:
-    """Displace earlier runs where the policy says so; None if no instant of the batch runs, or no earlier run is open."""
+    """Apply `cancel_previous`; None if the batch creates no run or no earlier run is unfinished."""
     if planning.has_run_out or not planning.slot.stops_others:
         return None
     first_ms = next((at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms)), None)
@@ -147,11 +146,11 @@ def _records_restore(commit: Commit, op: Materialise) -> bool:
 
 
 def _bar(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
-    """Return what forbids to plan this stretch of time as proposed, or None."""
+    """Return the reason code if pruning, a freeze or a restore forbids this plan."""
     if schedule.pruned_before_ms is not None and op.after_ms < schedule.pruned_before_ms:
         return "pruned"
     if commit.head.frozen and (op.due or any(missed.reason == MISSED_WINDOW for missed in op.missed)):
-        return FROZEN  # an edit still puts on record what it keeps from running, and what would run at no time
+        return FROZEN  # edits may still record other kinds of skip
     delivers = isinstance(schedule.spec.target, WebhookTarget)
     if op.due and not delivers and commit.head.restored_ms is not None and op.due[0] <= commit.head.restored_ms:
         return "restored"
@@ -159,10 +158,9 @@ def _bar(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
 
 
 def _in_order(schedule: Schedule, op: Materialise) -> list[Missed | _Due] | None:
-    """Return ranges and instants, oldest first.
+    """Merge a plan's skip ranges and due occurrences, oldest first.
 
-    None if the plan is malformed: each has to lie in (after, until], later than the one before it, and a run has to start
-    within its schedule's jitter.
+    Returns None for a malformed plan: items must ascend within (after, until], and starts must be within the jitter.
     """
     starts = op.starts_ms or (None,) * len(op.due)
     if not 0 <= op.caught_up <= len(op.due) or len(starts) != len(op.due):
@@ -201,7 +199,7 @@ def _make(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> s
         caught_up=planning.schedule.spec.catch_up.policy if due.caught_up and not place.apart else None,
         start_ms=due.start_ms,
         backlog=place.backlog,
-        # Only a delivery is made of an instant before a restore.
+        # Only webhook deliveries are created for times before a restore.
         counts_from_ms=max(due.at_ms, commit.head.restored_ms or due.at_ms),
     )
     run = planned_run(commit, planning.schedule, due.at_ms, placement)
@@ -214,11 +212,11 @@ def _make(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> s
 def _skip(
     commit: Commit, planning: _Planning, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
 ) -> None:
-    """Record that policy decided not to run some instants; joins the skip just before it if that has the same cause."""
+    """Record skipped occurrences, extending the previous range if it has the same cause."""
     schedule, tail_ms, first_ms = planning.schedule, planning.tail_skip_ms, skipped[0]
     found = _range_of(commit, schedule, skipped, reason, blocked_by)
     if tail_ms is not None and commit.cache.extend_skip(tail_ms, found):
-        # The range itself counts on: a line for each instant would outgrow everything else.
+        # No new audit event: one per occurrence would dominate storage.
         commit.note(f"skip:{schedule.schedule_id}.{tail_ms}")
         commit.cache.count(schedule.schedule_id, RunState.SKIPPED, skipped[2])
         return
@@ -231,11 +229,11 @@ def _skip(
 def insert_skip(
     commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
 ) -> None:
-    """Put instants on record that do not run, as a range of their own with its line of the trail.
+    """Insert a new skip range and its audit event.
 
     Args:
-        skipped: the first one, the last one, and how many they are.
-        blocked_by: the run that was in the way.
+        skipped: first time, last time and count.
+        blocked_by: the blocking run.
     """
     first_ms, last_ms, count = skipped
     fact = Fact("skipped", reason, schedule.spec.namespace, schedule.spec.name, scheduled_for=instant_text(first_ms))

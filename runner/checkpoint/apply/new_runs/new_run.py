@@ -1,4 +1,4 @@
-"""Makes a run's row: what it freezes of its schedule, and until when it may be launched."""
+"""Builds a run's row, with a snapshot of its schedule's settings and its start deadline."""
 
 from msgspec import Struct
 
@@ -10,16 +10,16 @@ from fencepost.worker.protocol import WebhookTarget
 
 
 class NewRunPlacement(Struct, frozen=True, gc=False):
-    """Where a run stands at first.
+    """The initial state and overlap position of a run.
 
     Attributes:
-        skipped: why it is on record and does not run, or None: it is Pending.
+        skipped: the skip reason, or None for a Pending run.
         holds_slot: it takes its schedule's overlap slot.
-        beside: it runs beside that slot.
-        apart: beside it, and counted by nothing.
+        beside: it runs concurrently, without the slot.
+        apart: it is also exempt from overlap limits.
         caught_up: the policy that lets it run although it is late, or None.
-        start_ms: when it may start, where jitter delays it; None for at once.
-        counts_from_ms: from when its window and its deadline count; None for from its instant.
+        start_ms: its start time after jitter, if any.
+        counts_from_ms: when its window and deadline start; None for its scheduled time.
         backlog: its part in a backfill; such a run never expires, unless it is a webhook delivery.
     """
 
@@ -39,17 +39,17 @@ def planned_run(commit: Commit, schedule: Schedule, instant_ms: int, placement: 
 
 
 def manual_run(commit: Commit, schedule: Schedule, trigger_id: str, placement: NewRunPlacement) -> Run:
-    """Return the run of a trigger; its instant is now, and it can never stand in for a planned occurrence."""
+    """Return a manually triggered run. It never replaces a scheduled occurrence."""
     return _run(commit, schedule, manual_occurrence(trigger_id), commit.now_ms, placement, trigger_id=trigger_id)
 
 
 def notice_run(commit: Commit, rule: Schedule, notice_id: str, placement: NewRunPlacement) -> Run:
-    """Return the run of a notice; its instant is now."""
+    """Return a notification run, triggered now."""
     return _run(commit, rule, notice_occurrence(notice_id), commit.now_ms, placement, trigger_id=notice_id)
 
 
 def exit_codes(run: Run) -> frozenset[int] | None:
-    """Return the exit codes after which a run is tried again, as it froze them; None for any failure."""
+    """Return the exit codes that a run retries; None for any failure."""
     if run.on_exit_codes is None:
         return None
     return frozenset(int(code) for code in run.on_exit_codes.split(",") if code)

@@ -1,4 +1,4 @@
-"""Deliveries that somebody asks for once more: those that have ended, and instants that were missed."""
+"""Redelivers finished and missed webhooks."""
 
 from typing import Final
 
@@ -21,9 +21,9 @@ from fencepost.worker.protocol import WebhookTarget
 
 
 def redeliver(commit: Commit, op: Redeliver) -> OpResult:
-    """Send deliveries again until a new deadline, and make runs of missed instants, which leave their ranges.
+    """Reopen deliveries with a new deadline, and turn missed occurrences into runs.
 
-    What cannot be sent is left alone, and the answer says why; refused if that is all of it.
+    The result lists the items that cannot be sent. If none can, the operation is refused.
     """
     if len(op.run_ids) + sum(len(each.instants) for each in op.missed) > MAX_WAITING:
         return OpResult("refused", "too_many")
@@ -46,7 +46,7 @@ def redeliver(commit: Commit, op: Redeliver) -> OpResult:
 
 
 def _again(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
-    """Open a delivery again; return why not, or None. Its attempts so far count no more against its retries."""
+    """Reopen a delivery with a fresh retry budget. Return the reason if that is impossible."""
     found = run_with_history(commit, run_id)
     if found is None:
         return {"run_id": run_id, "why": "no_such_run"}
@@ -70,7 +70,7 @@ def _again(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
 
 
 def _made_up_for(commit: Commit, op: Redeliver, each: MissedInstants) -> list[str]:
-    """Make runs of some instants of a range, by the definition as it is now; none if range or definition have changed."""
+    """Create runs for missed occurrences; none if the range or the definition has changed."""
     schedule, skip = commit.cache.schedule(each.schedule_id), _range(commit, each)
     if schedule is None or skip is None or not _may_run(schedule, each) or not _covers(skip, each):
         return []
@@ -103,7 +103,7 @@ def _may_run(schedule: Schedule, each: MissedInstants) -> bool:
 
 
 def _covers(skip: SkipRange, each: MissedInstants) -> bool:
-    """Return whether the instants and what is to be left make up the range, in order and without a gap in the count."""
+    """Return whether the selected occurrences and the remainder add up to exactly the range."""
     parts = sorted([*((at_ms, at_ms, 1) for at_ms in each.instants), *_left(each)])
     return bool(each.instants) and skip_ranges.covers(skip, parts)
 

@@ -58,14 +58,14 @@ def events(
     changes: bool = False,  # noqa: FBT001, FBT002 -- given by name, where the request is read
     named: tuple[str, str] | None = None,
 ) -> Page:
-    """Return the trail, newest first; for a principal of some namespaces, what it may see of the next 1,000.
+    """Return audit events, newest first. With a namespace or schedule filter, a page examines at most 1,000 events.
 
     Args:
-        changes: only what somebody asked for; what one change has left stays together, so that a page may have more rows.
-        named: only what changed the definition of this schedule, of the next 1,000 changes.
+        changes: only requested changes. A revision's events stay together, so the page may exceed `limit`.
+        named: only changes to this schedule's definition.
 
     Raises:
-        Problem: 404: a run is named, and there is no such run to see.
+        Problem: 404 if `run_id` is unknown or hidden.
     """
     if run_id is not None:
         visible_run(db, principal, run_id)
@@ -89,13 +89,13 @@ def _whose(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tupl
 def _trail(
     principal: Principal, rows: Sequence[Event], last: Event | None, whose: Mapping[str, tuple[str, str]]
 ) -> Page:
-    """Return a page of the trail; it goes on after `last`."""
+    """Build a page of events, with a cursor at `last`."""
     forms = (event_form(event, whose.get(event.run_id or ""), with_evidence=hears_work(principal)) for event in rows)
     return Page(forms, None if last is None else str(EventMark.of(last)), PLAIN_ROWS)
 
 
 def _defines(event: Event, named: tuple[str, str] | None) -> bool:
-    """Return whether an event changed the definition of a schedule, or whether it was applied, if one is named."""
+    """Return whether an event changed the named schedule; True if none is named."""
     if named is None:
         return True
     fact = fact_of(event)
@@ -103,10 +103,10 @@ def _defines(event: Event, named: tuple[str, str] | None) -> bool:
 
 
 def _concerns(principal: Principal, event: Event, whose: Mapping[str, tuple[str, str]]) -> bool:
-    """Return whether a line of the trail is of a principal's namespaces, or tells what its own credential was refused.
+    """Return whether an event belongs to the principal's namespaces, or records a refusal of its own credential.
 
     Args:
-        whose: namespace and name of their schedules, by run.
+        whose: each run's namespace and schedule name.
     """
     if principal.namespaces is None:
         return True

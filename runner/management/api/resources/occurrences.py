@@ -110,12 +110,12 @@ def planned(
     explain: bool,  # noqa: FBT001 -- given by name, where the request is read
     calls: Calls,
 ) -> Page:
-    """Return the next instants of a schedule; each is worked out only as it is taken.
+    """Return a lazy page of a schedule's next occurrences.
 
-    Where something keeps the schedule from running, each instant says so, explained or not.
+    A blocked schedule's occurrences are always explained.
 
     Args:
-        after_ms: strictly after this instant; None for after now and after what is planned already.
+        after_ms: exclusive start; None for the first unplanned occurrence.
 
     Raises:
         Problem: 404 or 409: there is no such schedule, or it was deleted.
@@ -140,10 +140,10 @@ def planned(
 def upcoming(
     db: sqlite3.Connection, principal: Principal, schedule_ids: Sequence[str], now_ms: int, calls: Calls
 ) -> Page:
-    """Return the next instant of each of these schedules, explained, as far as the principal may see them.
+    """Return the next occurrence of each visible schedule, with its explanation.
 
     Args:
-        now_ms: of this voter's clock; that of the checkpoint stands still while it is frozen.
+        now_ms: wall time, because checkpoint time stops during a freeze.
     """
     rows = [row for each in schedule_ids if (row := queries.schedule(db, each)) is not None]
     seen = [row for row in rows if may_touch(principal, row.spec.namespace)]
@@ -153,7 +153,7 @@ def upcoming(
 
 
 def _upcoming(row: Schedule, held: BlockedForm | None, met: str | None, head: Head, now_ms: int) -> UpcomingForm | None:
-    """Return the next instant of a schedule; None if it has none any more."""
+    """Return a schedule's next occurrence, or None."""
     planned_ms = planned_until_ms(row, head, held)
     from_ms, held_up = max(planned_ms, head.now_ms), list[int]()
     if held is not None and held.why == "frozen":
@@ -176,7 +176,7 @@ def _upcoming(row: Schedule, held: BlockedForm | None, met: str | None, head: He
 def _awaited(
     db: sqlite3.Connection, row: Schedule, above: Sequence[Schedule], limit: int
 ) -> Iterator[tuple[int, PlannedForm]]:
-    """Return the instants that wait for a run of another schedule that has not ended, oldest first."""
+    """Return the occurrences that wait for an unfinished upstream run, oldest first."""
     found = [run for each in above for run in queries.planned_and_open(db, each.schedule_id, row.watermark_ms, limit)]
     forms = ((run.scheduled_for_ms or 0, awaited_form(run, above[-1].spec.timezone)) for run in found)
     return iter(() if row.has_run_out else sorted(forms, key=itemgetter(0)))

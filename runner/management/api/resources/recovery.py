@@ -54,7 +54,7 @@ ATTESTING_DOES_NOT: Final = (
     "prove that effects outside of Fencepost have stopped: that is the attester's word alone",
 )
 ATTESTING: Final = MappingProxyType({"attesting_does_not": ATTESTING_DOES_NOT})
-"""Part of every answer to an attestation."""
+"""Included in every response to an attestation."""
 MOST_DIGITS: Final = 10
 
 router: Final = Router()
@@ -97,9 +97,9 @@ def unknown(
     after: attestable.Place,
     limit: int,
 ) -> Page:
-    """Return what a human may attest, by worker and incarnation; of one worker or incarnation if they are named.
+    """Return a page of attestable attempts, optionally of one worker or incarnation.
 
-    A page looks at the next 1,000 such attempts of that worker, or of all, whomever they concern.
+    A page examines at most 1,000 attempts, including hidden ones.
     """
     if worker is not None:
         after = max(after, (worker, incarnation or "", "", 0))
@@ -126,11 +126,7 @@ def _place(attempt: Attempt) -> str:
 
 
 def place_after(text: str | None) -> Place:
-    """Return the place at which a list of attestable attempts goes on, from the mark of the page before.
-
-    Raises:
-        Problem: 400.
-    """
+    """Parse the `after` cursor, or raise a 400."""
     if text is None:
         return FIRST
     rest, _, n = text.rpartition("/")  # from the right, because the name of a worker instance contains a slash
@@ -142,7 +138,6 @@ def place_after(text: str | None) -> Place:
 
 
 def attest_op(body: AttestBody, operation: Operation) -> AttestOp:
-    """Return the op for a checked statement about one attempt."""
     return AttestOp(
         operation=operation,
         run_id=body.run_id,
@@ -156,7 +151,6 @@ def attest_op(body: AttestBody, operation: Operation) -> AttestOp:
 
 
 def attest_incarnation_op(body: AttestIncarnationBody, operation: Operation) -> AttestIncarnationOp:
-    """Return the op for a checked statement about all of one lost incarnation."""
     return AttestIncarnationOp(
         operation=operation,
         worker=body.worker,

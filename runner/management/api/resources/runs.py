@@ -147,10 +147,10 @@ def runs(
     without: Sequence[tuple[str, str]] = (),
     worker: str | None = None,
 ) -> Page:
-    """Return runs and skipped ranges, newest first; of one worker, those among the next 1,000 that it had an attempt of.
+    """Return runs and skip ranges, newest first. With `worker`, a page examines at most 1,000 runs.
 
     Args:
-        span_ms: from which instant on, and up to which; None for no limit.
+        span_ms: inclusive time bounds; None for no bound.
         without: schedules that are left out.
 
     Raises:
@@ -188,7 +188,7 @@ def runs(
 def history(
     db: sqlite3.Connection, principal: Principal, until_ms: int | None, span_s: int, spans: int
 ) -> list[SpanForm]:
-    """Return how many instants came to each state, in spans of one length; `until_ms`, or now, lies in the last one."""
+    """Count occurrences per state in equal time buckets. The last bucket contains `until_ms`, by default now."""
     span_ms, last_ms = span_s * 1_000, queries.head(db).now_ms if until_ms is None else until_ms
     first_ms = max(0, last_ms // span_ms - spans + 1) * span_ms
     found = count_spans(db, first_ms, span_ms, spans, principal.namespaces)
@@ -238,7 +238,7 @@ def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | 
 
 
 def _ahead(db: sqlite3.Connection, schedule: Schedule, run: Run) -> tuple[str | None, str | None]:
-    """Return the run that holds this one up, with the slot or beside it, and the next in line."""
+    """Return the run that blocks this one, and the head of the queue."""
     holder = schedule.slot_run_id
     if holder in {None, run.run_id}:
         beside = slot_queue.open_beside(db, schedule.schedule_id)

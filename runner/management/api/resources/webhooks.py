@@ -117,14 +117,14 @@ def endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, st
 
 
 def rules(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
-    """Return the rules of notices, by namespace and name."""
+    """Return notification rules, ordered by namespace and name."""
     found = list(schedule_lists.each(db, namespaces=principal.namespaces, after=after, limit=limit, rules=True))
     rows = [_rule(db, row) for row in found]
     return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
 
 
 def untold(db: sqlite3.Connection, principal: Principal) -> list[str]:
-    """Return the enabled rules whose news may not have reached anybody."""
+    """Describe each enabled rule whose notifications may be undelivered."""
     found = schedule_lists.each(db, rules=True, namespaces=principal.namespaces)
     rows = (_rule(db, row) for row in found if row.enabled)
     return [f"{row.namespace}/{row.name}: {row.says}" for row in rows if row.says]
