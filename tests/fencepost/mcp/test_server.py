@@ -208,7 +208,8 @@ async def test_what_strangers_wrote_is_marked_wherever_it_stands() -> None:
     voter, _ = cluster()
     with_run(voter, tail=BAIT, evidence=BAIT)
     voter.db.execute(
-        "INSERT INTO events SELECT 12, 0, 1, 'node1', 'r1', 1, 'lose', NULL, 'Unknown', NULL, NULL, ? WHERE 1", [BAIT]
+        "INSERT INTO events SELECT 12, 0, 1, 'node1', 'r1', 1, 'lose', NULL, 'Unknown', NULL, NULL, ?, NULL WHERE 1",
+        [BAIT],
     )
     async with agent(voter) as client:
         for tool, arguments in (

@@ -3,6 +3,7 @@
 import msgspec
 
 from fencepost.cluster.http.problem import Problem
+from fencepost.runner.management.forms.fact_text import evidence_lines
 from tests.rigs.admission import post
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
@@ -13,7 +14,7 @@ LEDGER = "5d1c7e20b94f4a6c8e3f0a2b6d7c9e11"
 def told(one: Voter) -> str:
     """Return all that people may read of the attempts and their trail."""
     rows = one.log.db.execute("SELECT * FROM events").fetchall()
-    return str([*rows, *(attempt.evidence for attempt in one.attempts())])
+    return str([*rows, *(evidence_lines(attempt) for attempt in one.attempts())])
 
 
 async def answer_to(one: Voter, rival: FakeWorker) -> str:

@@ -319,3 +319,13 @@ async def test_a_definition_is_told_its_own_changes() -> None:
     put_event(voter.db, 9, run_id(NOW_MS), "trigger")
     found = decoded(await voter.ask("GET", "/v1/events", schedule="demo/tick"))
     assert [row["why"] for row in found] == [*told.values()][2::-1]
+
+
+async def test_the_unknown_list_pages_through_a_worker_instance() -> None:
+    voter, _ = cluster()
+    filled(voter)
+    ids = [run_id(NOW_MS + n * 1_000, 1) for n in range(3)]
+    for each in ids:
+        put_attempt(voter.db, each, 1, "Unknown", worker="web/3")
+    listed = await pages(voter, "/v1/unknown", parameter="after", limit="1")
+    assert [row["run_id"] for part in listed for row in part] == ids

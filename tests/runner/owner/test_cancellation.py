@@ -14,6 +14,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.management.forms.fact_text import evidence_lines
 from fencepost.worker.protocol import Claim
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
@@ -42,7 +43,7 @@ def state(one: Voter, run_id: str) -> str:
 
 
 def notes(one: Voter, run_id: str) -> str:
-    return "\n".join(each.evidence for each in queries.attempts(one.log.db, run_id))
+    return "\n".join(evidence_lines(each) for each in queries.attempts(one.log.db, run_id))
 
 
 def story_of(story: Callable[[Voter], Any]) -> None:
