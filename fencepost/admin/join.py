@@ -132,6 +132,7 @@ def _config_text(invitation: Invitation) -> str:
 
 
 def _derive_token(folder: Path, invitation: Invitation) -> str:
+    """Return the host's token: the HMAC of the invitation under the folder's seed."""
     try:
         seed = (folder / _seed_path(invitation)).read_bytes()
     except OSError as fault:

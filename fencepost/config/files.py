@@ -96,7 +96,7 @@ class NodeConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerConfig:
-    """One worker: as many attempts at once as it has `places` for, from `pools`, recorded in the ledger under `data_dir`.
+    """A worker's configuration; `places` holds its `slots` limits.
 
     Attributes:
         users: other OS users that commands may run as.

@@ -43,6 +43,7 @@ def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
 
 
 def _userinfo(file: TomlFile, path: Path) -> str:
+    """Read USER:PASSWORD from a private file and return it encoded for a URL."""
     try:
         text = read_secret(path).removeprefix("\ufeff").strip()
     except (Refused, ValueError) as fault:
@@ -55,6 +56,7 @@ def _userinfo(file: TomlFile, path: Path) -> str:
 
 
 def _pattern(file: TomlFile, key: str, index: int, text: str) -> str:
+    """Validate and normalize an entry of `proxy.KEY`: a host name, `*.DOMAIN`, or for `bypass` an IP address."""
     with suppress(ValueError):
         if key == "bypass":
             return str(ip_address(text))

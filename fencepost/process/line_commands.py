@@ -138,6 +138,7 @@ class LineCommands:
 
 
 def _add_old_members(answer: LineResponse, aliases: StdinAliases) -> None:
+    """Add the deprecated response members that older programs expect."""
     status = HTTPStatus.SERVICE_UNAVAILABLE if answer.certainty == "unknown" else HTTPStatus.BAD_REQUEST
     answer.command = aliases.command or answer.command
     answer.more = answer.more and aliases.next_page(answer.more)

@@ -73,24 +73,23 @@ def run(
     if not (folder / "operator.toml").exists():
         _create_cluster_folder(folder)
     with _stop_on_signal() as stopping, _processes(folder, modules, write) as restart_exited:
-        own_thread = DaemonThread("follower")
+        background = DaemonThread("follower")
 
         def pause(duration_s: float) -> None:
             stopping.wait(duration_s)
 
         def supervise_during(call: Callable[[], object]) -> object:
-            """Run a call in the background thread and return its result; None on shutdown.
-
-            A request can block on an unresponsive worker, so signals and restarts are handled meanwhile.
-            """
-            answer = own_thread.submit(call)
+            """Run a call in the background thread and return its result; None on shutdown."""
+            # A request can block on an unresponsive worker, so handle signals and restarts meanwhile.
+            answer = background.submit(call)
             while not stopping.is_set():
                 restart_exited()
                 if concurrent.futures.wait([answer], POLL_S).done:
                     return answer.result()
             return None
 
-        client = http_client(load_client(folder / "operator.toml"), RetryPolicy(mono_s=time.monotonic, pause=pause))
+        operator = load_client(folder / "operator.toml")
+        client = http_client(operator, RetryPolicy(mono_s=time.monotonic, pause=pause))
         follower = ScheduleFollower(file, folder / FOLLOWED, client, write, now_ms=lambda: time.time_ns() // 1_000_000)
         write(f"data in {folder}; for other commands: export FENCEPOST_CONFIG={folder / 'operator.toml'}")
         deadline_s = time.monotonic() + READY_S
@@ -100,11 +99,7 @@ def run(
                 deadline_s = math.inf
         supervise_during(follower.apply_if_changed)
         console = f"http://{load_console(folder / 'console.toml').listen}/"
-        entry = (
-            supervise_during(partial(fetch_sign_in_link, console, load_client(folder / "operator.toml"), pause))
-            if live
-            else None
-        )
+        entry = supervise_during(partial(fetch_sign_in_link, console, operator, pause)) if live else None
         write(f"web page: {entry or console}{'' if entry is None else ' (signs you in, once)'}")
         while not stopping.is_set():
             supervise_during(follower.apply_if_changed)

@@ -71,6 +71,7 @@ def log_failures(faults: BaseExceptionGroup[BaseException]) -> None:
 
 
 def _leaves(faults: BaseExceptionGroup[BaseException]) -> list[BaseException]:
+    """Flatten nested exception groups."""
     found: list[BaseException] = []
     for each in faults.exceptions:
         found.extend(_leaves(each) if isinstance(each, BaseExceptionGroup) else [each])

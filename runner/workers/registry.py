@@ -212,8 +212,7 @@ class WorkerRegistry:
     ) -> Contact | None:
         """Record a poll and return the worker's new state; None if the poll arrived out of order.
 
-        Args:
-            contact_s: how long, in served time, a worker counts as alive after a poll.
+        A worker counts as alive for `contact_s` of served time after a poll.
 
         Raises:
             IncarnationRefused: another process holds the name, and this is not a later start of its ledger.
