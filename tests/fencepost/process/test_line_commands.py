@@ -247,7 +247,7 @@ async def test_reads_are_answered_in_the_forms_of_http() -> None:
     assert [row["run_id"] for row in _rows(runs)] == ["r1"]
     assert [row["name"] for row in _rows(await said(voter, "schedules"))] == ["tick"]
     assert _rows(await said(voter, "events --run r1")) == []
-    assert [row["why"] for row in _rows(await said(voter, "unknown --worker w1"))] == ["no report came"]
+    assert [row["why"] for row in _rows(await said(voter, "unknown --worker w1"))] == ["no report was received"]
     show = await said(voter, "show r1")
     assert isinstance(show.answer, dict)
     assert show.answer["attempts"][0]["row_revision"] == 12
