@@ -1,12 +1,13 @@
 """Renders notifications. The owner does this when it proposes a claim, so voters need not agree on the wording."""
 
+import re
 from typing import Final
 
 import msgspec
 
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import News
-from fencepost.runner.checkpoint.tables.notifications import Draft
+from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
 from fencepost.runner.ids import instant_text
 
 TYPES: Final[dict[str, str]] = {
@@ -19,6 +20,8 @@ TYPES: Final[dict[str, str]] = {
     "no_worker": "pool.no_worker",
     "voter_away": "voter.away",
     "endpoint_off": "endpoint.off",
+    "endpoint_failing": "endpoint.failing",
+    "endpoint_recovered": "endpoint.recovered",
     "test": "notice.test",
 }
 """The public `type` of each kind of event (contracts/openapi/scheduler.yaml)."""
@@ -37,6 +40,8 @@ _TEXTS: Final = {
         "Endpoint {name} was disabled after two 410 Gone responses",
         "Run `fencepost endpoint enable {name}` to resume deliveries.",
     ),
+    "endpoint_failing": ("Deliveries to endpoint {name} keep failing{cause}", "See `fencepost show {run_id}`."),
+    "endpoint_recovered": ("Endpoint {name} accepted a delivery or was re-enabled", ""),
     "no_worker": (
         "Pool {name} has pending runs but has had no available worker for 5 minutes",
         "Check `fencepost status` and the worker logs, then start a worker for this pool or `fencepost undrain` one.",
@@ -50,7 +55,7 @@ _TEXTS: Final = {
     "test": ("Test notification from {name}", "No action is needed."),
 }
 """Headline and advice, by kind or by `kind:variant`."""
-_ABOUT: Final = {"endpoint_off": "endpoint", "no_worker": "pool", "voter_away": "voter"}
+_DISCORD_CHARS: Final = 2_000
 _encoder = msgspec.json.Encoder(order="deterministic")
 
 
@@ -68,9 +73,52 @@ def event_text(news: News) -> str:
 
 
 def _body(draft: Draft) -> dict[str, object]:
+    if draft.cluster_id is not None:
+        return _pagerduty(draft.news[0], draft.cluster_id)
+    if draft.trigger.service == "discord":
+        return _discord(draft)
+    if draft.trigger.service == "teams":
+        return _teams(draft)
     if draft.trigger.body == "events":
         return {"notice": draft.rule, "count": draft.count, "events": [_event(each) for each in draft.news]}
-    return {"text": "\n".join([*map(event_text, draft.news), *_overflow(draft)])}
+    return {"text": "\n".join(_lines(draft))}
+
+
+def _lines(draft: Draft) -> list[str]:
+    return [*map(event_text, draft.news), *_overflow(draft)]
+
+
+def _discord(draft: Draft) -> dict[str, object]:
+    """List as many events as fit into one message, and count the rest."""
+    while len(content := "\n".join(_lines(draft))) > _DISCORD_CHARS:
+        draft = msgspec.structs.replace(draft, news=draft.news[:-1])
+    return {"content": content, "allowed_mentions": {"parse": []}}
+
+
+def _teams(draft: Draft) -> dict[str, object]:
+    """Return an Adaptive Card. Unlike a TextBlock, a TextRun is not parsed as Markdown."""
+    blocks = [{"type": "RichTextBlock", "inlines": [{"type": "TextRun", "text": line}]} for line in _lines(draft)]
+    card = {"type": "AdaptiveCard", "version": "1.2", "body": blocks}
+    return {
+        "type": "message",
+        "attachments": [{"contentType": "application/vnd.microsoft.card.adaptive", "content": card}],
+    }
+
+
+def _pagerduty(news: News, cluster_id: str) -> dict[str, object]:
+    """Return an Events API v2 event. The worker adds the routing key."""
+    key = f"fencepost/{cluster_id}/{subject_key(news)}"
+    if news.is_over or news.kind in {"recovered", "endpoint_recovered"}:
+        return {"event_action": "resolve", "dedup_key": key}
+    payload = {
+        "summary": _headline_and_advice(news)[0],
+        "source": news.subject,
+        "severity": "info" if news.kind == "test" else "error",
+        "timestamp": instant_text(news.at_ms),
+        "class": TYPES[news.kind],
+        "custom_details": _event(news),
+    }
+    return {"event_action": "trigger", "dedup_key": key, "payload": payload}
 
 
 def _environment(draft: Draft) -> dict[str, str]:
@@ -103,12 +151,13 @@ def _cause(news: News) -> str:
             return f" (exit code {news.exit_code})"
         if news.http_status is not None:
             return f" (HTTP status {news.http_status})"
-    return f" ({news.reason.replace('_', ' ')})" if news.reason else ""
+    # A worker supplies the reason, so it must not be able to carry a mention, a link or a mail header.
+    return f" ({re.sub('[^A-Za-z0-9]', ' ', news.reason)})" if news.reason else ""
 
 
 def _event(news: News) -> dict[str, object]:
     """Return an event's JSON object, without fields that do not apply."""
-    about = _ABOUT.get(news.kind, "schedule")
+    about = SUBJECT_TYPES.get(news.kind, "schedule")
     fields: dict[str, object] = {
         "type": TYPES[news.kind],
         "at": instant_text(news.at_ms),

@@ -3,7 +3,7 @@
 from types import MappingProxyType
 from typing import Annotated, Final, Literal, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.common import DEFAULT_RETENTION_S, NewsKind, Overlap
 from fencepost.runner.ids import LATEST_INSTANT_MS
@@ -72,16 +72,20 @@ class OnNews(Struct, frozen=True, tag="news"):
         kinds: the events to report.
         schedules: a name pattern with `*` and `?`.
         body: `text` for chat, `events` for programs.
+        service: a service whose own format replaces `body`.
+        all_namespaces: the rule covers every namespace, not only the one that stores it.
     """
 
     kinds: Annotated[tuple[NewsKind, ...], Meta(min_length=1)]
     schedules: str = "*"
     body: Literal["text", "events"] = "text"
+    service: Literal["discord", "teams", "pagerduty"] | UnsetType = UNSET
+    all_namespaces: bool | UnsetType = UNSET
 
     @property
     def is_of_cluster(self) -> bool:
         """Whether the rule reports cluster health instead of schedule events."""
-        return CLUSTER_NEWS.issuperset(self.kinds)
+        return not self.all_namespaces and CLUSTER_NEWS.issuperset(self.kinds)
 
 
 TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | OnNews
@@ -209,6 +213,11 @@ class Missed(Struct, frozen=True):
     last_ms: int
     count: int
     reason: Literal["missed_window", "restored", "frozen", "dst_gap", "excluded", "shadow"]
+
+
+def is_global_rule(spec: ScheduleSpec) -> bool:
+    """Whether this is a notification rule with `namespace = "*"`."""
+    return isinstance(spec.trigger, OnNews) and bool(spec.trigger.all_namespaces)
 
 
 def needs_of(target: Target) -> str | None:

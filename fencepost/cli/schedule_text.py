@@ -81,7 +81,14 @@ def endpoints(rows: Sequence[EndpointForm]) -> Page:
 def rules(rows: Sequence[NotifyForm]) -> Page:
     """Format a table of notification rules, followed by their delivery problems."""
     cells = [
-        (_name(row), row.schedules, row.endpoint or row.program, row.enabled, row.waiting, ", ".join(row.on))
+        (
+            _name(row),
+            f"*/{row.schedules}" if row.all_namespaces else row.schedules,
+            row.endpoint or row.program,
+            row.enabled,
+            row.waiting,
+            ", ".join(row.on),
+        )
         for row in rows
     ]
     headings = ("RULE", "SCHEDULES", "TARGET", "ENABLED", "WAITING", "ON")

@@ -43,7 +43,8 @@ def job_problems(status: StatusForm) -> Iterator[HealthProblem]:
         yield HealthProblem("unhealthy_schedules", f"Unhealthy schedules: {names}. See `fencepost schedules`.")
     for endpoint in status.held_up[:MAX_LISTED]:
         waiting = plural(endpoint.waiting, "delivery", "deliveries")
-        yield HealthProblem("endpoint", f"{waiting} waiting for endpoint {endpoint.name}: {endpoint.says}.")
+        subject = f"{waiting} waiting for endpoint" if endpoint.waiting else "Failing endpoint"
+        yield HealthProblem("endpoint", f"{subject} {endpoint.name}: {endpoint.says}.")
     if more := status.held_up[MAX_LISTED:]:
         yield HealthProblem("endpoint", f"{plural(len(more), 'more endpoint')} affected. See `fencepost endpoints`.")
     for rule in status.untold:

@@ -173,7 +173,8 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         timing: effective timing settings, in seconds.
         unresolved: attempts awaiting attestation; `fencepost unknown` lists them.
         troubled: unhealthy enabled schedules, sorted by name; long lists are truncated.
-        held_up: disabled or failing endpoints with waiting deliveries; long lists are truncated.
+        held_up: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
+        uncovered_namespaces: namespaces with no notification rule for `failed` or `unknown`; long lists are truncated.
         untold: notification rules with unconfirmed deliveries, each with a suggested fix.
         trouble: why this voter is not ready; null if it is ready.
         certificates: days until this voter's certificate and the CA certificate (`authority`) expire.
@@ -206,6 +207,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     unresolved: int
     troubled: list[TroubledForm]
     held_up: list[HeldUpForm]
+    uncovered_namespaces: list[str] = []
     untold: list[str]
     trouble: str | None
     certificates: dict[str, int]

@@ -12,12 +12,12 @@ class EndpointForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         url: the host only, because URLs often contain secrets; `show NS/NAME` prints the full URL.
-        state: `well`, `failing` (circuit breaker open: one probe per minute) or `off` (disabled after 410 Gone).
+        state: `well`, `failing` (five or more consecutive failures) or `off` (disabled after 410 Gone).
         failures: consecutive failed attempts, excluding lost ones.
         http_status: status of the last failed attempt; null without a response.
         under_way: attempts in flight, limited by `places`.
         waiting: deliveries waiting for their next attempt.
-        next_try: earliest time of the next probe, while failing.
+        next_try: earliest time of the next probe, while the circuit breaker is open.
         says: suggested fix; null while healthy.
         used: at least one delivery is recorded; otherwise the endpoint's health is unknown.
     """
@@ -45,6 +45,7 @@ class NotifyForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         on: event types that trigger it.
+        all_namespaces: it covers every namespace; `namespace` is where it is stored.
         schedules: pattern of schedule names.
         program: notification command, if there is no endpoint; arguments are omitted because they may hold secrets.
         waiting: notifications waiting for an attempt.
@@ -54,6 +55,7 @@ class NotifyForm(Struct, frozen=True, kw_only=True):
     namespace: str
     name: str
     on: tuple[str, ...]
+    all_namespaces: bool = False
     schedules: str
     endpoint: str | None
     program: str | None

@@ -28,6 +28,7 @@ from fencepost.worker.protocol.targets import (
     NAME_PATTERN,
     CommandTarget,
     RemoteTarget,
+    SecretName,
     TaskTarget,
     Value,
     WebhookTarget,
@@ -174,28 +175,33 @@ class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     """A notification rule.
 
     Attributes:
-        namespace: namespace to watch; null for cluster events.
+        namespace: namespace to watch; `*` for all; null for cluster events.
         on: event types that trigger it.
         schedules: pattern of schedule names, with `*` and `?`.
-        endpoint: destination, unless `command` is set; `NAMESPACE/NAME` in a rule without a namespace.
+        endpoint: destination, unless `command` is set; `NAMESPACE/NAME` if `namespace` is `*` or null.
         command: notification command; receives `FENCEPOST_NOTICE` (text) and `FENCEPOST_SUBJECT`.
-        body: `text` for chat services, `events` for programs.
+        body: `text` for Slack and Mattermost, `events` for programs, or the name of a service.
+        routing_key: the secret that holds the PagerDuty integration key.
+        run_in: namespace in which `command` runs, if `namespace` is `*`.
         pool: worker pool that sends the notifications.
     """
 
-    namespace: Name | None = None
+    namespace: Annotated[str, Meta(max_length=64, pattern=rf"^(\*|{NAME_PATTERN})\Z")] | None = None
     name: Name
     on: Annotated[tuple[NewsKind, ...], Meta(min_length=1)]
     schedules: Annotated[str, Meta(pattern=r"^[a-z0-9._*?-]{1,64}\Z")] = "*"
     endpoint: Annotated[str, Meta(pattern=rf"^({NAME_PATTERN}/)?{NAME_PATTERN}\Z")] | None = None
     command: CommandTarget | None = None
-    body: Literal["text", "events"] = "text"
+    body: Literal["text", "events", "discord", "teams", "pagerduty"] = "text"
+    routing_key: SecretName | None = None
+    run_in: Name | None = None
     pool: Name = "default"
 
     @property
     def home(self) -> str:
-        """The namespace that the rule is stored in: its own, or that of its endpoint."""
-        return self.namespace or (self.endpoint or "").partition("/")[0]
+        """The namespace that the rule is stored in: its own, `run_in`, or that of its endpoint."""
+        own = self.run_in if self.namespace == "*" else self.namespace
+        return own or (self.endpoint or "").partition("/")[0]
 
 
 class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -209,7 +209,8 @@ def _duplicate_names(file: TomlFile) -> Iterator[TomlError]:
         seen: set[tuple[str, str]] = set()
         for index, entry in enumerate(file.table.get(kind, ())):
             if isinstance(entry, dict) and isinstance(entry.get("name"), str):
-                scope = entry.get("namespace") or entry.get("endpoint")  # see `NotifyBody.home`
+                own = entry.get("run_in" if entry.get("namespace") == "*" else "namespace")
+                scope = own or entry.get("endpoint")  # see `NotifyBody.home`
                 name = scope.partition("/")[0] if isinstance(scope, str) else "", entry["name"]
                 if name in seen:
                     keys = (kind, index, "name")

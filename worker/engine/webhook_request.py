@@ -9,6 +9,7 @@ from datetime import UTC, datetime
 from typing import Final
 from urllib.parse import unquote
 
+import msgspec
 from multidict import CIMultiDict
 from standardwebhooks import Webhook
 from yarl import URL
@@ -76,6 +77,10 @@ def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_pat
     except Unsendable as fault:
         raise Refused(f"endpoint {target.endpoint}: {fault}") from None
     body = b"" if method == "GET" else target.body.encode(errors="surrogatepass")
+    fields = {}
+    if isinstance(target, WebhookTarget) and target.secret_fields:
+        fields = {name: secrets.resolve(namespace, value) for name, value in target.secret_fields.items()}
+        body = _with_fields(body, fields)
     headers.update(_contract_headers(claim, now_ms))
     signing = {name: secrets.read(namespace, name) for name in endpoint.sign_with}
     if signing:
@@ -84,11 +89,20 @@ def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_pat
     secret = [credentials or "", *(value for name, value in own.items() if name.lower() not in _HARMLESS)]
     values = [own[name] for name, value in endpoint.headers.items() if isinstance(value, SecretName)]
     values += [form for each in signing.values() for form in (each, each.removeprefix("whsec_"))]
+    values += fields.values()
     from_files = _strings_to_redact(values, "").union(
         values, [url_text] if isinstance(endpoint.url, SecretName) else []
     )
     hidden = from_files | _strings_to_redact(secret, url.raw_path)
     return Request(method, url.host_port_subcomponent or "", url, headers, body, hidden, from_files)
+
+
+def _with_fields(body: bytes, fields: Mapping[str, str]) -> bytes:
+    """Add fields to a JSON object, leaving its other values as written."""
+    try:
+        return msgspec.json.encode({**msgspec.json.decode(body, type=dict[str, msgspec.Raw]), **fields})
+    except (msgspec.DecodeError, UnicodeError):
+        raise Refused("secret_fields requires a JSON object as the body, and UTF-8 secrets") from None
 
 
 def _build_url(text: str, status_path: str) -> tuple[URL, str | None]:

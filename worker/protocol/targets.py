@@ -65,11 +65,13 @@ class WebhookTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="
         endpoint: the name of an endpoint of the schedule's namespace.
         body: sent byte for byte as UTF-8, the same on every try.
         method: the HTTP method; POST if omitted. A GET is sent without a body.
+        secret_fields: secrets that the worker adds to the body, a JSON object, by field name.
     """
 
     endpoint: Name
     body: str = "{}"
     method: Literal["GET", "POST", "PUT", "PATCH", "DELETE"] | UnsetType = UNSET
+    secret_fields: dict[str, SecretName] | UnsetType = UNSET
 
 
 def method_of(target: WebhookTarget) -> str:

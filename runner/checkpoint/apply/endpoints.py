@@ -9,6 +9,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices, quota
 from fencepost.runner.checkpoint.ops import Apply, DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
 from fencepost.runner.checkpoint.states import endpoint as endpoints_of
 from fencepost.runner.checkpoint.tables import queries
@@ -105,6 +106,8 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
     name = f"{op.namespace}/{op.name}"
     commit.note(f"endpoint:{name}")
     commit.event(Cause(op.operation.principal, "enable", fact=_fact(op)), to_state="enabled")
+    if endpoints_of.state_of(endpoint) != "well":
+        notices.of_endpoint(commit, endpoints_of.enabled(endpoint, commit.revision))
     return OpResult("done", detail={"endpoint": name, "was_off": endpoint.off})
 
 
@@ -118,13 +121,13 @@ def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
     if after == before:
         return
     commit.cache.move_endpoint(after)
-    from_state, to_state = endpoints_of.state_of(before), endpoints_of.state_of(after)
+    state_of = endpoints_of.state_of if commit.version >= ENDPOINT_ALERTS else endpoints_of.breaker_state
+    from_state, to_state = state_of(before), state_of(after)
     if from_state != to_state:
         reason = "failed" if attempt.state is AttemptState.FAILED else "delivered"
         fact = Fact("endpoint_state", reason, run.namespace, run.endpoint, run_id=run.run_id, count=after.failures)
         commit.event(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
-    if after.off and not before.off:
-        notices.of_endpoint(commit, run.namespace, run.endpoint)
+        notices.of_endpoint(commit, after)
 
 
 def _fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:

@@ -20,11 +20,20 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, 
 from fencepost.runner.checkpoint.ops import ClaimOp, ClusterTrouble, Overdue
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import News, OpResult
-from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
-from fencepost.runner.checkpoint.records import Attempt, Run, RunState, Schedule, ScheduleMoves
+from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS, STORED_FACTS
+from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleMoves
 from fencepost.runner.checkpoint.states import run as runs_of
+from fencepost.runner.checkpoint.states.endpoint import state_of
 from fencepost.runner.checkpoint.tables import payloads, queries
-from fencepost.runner.checkpoint.tables.notifications import TEST_SUFFIX, Draft, batch_of, decode_news, draft_of
+from fencepost.runner.checkpoint.tables.notifications import (
+    TEST_SUFFIX,
+    Draft,
+    alert_id,
+    batch_of,
+    decode_news,
+    draft_of,
+    is_alert,
+)
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
@@ -132,11 +141,16 @@ def of_cluster(commit: Commit, op: ClusterTrouble) -> OpResult:
     return OpResult("done")
 
 
-def of_endpoint(commit: Commit, namespace: str, name: str) -> None:
-    """Put on record that an endpoint is switched off."""
-    news = News("endpoint_off", namespace, name, commit.now_ms)
+def of_endpoint(commit: Commit, endpoint: Endpoint) -> None:
+    """Raise the event for a change in an endpoint's health."""
+    news = News("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
+    if not endpoint.off:
+        if commit.version < ENDPOINT_ALERTS:
+            return
+        kind = "endpoint_recovered" if state_of(endpoint) == "well" else "endpoint_failing"
+        news = replace(news, kind=kind, run_id=endpoint.failed_run, http_status=endpoint.http_status)
     commit.tell(news)
-    _tell_rules(commit, namespace, news)
+    _tell_rules(commit, endpoint.namespace, news)
 
 
 def test(commit: Commit, rule: Schedule) -> str:
@@ -179,7 +193,9 @@ def _with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Targ
 
 def freeze(commit: Commit, run: Run, target: Target) -> Run:
     """Fix a notification's target for all its attempts. Later events go into a new notification."""
-    if not run.occurrence.endswith(TEST_SUFFIX):
+    if is_alert(run):
+        commit.tables.execute("DELETE FROM payloads WHERE digest = ?", (run.digest,))
+    elif not run.occurrence.endswith(TEST_SUFFIX):
         commit.tables.execute(_WRITE, (run.schedule_id, None, 0, b"", commit.now_ms + QUIET_MS))
     return _store_target(commit, run, target)
 
@@ -233,15 +249,35 @@ def _tell(commit: Commit, schedule: Schedule, news: News) -> None:
 
 def _tell_rules(commit: Commit, namespace: str, news: News) -> None:
     for rule in commit.cache.rules(namespace):
-        trigger = rule.spec.trigger
-        assert isinstance(trigger, OnNews), "a rule's trigger is news"
-        is_meant = news.kind == "endpoint_off" or fnmatchcase(news.of, trigger.schedules)
-        if news.kind in trigger.kinds and is_meant:
+        if _subscribes(rule.spec, news):
             _gather(commit, rule, news)
+
+
+def _subscribes(rule: ScheduleSpec, news: News) -> bool:
+    trigger = rule.trigger
+    assert isinstance(trigger, OnNews)
+    kinds = {*trigger.kinds, "recovered"} if trigger.service == "pagerduty" else {*trigger.kinds}
+    if news.kind not in {"endpoint_failing", "endpoint_recovered"}:
+        return news.kind in kinds and (news.kind == "endpoint_off" or fnmatchcase(news.of, trigger.schedules))
+    if isinstance(rule.target, WebhookTarget) and (rule.namespace, rule.target.endpoint) == (news.namespace, news.of):
+        return False  # it could arrive only once it is no longer true
+    watches_endpoints = "endpoint_off" in kinds or (FAILED in kinds and trigger.schedules == "*")
+    return watches_endpoints and (news.kind == "endpoint_failing" or "recovered" in kinds)
+
+
+def _queue_alert(commit: Commit, rule: Schedule, news: News) -> str:
+    """Queue an event by itself. Until its first claim, the run's body holds the event, made unique by the run id."""
+    assert isinstance(rule.spec.target, WebhookTarget)
+    run = _notice(commit, rule, news, commit.now_ms, as_alert=True)
+    body = msgspec.json.encode({run.run_id: replace(news, output="")}).decode()
+    commit.cache.insert_run(_store_target(commit, run, replace(rule.spec.target, body=body)))
+    return run.run_id
 
 
 def _gather(commit: Commit, rule: Schedule, news: News) -> str:
     """Add news to the notice of a rule that waits, or make one; return its run."""
+    if isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "pagerduty":
+        return _queue_alert(commit, rule, news)
     found = batch_of(commit.tables, rule.schedule_id)
     waiting = None if found is None or found.run_id is None else commit.cache.run(found.run_id)
     if found is not None and waiting is not None and waiting.ended_ms is None:
@@ -256,12 +292,16 @@ def _gather(commit: Commit, rule: Schedule, news: News) -> str:
     return run.run_id
 
 
-def _notice(commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "") -> Run:
+def _notice(
+    commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "", *, as_alert: bool = False
+) -> Run:
     """Return the run of a new notice, whose first event it puts on record."""
     fact = Fact("notification", news.kind, news.namespace or None, news.of)
     line = commit.event(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
     # The id of its first event, which no other generation has, so that its key is of this notice alone.
     notice_id = f"{commit.head.generation}.{commit.revision}.{line}{suffix}"
+    if as_alert:
+        notice_id = alert_id(news, commit.head.generation, commit.revision, line)
     placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)
     run = notice_run(commit, rule, notice_id, placement)
     commit.note(f"run:{run.run_id}")

@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, forget_unused, keep
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, instant_text
-from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys
+from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys, is_global_rule
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
@@ -263,7 +263,9 @@ def _is_rule(spec: ScheduleSpec) -> bool:
 
 
 def _listens(spec: ScheduleSpec) -> int:
-    """Return to what a rule listens, as its row has it: 1 to schedules, 2 to the cluster itself; 0 for no rule."""
+    """Return the `listens` column: 0 for a schedule; for a rule, 1 (its namespace), 2 (the cluster) or 3 (everything)."""
+    if is_global_rule(spec):
+        return 3
     return 0 if not isinstance(spec.trigger, OnNews) else 2 if spec.trigger.is_of_cluster else 1
 
 
@@ -336,7 +338,9 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
         db.execute(_UPDATE_SCHEDULE, (*defined, *planned, spec.schedule_id))
     if commit.version >= OCCURRENCE_RULES:
         db.execute(_PUT_COVERAGE, (*occurrence.coverage_after(spec, stored, now_ms), spec.schedule_id))
-    if _is_rule(spec):
+    if is_global_rule(spec):
+        db.execute("UPDATE schedules SET troubled_by = 'untold' WHERE troubled_by = 'failed'")
+    elif _is_rule(spec):
         db.execute(_TELL_AGAIN, (spec.namespace,))
     if stored is None or stored.digest != digest:
         keep(db, digest, target)

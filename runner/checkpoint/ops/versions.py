@@ -19,6 +19,7 @@ from fencepost.runner.checkpoint.ops import (
     SkipSlice,
 )
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
+from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol.targets import WebhookTarget
 
 FIRST: Final = 1
@@ -27,6 +28,8 @@ OCCURRENCE_RULES: Final = 2
 
 STORED_FACTS: Final = 2
 """The cluster version from which the state machine stores codes and fields instead of sentences."""
+ENDPOINT_ALERTS: Final = 2
+"""The cluster version from which a failing endpoint raises an event."""
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     **{op: op.since for op in get_args(Op) if hasattr(op, "since")},
     SkipSlice: 2,
@@ -42,6 +45,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     (LoseOp, "last_poll"): 2,
     (Line, "fields"): 2,
     (WebhookTarget, "method"): 2,
+    (WebhookTarget, "secret_fields"): 2,
+    (OnNews, "service"): 2,
+    (OnNews, "all_namespaces"): 2,
 }
 """Which version brought an operation, or a field of what stands in one; a field counts where it is set."""
 

@@ -11,13 +11,18 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Endpoint,
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
 
 FAILING: Final = 5
-"""So many tries in a row that failed, of two runs at least: then the fault is the endpoint's, not one body's."""
+"""Consecutive failures that mark an endpoint as failing. The circuit breaker opens only if they span two runs."""
 PROBE_EVERY_MS: Final = 60_000
 GONE: Final = 410
 
 
 def state_of(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
-    """Return how an endpoint fares, in a word: `off`, `failing` or `well`."""
+    """Return an endpoint's health. It can be failing while its circuit breaker is still closed."""
+    return "failing" if endpoint.failures >= FAILING and not endpoint.off else breaker_state(endpoint)
+
+
+def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
+    """Return the circuit breaker's state, which cluster version 1 records as the endpoint's health."""
     return "off" if endpoint.off else "well" if endpoint.rests_until_ms is None else "failing"
 
 

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states import endpoint as endpoints_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable, Served
+from fencepost.runner.checkpoint.tables.notifications import IN_ORDER
 from fencepost.runner.checkpoint.tables.schema import NEXT_ATTEMPT, TO_SEND
 from fencepost.runner.ids import NOTICE
 
@@ -37,7 +38,7 @@ _NEXT: Final = (
 _TRIED: Final = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
 _WAITING: Final = (
     f"SELECT run_id, {NEXT_ATTEMPT}, {_TRIED} FROM runs INDEXED BY {{}} WHERE {TO_SEND} AND pool = ? AND namespace = ? AND endpoint = ?"
-    f" AND (NOT ? OR occurrence GLOB '{NOTICE}*')"
+    f" AND (NOT ? OR occurrence GLOB '{NOTICE}*') AND {IN_ORDER}"
 )
 _DUE: Final = f"{_WAITING.format('runs_to_send')} AND not_before_ms <= ? ORDER BY not_before_ms LIMIT ?"
 # A row's revision is that of its last try's end, or of its own making.

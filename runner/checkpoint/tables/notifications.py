@@ -1,7 +1,10 @@
 """Reads notifications whose text is not fixed yet: they collect events until their first claim."""
 
+import hashlib
 import sqlite3
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from contextlib import closing
+from itertools import islice
 from typing import Final
 
 import msgspec
@@ -11,10 +14,34 @@ from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import NOTICE
-from fencepost.runner.schedule_spec import OnNews
+from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
+from fencepost.worker.protocol import WebhookTarget
 
 TEST_SUFFIX: Final = ".test"
 """Ends the id of a test notification, from cluster version 2."""
+_ALERT: Final = "alert."
+_SUBJECT_CHARS: Final = 16
+IN_ORDER: Final = (
+    f"(occurrence NOT GLOB '{NOTICE}{_ALERT}*' OR IFNULL((SELECT prior.ended_ms IS NOT NULL FROM runs AS prior"  # noqa: S608 -- constants
+    " WHERE prior.schedule_id = runs.schedule_id AND prior.trigger_id < runs.trigger_id"
+    f" AND prior.trigger_id > substr(runs.trigger_id, 1, {len(_ALERT) + _SUBJECT_CHARS})"
+    " ORDER BY prior.trigger_id DESC LIMIT 1), TRUE))"
+)
+"""SQL: no earlier alert about the same subject is unfinished. Otherwise a retried resolve could close a newer alert."""
+SUBJECT_TYPES: Final = {
+    **dict.fromkeys(("endpoint_off", "endpoint_failing", "endpoint_recovered"), "endpoint"),
+    "no_worker": "pool",
+    "voter_away": "voter",
+}
+"""What each kind of event is about, if not a schedule."""
+_COVERING: Final = (
+    "SELECT IIF(listens = 3, '*', namespace) FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
+    " WHERE listens > 0 AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown')"
+)
+_IN_USE: Final = (
+    "SELECT namespace FROM stored WHERE EXISTS (SELECT 1 FROM schedules"
+    " WHERE namespace = stored.namespace AND listens = 0 AND deleted_ms IS NULL) ORDER BY namespace"
+)
 _BATCH: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
 _AMONG: Final = "SELECT run_id FROM runs WHERE run_id IN (SELECT value FROM json_each(?)) AND instr(occurrence, ?) = 1"
 decode_news: Final = msgspec.msgpack.Decoder(list[News]).decode
@@ -36,6 +63,7 @@ class Draft(Struct, frozen=True):
         rule: NAMESPACE/NAME.
         news: the first events, oldest first; never empty.
         count: the number of events, including those not listed.
+        cluster_id: set for a PagerDuty alert, whose deduplication key contains it.
     """
 
     rule: str
@@ -43,6 +71,40 @@ class Draft(Struct, frozen=True):
     is_webhook: bool
     news: Sequence[News]
     count: int
+    cluster_id: str | None = None
+
+
+def subject_key(news: News) -> str:
+    """Return the key that a problem and its recovery share."""
+    return f"{SUBJECT_TYPES.get(news.kind, 'schedule')}/{news.subject}"
+
+
+def alert_id(news: News, generation: int, revision: int, ordinal: int) -> str:
+    """Return the id of an unbatched notification. Ids sort by subject, then in commit order."""
+    subject = hashlib.sha256(subject_key(news).encode()).hexdigest()[:_SUBJECT_CHARS]
+    return f"{_ALERT}{subject}.{generation:06x}.{revision:012x}.{ordinal:06x}"
+
+
+def is_alert(run: Run) -> bool:
+    """Whether the run is an unbatched notification."""
+    return run.occurrence.startswith(NOTICE + _ALERT)
+
+
+def global_rules(db: sqlite3.Connection) -> list[ScheduleSpec]:
+    """Return the rules for all namespaces, including disabled ones."""
+    rows = db.execute("SELECT spec FROM schedules WHERE listens = 3 AND deleted_ms IS NULL")
+    return [msgspec.json.decode(spec, type=ScheduleSpec) for (spec,) in rows]
+
+
+def uncovered_namespaces(db: sqlite3.Connection, among: Collection[str] | None, limit: int) -> list[str]:
+    """Return the namespaces that have schedules but no enabled rule for `failed` or `unknown`."""
+    covered = {name for (name,) in db.execute(_COVERING)}
+    if "*" in covered:
+        return []
+    with closing(db.execute(_IN_USE)) as rows:
+        return list(
+            islice((name for (name,) in rows if name not in covered and (among is None or name in among)), limit)
+        )
 
 
 def batch_of(db: sqlite3.Connection, schedule_id: str) -> Batch | None:
@@ -55,13 +117,23 @@ def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
     rule, batch = queries.schedule(db, run.schedule_id), batch_of(db, run.schedule_id)
     if rule is None or not isinstance(rule.spec.trigger, OnNews):
         return None
+    target = queries.target(db, run.digest)
     if batch is not None and batch.run_id == run.run_id:
         news, count = decode_news(batch.news), batch.count
-    elif run.occurrence.endswith(TEST_SUFFIX) and not any(each.worker for each in queries.attempts(db, run.run_id)):
+    elif any(each.worker for each in queries.attempts(db, run.run_id)):
+        return None
+    elif is_alert(run):
+        assert isinstance(target, WebhookTarget)
+        news, count = [*msgspec.json.decode(target.body, type=dict[str, News]).values()], 1
+    elif run.occurrence.endswith(TEST_SUFFIX):
         news, count = [News("test", run.namespace, run.schedule, run.created_ms)], 1
     else:
         return None
-    return Draft(f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.endpoint is not None, news, count)
+    # The run's own target decides, because the rule may have changed since.
+    cluster_id = queries.head(db).cluster_id if isinstance(target, WebhookTarget) and target.secret_fields else None
+    return Draft(
+        f"{run.namespace}/{run.schedule}", rule.spec.trigger, run.endpoint is not None, news, count, cluster_id
+    )
 
 
 def drafts(db: sqlite3.Connection, run_ids: Sequence[str]) -> dict[str, Draft]:

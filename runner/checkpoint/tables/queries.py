@@ -23,6 +23,7 @@ from fencepost.runner.checkpoint.records import (
     Schedule,
     SkipRange,
 )
+from fencepost.runner.checkpoint.states.endpoint import FAILING
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
 from fencepost.runner.checkpoint.tables.cursors import EventMark, RunMark
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS
@@ -113,7 +114,9 @@ def schedules_after(db: sqlite3.Connection, schedule_id: str, limit: int) -> Ite
 
 def rules(db: sqlite3.Connection, namespace: str | None) -> tuple[Schedule, ...]:
     """Return the enabled rules that are told of the schedules of a namespace; None: of the cluster itself. By name."""
-    among, values = ("listens = 2", ()) if namespace is None else ("listens = 1 AND namespace = ?", (namespace,))
+    among, values = (
+        ("listens >= 2", ()) if namespace is None else ("(listens = 3 OR listens = 1 AND namespace = ?)", (namespace,))
+    )
     living = "listens > 0 AND enabled = 1 AND deleted_ms IS NULL ORDER BY namespace, name"  # the partial index wants it
     return tuple(map(schedule_of, db.execute(f"{_SCHEDULES} WHERE {among} AND {living}", values)))
 
@@ -274,7 +277,7 @@ def endpoints(
 ) -> list[Endpoint]:
     """Return endpoints by namespace and name, as `schedule_lists.each` does schedules; `troubled` ones are off or fail."""
     among = "" if namespaces is None else f" AND namespace IN ({', '.join('?' * len(namespaces))})"
-    among += " AND (off = 1 OR rests_until_ms IS NOT NULL)" if troubled else ""
+    among += f" AND (off = 1 OR rests_until_ms IS NOT NULL OR failures >= {FAILING})" if troubled else ""
     values = (*after, *sorted(namespaces or ()), limit)
     where = f"WHERE (namespace, name) > (?, ?){among} ORDER BY namespace, name LIMIT ?"
     return [endpoint_of(row) for row in db.execute(f"{_ENDPOINTS} {where}", values)]

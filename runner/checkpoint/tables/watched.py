@@ -15,9 +15,15 @@ _EXPECTED: Final = (
 _RUN: Final = (
     "SELECT {} FROM runs WHERE schedule_id = schedules.schedule_id AND state = '{}' ORDER BY run_id {} LIMIT 1"
 )
+_DURATION: Final = (
+    "SELECT MAX(0, ended_ms - COALESCE(started_ms, admitted_ms)) FROM attempts WHERE run_id = MAX("
+    f"IFNULL(({_RUN.format('run_id', 'Succeeded', 'DESC')}), ''), IFNULL(({_RUN.format('run_id', 'Failed', 'DESC')}), ''))"
+    " ORDER BY n DESC LIMIT 1"
+)
 _WATCHED: Final = (
     f"SELECT schedule_id, namespace, name, listens > 0, CASE WHEN enabled THEN troubled_by END, {_EXPECTED},"
-    f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}), ({_RUN.format('not_before_ms', 'Pending', 'ASC')}) FROM schedules"
+    f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}), ({_RUN.format('not_before_ms', 'Pending', 'ASC')}),"
+    f" ({_DURATION}) FROM schedules"
 )
 _IN_TROUBLE: Final = "troubled_by IS NOT NULL AND enabled"
 
@@ -31,6 +37,7 @@ class Watched(Struct, frozen=True, gc=False):
         expected_ms: until when its next success is expected (`expect`); None if none is.
         succeeded_ms: when its newest run that succeeded ended; None if none is on record.
         due_ms: from when its oldest waiting run may start; None if none waits.
+        duration_ms: duration of the last attempt of its newest succeeded or failed run.
     """
 
     schedule_id: str
@@ -41,6 +48,7 @@ class Watched(Struct, frozen=True, gc=False):
     expected_ms: int | None
     succeeded_ms: int | None
     due_ms: int | None
+    duration_ms: int | None
 
 
 def by_name(

@@ -84,11 +84,11 @@ def check(body: ApplyBody, principal: Principal) -> None:
         [(each.namespace, each.name) for each in group] for group in (body.schedules, body.endpoints)
     )
     rules = [(each.home, each.name) for each in body.notify]
+    if principal.namespaces is not None and (body.pools or any(each.namespace in {None, "*"} for each in body.notify)):
+        detail = 'Pools, cluster rules and rules with namespace = "*" require a credential for all namespaces.'
+        raise Problem(403, "Forbidden", detail, "not_done")
     for namespace, _ in (*schedules, *endpoints, *rules):
         demand(principal, namespace)
-    if principal.namespaces is not None and (body.pools or any(each.namespace is None for each in body.notify)):
-        detail = "Pools, and rules without a namespace, concern all of them; only a credential for all may set them."
-        raise Problem(403, "Forbidden", detail, "not_done")
     try:
         _something(body)
         _once("pool", [pool.name for pool in body.pools])

@@ -29,6 +29,7 @@ AT_ONCE: Final = 250
 
 _TROUBLED: Final = "fencepost_schedule_troubled"
 _SUCCEEDED: Final = "fencepost_schedule_last_success_timestamp_seconds"
+_DURATION: Final = "fencepost_schedule_last_duration_seconds"
 _EXPECTED: Final = "fencepost_schedule_success_expected_by_timestamp_seconds"
 _LATENESS: Final = "fencepost_schedule_lateness_seconds"
 _RUNS: Final = "fencepost_schedule_runs_total"
@@ -36,6 +37,7 @@ _LEFT_OUT: Final = "fencepost_schedules_left_out"
 _FAMILIES: Final = {
     _TROUBLED: ("gauge", "1 for a schedule that no success has followed some trouble of."),
     _SUCCEEDED: ("gauge", "When the newest run that succeeded ended."),
+    _DURATION: ("gauge", "Duration of the last attempt of the newest succeeded or failed run."),
     _EXPECTED: ("gauge", "Until when the next success is expected, where the schedule says so (expect)."),
     _LATENESS: ("gauge", "For how long the oldest waiting run could have started."),
     _RUNS: ("counter", "Runs that came to this state, and skipped instants, since this voter's process began."),
@@ -116,7 +118,7 @@ class _Series:
 
     def add(self, schedules: Iterable[Watched]) -> None:
         """Add each schedule that is not there yet."""
-        troubled, succeeded, expected, lateness, runs, _ = self._lines.values()
+        troubled, succeeded, duration, expected, lateness, runs, _ = self._lines.values()
         for each in schedules:
             if each.schedule_id in self._told:
                 continue
@@ -127,6 +129,8 @@ class _Series:
                 troubled.append(f'{_TROUBLED}{{{whose},by="{each.troubled_by}"}} 1\n')
             if each.succeeded_ms is not None:
                 succeeded.append(f"{_SUCCEEDED}{{{whose}}} {each.succeeded_ms / 1000}\n")
+            if each.duration_ms is not None:
+                duration.append(f"{_DURATION}{{{whose}}} {each.duration_ms / 1000}\n")
             if each.expected_ms is not None:
                 expected.append(f"{_EXPECTED}{{{whose}}} {each.expected_ms / 1000}\n")
             late_ms = 0 if each.due_ms is None else max(0, self._wall_ms - each.due_ms)

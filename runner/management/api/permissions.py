@@ -10,15 +10,20 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.authorization import VIEWER
 from fencepost.runner.checkpoint.ops import (
+    Apply,
     AttestOp,
     CancelOp,
+    Delete,
     Redeliver,
     Rerun,
+    SetEnabled,
 )
 from fencepost.runner.checkpoint.records import Attempt, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.notifications import global_rules
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_found, refusal
+from fencepost.worker.protocol import WebhookTarget
 
 LOCAL: Final = Principal(name="local stdin", role="stdin")
 """Whoever types on a runner's standard input. No principal of a configuration can have this name or this role."""
@@ -93,3 +98,28 @@ def require_visible_runs(
         for run_id in op.run_ids if isinstance(op, Redeliver) else (op.run_id,):
             if queries.run(db, run_id) is not None or queries.kept_operation(db, op.operation.key) is None:
                 visible_run(db, principal, run_id)
+
+
+def protect_global_rules(
+    db: sqlite3.Connection, _: Voter, principal: Principal, op: Apply | Delete | SetEnabled
+) -> None:
+    """Raise a 403 if a restricted credential would change a rule for all namespaces, or redirect its endpoint."""
+    if principal.namespaces is None:
+        return
+    names = (
+        {(each.namespace, each.name) for each in op.schedules} if isinstance(op, Apply) else {(op.namespace, op.name)}
+    )
+    endpoints = {(each.namespace, each.name): each.spec for each in op.endpoints} if isinstance(op, Apply) else {}
+    for rule in global_rules(db):
+        used = (
+            queries.endpoint(db, rule.namespace, rule.target.endpoint)
+            if isinstance(rule.target, WebhookTarget)
+            else None
+        )
+        redirects = used is not None and endpoints.get((used.namespace, used.name), used.spec) != used.spec
+        if redirects or (rule.namespace, rule.name) in names:
+            detail = (
+                f"Rule {rule.namespace}/{rule.name} covers all namespaces. "
+                "Changing it or its endpoint requires a credential for all namespaces."
+            )
+            raise Problem(403, "Forbidden", detail, "not_done")

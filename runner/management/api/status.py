@@ -24,6 +24,7 @@ from fencepost.runner.calendar import zones
 from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, freeze_of
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
+from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import calling
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import hears_work, may_touch
@@ -70,7 +71,7 @@ def _uncalled(db: sqlite3.Connection, owner: Owner, principal: Principal) -> Ite
 def _held_up(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
     for row in queries.endpoints(db, namespaces=principal.namespaces, troubled=True):
         waiting, says = queries.waiting_for(db, row), advice(row)
-        if waiting and says:
+        if says and (waiting or not row.off):
             yield HeldUpForm(f"{row.namespace}/{row.name}", waiting, says)
 
 
@@ -189,6 +190,7 @@ def status_form(
             for namespace, name, by in schedule_lists.troubled(db, principal.namespaces, MOST_TROUBLED)
         ],
         held_up=list(islice(_held_up(db, principal), MOST_TROUBLED)),
+        uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MOST_TROUBLED),
         untold=untold(db, principal),
         trouble=status.trouble,
         certificates=dict(certificates),

@@ -1,42 +1,77 @@
-"""One rule of notices, from a body to its definition in the op; the same checks wherever it was written."""
+"""Validates a notification rule and converts it to its stored definition."""
+
+from msgspec import UNSET
 
 from fencepost.models.requests import NotifyBody
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import check_command
 from fencepost.runner.schedule_spec import CLUSTER_NEWS, OnNews, Retry, ScheduleSpec
-from fencepost.worker.protocol import Target, WebhookTarget
+from fencepost.worker.protocol import WebhookTarget
 
 
 def rule_of(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
-    """Return a rule's definition: a schedule whose trigger is news.
-
-    Raises:
-        BadPolicy: a kind of news stands twice, or parts of it do not go together.
-    """
-    of_cluster = body.namespace is None
-    if of_cluster is not CLUSTER_NEWS.issuperset(body.on) or (not of_cluster and not CLUSTER_NEWS.isdisjoint(body.on)):
-        named = " and ".join(sorted(CLUSTER_NEWS))
-        raise BadPolicy(("on",), f"{named} are of the cluster: write them, and no other, in a rule without a namespace")
-    if (body.endpoint is None) is (body.command is None) or (of_cluster and body.endpoint is None):
-        raise BadPolicy((), "write exactly one of endpoint and command; a rule without a namespace has an endpoint")
-    if body.endpoint is not None and of_cluster is not ("/" in body.endpoint):
-        raise BadPolicy(("endpoint",), "with a namespace write its name alone, without one NAMESPACE/NAME")
-    if of_cluster and body.schedules != "*":
-        raise BadPolicy(("schedules",), "it goes with a namespace; leave it out")
-    if len(set(body.on)) < len(body.on):
-        raise BadPolicy(("on",), "a kind stands twice; remove one")
-    if body.command is not None:
-        check_command(body.command)
-    tells: Target = body.command or WebhookTarget((body.endpoint or "").rpartition("/")[2], "")
+    """Return a rule as a schedule that events trigger. Raises BadPolicy if its settings conflict."""
+    _check_events(body)
+    _check_destination(body)
+    _check_format(body)
+    secret_fields = UNSET if body.routing_key is None else {"routing_key": body.routing_key}
+    endpoint = (body.endpoint or "").rpartition("/")[2]
     return ScheduleSpec(
         namespace=body.home,
         name=body.name,
         schedule_id=schedule_id,
-        trigger=OnNews(tuple(sorted(body.on)), body.schedules, body.body),
+        trigger=_trigger(body),
         timezone="UTC",
         overlap="allow",
         pool=body.pool,
         on_unknown="hold" if body.command is None else "release",
         retry=Retry(attempts=None if body.command is None else 1),
-        target=tells,
+        target=body.command or WebhookTarget(endpoint, "", secret_fields=secret_fields),
     )
+
+
+def _trigger(body: NotifyBody) -> OnNews:
+    kinds, all_namespaces = tuple(sorted(body.on)), body.namespace == "*" or UNSET
+    match body.body:
+        case "text" | "events" as generic:
+            return OnNews(kinds, body.schedules, generic, all_namespaces=all_namespaces)
+        case service:
+            return OnNews(kinds, body.schedules, service=service, all_namespaces=all_namespaces)
+
+
+def _check_events(body: NotifyBody) -> None:
+    if body.namespace is None and not CLUSTER_NEWS.issuperset(body.on):
+        raise BadPolicy(("on",), 'schedule and endpoint events need a namespace; set namespace = "*" to cover all')
+    if body.namespace not in {None, "*"} and not CLUSTER_NEWS.isdisjoint(body.on):
+        named = " and ".join(sorted(CLUSTER_NEWS))
+        raise BadPolicy(("on",), f'{named} are cluster events; omit the namespace or set it to "*"')
+    if body.namespace is None and body.schedules != "*":
+        raise BadPolicy(("schedules",), "requires a namespace")
+    if len(set(body.on)) < len(body.on):
+        raise BadPolicy(("on",), "an event type is listed twice; remove one")
+
+
+def _check_destination(body: NotifyBody) -> None:
+    if (body.endpoint is None) is (body.command is None) or (body.namespace is None and body.endpoint is None):
+        raise BadPolicy((), "set exactly one of endpoint and command; a rule without a namespace needs an endpoint")
+    if body.endpoint is not None and (body.namespace in {None, "*"}) is not ("/" in body.endpoint):
+        raise BadPolicy(("endpoint",), 'use NAMESPACE/NAME if the namespace is "*" or omitted, and NAME otherwise')
+    needs_home = body.namespace == "*" and body.command is not None
+    if needs_home and body.run_in is None:
+        raise BadPolicy(("command",), 'with namespace = "*", set run_in to the namespace in which the command runs')
+    if body.run_in is not None and not needs_home:
+        raise BadPolicy(("run_in",), 'applies only to a command with namespace = "*"; remove it')
+    if body.command is not None:
+        check_command(body.command)
+
+
+def _check_format(body: NotifyBody) -> None:
+    if body.command is not None and body.body not in {"text", "events"}:
+        raise BadPolicy(("body",), f"{body.body} requires an endpoint instead of a command")
+    if body.body != "pagerduty":
+        if body.routing_key is not None:
+            raise BadPolicy(("routing_key",), 'requires body = "pagerduty"')
+    elif body.routing_key is None:
+        raise BadPolicy(("body",), 'pagerduty requires routing_key = { secret = "NAME" }')
+    elif "succeeded" in body.on:
+        raise BadPolicy(("on",), "remove succeeded; PagerDuty alerts are resolved on recovery without it")

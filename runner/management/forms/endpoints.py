@@ -74,8 +74,8 @@ def advice(row: Endpoint) -> str | None:
         case "off":
             return f"it answered 410 to two runs, and nothing more is sent to it; `fencepost endpoint enable {name}` goes on"
         case "failing":
-            how = "without an answer" if row.http_status is None else f"with HTTP {row.http_status}"
-            return (
-                f"{row.failures} tries in a row failed, the last one {how}; `fencepost show {row.failed_run}` says why."
-                f" One run a {_MINUTE} tries it; `fencepost endpoint enable {name}` sends at once"
-            )
+            how = "no response" if row.http_status is None else f"HTTP {row.http_status}"
+            problem = f"{row.failures} consecutive attempts failed (last: {how}); see `fencepost show {row.failed_run}`"
+            if row.rests_until_ms is None:
+                return problem
+            return f"{problem}. It is probed every {_MINUTE}; `fencepost endpoint enable {name}` retries immediately"

@@ -13,14 +13,18 @@ def notify_body(spec: ScheduleSpec) -> NotifyBody:
     assert isinstance(spec.trigger, OnNews), "a rule's trigger is news"
     trigger = spec.trigger
     home, endpoint = spec.namespace, spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None
+    namespace = "*" if trigger.all_namespaces else None if trigger.is_of_cluster else home
+    secret_fields = spec.target.secret_fields if isinstance(spec.target, WebhookTarget) else None
     return NotifyBody(
-        namespace=None if trigger.is_of_cluster else home,
+        namespace=namespace,
         name=spec.name,
         on=trigger.kinds,
         schedules=trigger.schedules,
-        endpoint=f"{home}/{endpoint}" if trigger.is_of_cluster else endpoint,
+        endpoint=f"{home}/{endpoint}" if endpoint and namespace != home else endpoint,
         command=spec.target if isinstance(spec.target, CommandTarget) else None,
-        body=trigger.body,
+        body=trigger.service or trigger.body,
+        routing_key=secret_fields.get("routing_key") if secret_fields else None,
+        run_in=home if trigger.all_namespaces and endpoint is None else None,
         pool=spec.pool,
     )
 
@@ -32,6 +36,7 @@ def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: i
         namespace=body.home,
         name=body.name,
         on=body.on,
+        all_namespaces=body.namespace == "*",
         schedules=body.schedules,
         endpoint=body.endpoint,
         program=None if body.command is None else body.command.argv[0],

@@ -43,6 +43,7 @@ from fencepost.runner.management.api.parameters import (
 from fencepost.runner.management.api.permissions import (
     living_schedule,
     may_touch,
+    protect_global_rules,
 )
 from fencepost.runner.management.api.request_kinds import (
     MOST_ROWS,
@@ -92,7 +93,7 @@ def get_definition(request: Request) -> ParsedRequest:
     return Read(partial(definition, principal=request.principal, named=name))
 
 
-@router.post("/v1/apply", ApplyBody, changes.Applied, PreviewForm)
+@router.post("/v1/apply", ApplyBody, changes.Applied, PreviewForm, precondition=protect_global_rules)
 def post_apply(request: Request) -> ParsedRequest:
     known(request, {"dry_run", "force"})
     body = parameters.body_of(request, ApplyBody, decode_apply)
@@ -110,7 +111,7 @@ def post_trigger(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, body.overlap == "allow"))
 
 
-@router.post("/v1/enable", EnableBody, changes.ScheduleSwitched)
+@router.post("/v1/enable", EnableBody, changes.ScheduleSwitched, precondition=protect_global_rules)
 def post_enable(request: Request) -> ParsedRequest:
     body = namespaced_body(request, EnableBody)
     return Change(
@@ -118,7 +119,7 @@ def post_enable(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/disable", DisableBody, changes.ScheduleSwitched)
+@router.post("/v1/disable", DisableBody, changes.ScheduleSwitched, precondition=protect_global_rules)
 def post_disable(request: Request) -> ParsedRequest:
     body = namespaced_body(request, DisableBody)
     until_ms = UNSET if body.until is None else parameters.moment_of(body.until, "until")
@@ -127,7 +128,7 @@ def post_disable(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/delete", ScheduleName, changes.ScheduleDeleted)
+@router.post("/v1/delete", ScheduleName, changes.ScheduleDeleted, precondition=protect_global_rules)
 def post_delete(request: Request) -> ParsedRequest:
     name = namespaced_body(request, ScheduleName)
     return Change(lambda operation, _: Delete(operation, name.namespace, name.name))

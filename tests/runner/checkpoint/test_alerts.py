@@ -1,0 +1,189 @@
+"""Rules for all namespaces, endpoint health events and service formats."""
+
+import json
+import tomllib
+
+import msgspec
+import pytest
+
+from fencepost.cluster.http.problem import Problem
+from fencepost.models.requests import ApplyBody, NotifyBody
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.versions import version_of
+from fencepost.runner.checkpoint.states.endpoint import state_of
+from fencepost.runner.checkpoint.tables import queries, watched
+from fencepost.runner.checkpoint.tables.notifications import Draft, uncovered_namespaces
+from fencepost.runner.management.api.apply import check
+from fencepost.runner.management.api.permissions import protect_global_rules
+from fencepost.runner.management.definitions.notify import rule_of
+from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.forms.notify import notify_body
+from fencepost.runner.management.forms.schedules import body_of
+from fencepost.runner.notification_text import TYPES, render
+from fencepost.schedules.file_text import file_text
+from tests.rigs import rows
+from tests.rigs.alert_services import ROUTING_KEY, accepts
+from tests.rigs.checkpoint import delivering, hook, spec
+from tests.rigs.management import OPERATOR, TENANT
+from tests.runner.checkpoint.test_notices import RULE_ID, ended, notices, sent
+
+PAGERDUTY = {"body": "pagerduty", "routing_key": {"secret": "key"}}
+COMMAND = {"endpoint": None, "command": {"argv": ["true"]}}
+
+
+def body(**changes):
+    fields = {"namespace": "*", "name": "all", "on": ["failed"], "endpoint": "ops/chat"}
+    return msgspec.convert(fields | changes, NotifyBody)
+
+
+def with_rule(book, **changes):
+    result = book.apply(rule_of(body(**changes), RULE_ID), endpoints=(rows.endpoint("chat", namespace="ops"),))
+    assert result.kind == "done"
+    return book
+
+
+def attempt(book, run_id, n, status):
+    book.now_ms = max(book.now_ms, book.run(run_id).not_before_ms)
+    assert book.claim(run_id, n).kind == "claimed"
+    book.admit(run_id, n, reservation=f"{run_id}.{n}")
+    book.finish(run_id, n, succeeded=status == 200, reason=None if status == 200 else "http", exit_code=None, http_status=status)
+
+
+def test_a_global_rule_covers_the_cluster_and_schedules_that_were_already_failing():
+    book = delivering(spec())
+    ended(book, 1_000, succeeded=False)
+    with_rule(book, on=["failed", "voter_away"], body="events")
+    ended(book, 2_000, succeeded=False)
+    book.do(ops.ClusterTrouble("voter_away", "node2", False))
+    (notice,) = notices(book)
+    assert [each["type"] for each in sent(book, notice)["events"]] == ["schedule.run.failed", "voter.away"]
+
+
+@pytest.mark.parametrize(
+    ("changes", "uncovered"),
+    [
+        ({}, []),
+        ({"on": ["succeeded"]}, ["demo"]),
+        ({"namespace": "ops", "endpoint": "chat"}, ["demo"]),
+        ({"namespace": "demo", "endpoint": "ledger"}, []),
+    ],
+)
+def test_uncovered_namespaces(changes, uncovered):
+    book = with_rule(delivering(), **changes)
+    assert uncovered_namespaces(book.db, None, 10) == uncovered
+    assert uncovered_namespaces(book.db, {"ops"}, 10) == []
+
+
+def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule():
+    with pytest.raises(Problem, match="all namespaces"):
+        check(ApplyBody(notify=(body(endpoint="demo/ledger"),)), TENANT)
+    book = with_rule(delivering(), endpoint="demo/ledger")
+    operation = book.operation()
+    for op in (
+        ops.Delete(operation, "demo", "all"),
+        ops.SetEnabled(operation, "demo", "all", enabled=False),
+        ops.Apply(operation, (), (rows.rule("all"),)),
+        ops.Apply(operation, (), (), (rows.endpoint(url="https://other.example/"),)),
+    ):
+        protect_global_rules(book.db, None, OPERATOR, op)
+        with pytest.raises(Problem, match="all namespaces"):
+            protect_global_rules(book.db, None, TENANT, op)
+    protect_global_rules(book.db, None, TENANT, ops.Apply(operation, (), (spec(),), (rows.endpoint(),)))
+
+
+@pytest.mark.parametrize(
+    "changes", [{}, PAGERDUTY, COMMAND | {"run_in": "ops"}, {"namespace": "ops", "endpoint": "chat", "body": "teams"}]
+)
+def test_new_settings_round_trip_and_need_cluster_version_2(changes):
+    rule = rule_of(body(**changes))
+    assert notify_body(rule) == body(**changes)
+    assert version_of(rule) == 2
+    assert version_of(rule_of(body(namespace="ops", endpoint="chat"))) == 1
+
+
+def test_an_exported_webhook_omits_unset_fields():
+    text = file_text(msgspec.to_builtins(ApplyBody(schedules=(body_of(hook()),))))
+    assert tomllib.loads(text)["schedule"][0]["webhook"] == {"endpoint": "ledger", "body": "{}"}
+
+
+@pytest.mark.parametrize(
+    ("changes", "fix"),
+    [
+        ({"namespace": None}, "to cover all"),
+        ({"endpoint": "chat"}, "NAMESPACE/NAME"),
+        (COMMAND, "set run_in"),
+        ({"run_in": "ops"}, "only to a command"),
+        ({"body": "pagerduty"}, "requires routing_key"),
+        (PAGERDUTY | {"body": "text"}, "requires body"),
+        (PAGERDUTY | {"on": ["succeeded"]}, "remove succeeded"),
+        (PAGERDUTY | COMMAND | {"run_in": "ops"}, "requires an endpoint"),
+    ],
+)
+def test_conflicting_settings_name_the_fix(changes, fix):
+    with pytest.raises(BadPolicy, match=fix):
+        rule_of(body(**changes))
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_one_run_marks_an_endpoint_failing_and_notifies_from_version_2(version, monkeypatch):
+    monkeypatch.setattr(ops, "VERSION", version)
+    book = with_rule(delivering(), namespace="demo", **COMMAND)
+    run_id = book.a_run()
+    for n in range(1, 10):
+        attempt(book, run_id, n, 405)
+        assert [*map(state_of, queries.endpoints(book.db, troubled=True))] == ["failing"] * (n >= 5)
+        assert book.db.execute("SELECT count FROM notices").fetchall() == [(1,)] * (n >= 5 and version == 2)
+
+
+def test_an_endpoint_alert_is_resolved_by_the_next_delivery():
+    book = with_rule(delivering(), **PAGERDUTY)
+    run_id = book.a_run()
+    for n, status in enumerate([405] * 6 + [200], 1):
+        attempt(book, run_id, n, status)
+    trigger, resolve = (sent(book, each) for each in notices(book))
+    assert trigger["payload"]["summary"] == "Deliveries to endpoint demo/ledger keep failing (HTTP status 405)"
+    assert resolve == {"event_action": "resolve", "dedup_key": trigger["dedup_key"]}
+
+
+def test_pagerduty_events_are_ordered_per_subject_across_retries():
+    book = with_rule(delivering(spec()), on=["failed", "voter_away"], **PAGERDUTY)
+    for second in (1, 2, 3):
+        ended(book, second * 1_000, succeeded=second == 2)
+    book.now_ms += 1
+    book.do(ops.ClusterTrouble("voter_away", "node2", False))
+    *ordered, unrelated = notices(book)
+    assert len(ordered) == 3
+    for run in ordered:
+        assert book.claimable() == [run.run_id, unrelated.run_id]
+        attempt(book, run.run_id, 1, 503)
+        assert set(book.claimable()) <= {run.run_id, unrelated.run_id}
+        attempt(book, run.run_id, 2, 200)
+    unused = "SELECT digest FROM payloads EXCEPT SELECT digest FROM runs EXCEPT SELECT digest FROM schedules"
+    assert book.db.execute(unused).fetchall() == []
+
+
+@pytest.mark.parametrize("service", ["discord", "teams", "pagerduty"])
+def test_the_largest_notification_fits_and_carries_no_mention_or_header(service):
+    hostile = "@everyone <!here>\nBcc: x".ljust(64, "x")
+    trigger = rule_of(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
+    for kind in TYPES:
+        news = [News(kind, "n" * 64, "s" * 64, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
+        message = json.loads(render(Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)).body)
+        assert accepts(service, message | {"routing_key": ROUTING_KEY})
+        assert not {"@", "<"} & set(str(message.get("payload", {}).get("summary", message)))
+        assert "\n" not in render(Draft("ops/all", trigger, False, news, 20)).env["FENCEPOST_SUBJECT"]
+        if service == "discord":
+            *listed, rest = message["content"].splitlines()
+            assert f"and {99 - len(listed)} more" in rest
+            assert message["allowed_mentions"] == {"parse": []}
+
+
+def test_the_last_duration_is_that_of_the_newest_finished_run():
+    book, last_ms = delivering(spec()), None
+    for due_ms, duration_ms, succeeded in ((10_000, 2_500, True), (20_000, 700, False), (30_000, 40, True)):
+        run_id = book.admitted(due_ms)
+        assert watched.by_name(book.db, None, ("", ""), 1)[0].duration_ms == last_ms
+        book.now_ms += duration_ms
+        book.finish(run_id, succeeded=succeeded)
+        last_ms = duration_ms
