@@ -56,7 +56,7 @@ def _file_fields(struct: object) -> dict[str, Any]:
     """Return a struct's fields under their file keys, with durations as strings, omitting None and empty tables."""
     found: dict[str, Any] = {}
     for name, value in msgspec.structs.asdict(struct).items():  # type: ignore[arg-type]  # only structs come here
-        if value is not None and value != {}:
+        if value is not None and value is not msgspec.UNSET and value != {}:
             formatted = format_duration(value * MS_PER[name.rpartition("_")[2]]) if name in DURATION_KEYS else value
             found[FILE_KEYS.get(name, name)] = formatted
     return found

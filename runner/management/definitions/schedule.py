@@ -105,13 +105,14 @@ def _target_of(body: ScheduleBody) -> Target:
     _check_body("webhook", target.body)
     if target.method == "GET" and target.body not in {"", "{}"}:
         raise BadPolicy(("webhook", "body"), "a GET request has no body; put parameters in the endpoint's url")
-    if target.secret_fields:
-        _check_secret_fields(target)
+    _check_secret_fields(target)
     # An explicit POST is stored like the default, which older voters and workers understand.
     return msgspec.structs.replace(target, method=msgspec.UNSET) if target.method == "POST" else target
 
 
 def _check_secret_fields(target: WebhookTarget) -> None:
+    if not target.secret_fields:
+        return
     try:
         msgspec.json.decode("" if target.method == "GET" else target.body, type=dict[str, msgspec.Raw])
     except (msgspec.DecodeError, RecursionError):
