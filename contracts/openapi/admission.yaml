@@ -1642,6 +1642,11 @@ components:
           - PATCH
           - POST
           - PUT
+        secret_fields:
+          description: secrets that the worker adds to the body, a JSON object, by field name.
+          type: object
+          additionalProperties:
+            $ref: '#/components/schemas/SecretName'
     Problem:
       description: RFC 9457.
       type: object

@@ -3954,8 +3954,7 @@ components:
         places:
           type: integer
         state:
-          description: '`well`, `failing` (circuit breaker open: one probe per minute) or `off` (disabled after
-            410 Gone).'
+          description: '`well`, `failing` (five or more consecutive failures) or `off` (disabled after 410 Gone).'
           enum:
           - failing
           - 'off'
@@ -3975,7 +3974,7 @@ components:
           description: deliveries waiting for their next attempt.
           type: integer
         next_try:
-          description: earliest time of the next probe, while failing.
+          description: earliest time of the next probe, while the circuit breaker is open.
           type:
           - string
           - 'null'
@@ -4605,11 +4604,12 @@ components:
       additionalProperties: false
       properties:
         namespace:
-          description: namespace to watch; null for cluster events.
+          description: namespace to watch; `*` for all; null for cluster events.
           type:
           - string
           - 'null'
-          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+          maxLength: 64
+          pattern: ^(\*|[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?)$
           default: null
         name:
           type: string
@@ -4637,7 +4637,7 @@ components:
           default: '*'
           pattern: ^[a-z0-9._*?-]{1,64}$
         endpoint:
-          description: destination, unless `command` is set; `NAMESPACE/NAME` in a rule without a namespace.
+          description: destination, unless `command` is set; `NAMESPACE/NAME` if `namespace` is `*` or null.
           type:
           - string
           - 'null'
@@ -4650,11 +4650,27 @@ components:
           - type: 'null'
           default: null
         body:
-          description: '`text` for chat services, `events` for programs.'
+          description: '`text` for Slack and Mattermost, `events` for programs, or the name of a service.'
           enum:
+          - discord
           - events
+          - pagerduty
+          - teams
           - text
           default: text
+        routing_key:
+          description: the secret that holds the PagerDuty integration key.
+          anyOf:
+          - $ref: '#/components/schemas/SecretName'
+          - type: 'null'
+          default: null
+        run_in:
+          description: namespace in which `command` runs, if `namespace` is `*`.
+          type:
+          - string
+          - 'null'
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+          default: null
         pool:
           description: worker pool that sends the notifications.
           type: string
@@ -4667,6 +4683,7 @@ components:
       - namespace
       - name
       - 'on'
+      - all_namespaces
       - schedules
       - endpoint
       - program
@@ -4685,6 +4702,9 @@ components:
           type: array
           items:
             type: string
+        all_namespaces:
+          description: it covers every namespace; `namespace` is where it is stored.
+          type: boolean
         schedules:
           description: pattern of schedule names.
           type: string
@@ -5983,6 +6003,7 @@ components:
       - unresolved
       - troubled
       - held_up
+      - uncovered_namespaces
       - untold
       - trouble
       - certificates
@@ -6091,10 +6112,15 @@ components:
           items:
             $ref: '#/components/schemas/TroubledForm'
         held_up:
-          description: disabled or failing endpoints with waiting deliveries; long lists are truncated.
+          description: failing endpoints, and disabled ones with waiting deliveries; long lists are truncated.
           type: array
           items:
             $ref: '#/components/schemas/HeldUpForm'
+        uncovered_namespaces:
+          description: namespaces with no notification rule for `failed` or `unknown`; long lists are truncated.
+          type: array
+          items:
+            type: string
         untold:
           description: notification rules with unconfirmed deliveries, each with a suggested fix.
           type: array
@@ -6470,6 +6496,11 @@ components:
           - PATCH
           - POST
           - PUT
+        secret_fields:
+          description: secrets that the worker adds to the body, a JSON object, by field name.
+          type: object
+          additionalProperties:
+            $ref: '#/components/schemas/SecretName'
     WhyForm:
       description: The outcome of one occurrence.
       type: object

@@ -213,7 +213,9 @@ webhooks:
                       type:
                         type: string
                         enum:
+                        - endpoint.failing
                         - endpoint.off
+                        - endpoint.recovered
                         - notice.test
                         - pool.no_worker
                         - schedule.overdue

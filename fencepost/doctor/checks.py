@@ -70,6 +70,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                 said = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
                     _management(each.voters, voter_runs=voter_runs),
+                    *_notification_coverage(each.voters),
                 ]
         found += [Finding(each.file.name, *one) for one in said]
     return found
@@ -399,6 +400,12 @@ def _admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
             yield "voters", *_connection_problem("a voter", url, answer, starting=False)
     if takes:
         yield from _clocks(takes, Timing().clock_step_s)
+
+
+def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:
+    if names := sorted({name for probe in voters.values() for name in probe.body.get("uncovered_namespaces", ())}):
+        fix = 'add a [[notify]] rule with namespace = "*" (docs/how-to/notifications.md)'
+        yield "notify", "note", f"no notification rule covers failures in {', '.join(names)}; {fix}"
 
 
 def _management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check:

@@ -139,6 +139,8 @@ class _Loader:
 
     def _check_names(self, entry: dict[str, Any], at: Keys) -> None:
         for key in _NAME_KEYS:
+            if (at[0], key, entry.get(key)) == ("notify", "namespace", "*"):
+                continue
             if isinstance(name := entry.get(key), str) and NAME.fullmatch(name) is None:
                 raise self._error((*at, key), f"{quoted(name)} is not a name: {NAME_FORM}")
 

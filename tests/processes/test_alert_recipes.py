@@ -32,8 +32,11 @@ def test_services_accept_alerts_and_the_routing_key_is_never_stored(tmp_path):
     config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())
     with serving(Webhooks) as (port, received), running_cluster(tmp_path, made=made) as cluster:
         url = f"http://127.0.0.1:{port}"
+        cluster.apply('[[schedule]]\nnamespace = "billing"\nname = "job"\nevery = "1h"\ncommand.argv = ["true"]')
+        assert "no notification rule covers failures in billing" in cluster.told("doctor").stdout
         keep_secret(cluster.dir, "pagerduty-key", ROUTING_KEY, "ops")
         cluster.apply(re.sub(r'https://[^"]+', f"{url}/pagerduty", recipe("PagerDuty")))
+        assert "no notification rule" not in cluster.told("doctor").stdout
         for service in ("discord", "teams"):
             keep_secret(cluster.dir, f"{service}-url", f"{url}/{service}", "ops")
             cluster.apply(recipe("Discord or Microsoft Teams").replace("discord", service))

@@ -37,7 +37,10 @@ _SCHEMAS = {
     "teams": _object(type={"const": "message"}, attachments=_array(_ATTACHMENT)),
     "pagerduty": {
         **_object(routing_key={"const": ROUTING_KEY}, dedup_key=_text(255)),
-        "oneOf": [_object(event_action={"const": "trigger"}, payload=_ALERT), _object(event_action={"const": "resolve"})],
+        "oneOf": [
+            _object(event_action={"const": "trigger"}, payload=_ALERT),
+            _object(event_action={"const": "resolve"}),
+        ],
     },
 }
 _MAX_BYTES = {"teams": 28_000, "pagerduty": 512_000}

@@ -62,6 +62,8 @@ NEEDS = {
     "max_concurrent": {"overlap": '"allow"'},
     "queue_limit": {"overlap": '"queue_all"'},
     "deadline": HOOK,
+    "routing_key": {"body": '"pagerduty"'},
+    "run_in": {"namespace": '"*"', "command": '{ argv = ["true"] }'},
 }
 ROW = re.compile(r"^\| `(\w+)` \| ([^|]*) \| ([^|]*) \| ([^|]*) ?\|$", re.MULTILINE)
 
@@ -145,7 +147,7 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
     for key, (default, example) in rows(heading).items():
         gone = {key, "every"} if key in {"cron", "at", "trigger", "after"} else {key}
         gone |= {"command"} if key in {"webhook", "call", "remote", "deadline"} else set()
-        gone |= {"endpoint"} if heading == "## `[[notify]]`" and key == "command" else set()
+        gone |= {"endpoint"} if heading == "## `[[notify]]`" and key in {"command", "run_in"} else set()
         gone |= {"argv"} if key == "shell" else set()
         without = {name: value for name, value in keys.items() if name not in gone}
         if default.startswith("`"):

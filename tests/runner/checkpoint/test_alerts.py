@@ -47,7 +47,9 @@ def attempt(book, run_id, n, status):
     book.now_ms = max(book.now_ms, book.run(run_id).not_before_ms)
     assert book.claim(run_id, n).kind == "claimed"
     book.admit(run_id, n, reservation=f"{run_id}.{n}")
-    book.finish(run_id, n, succeeded=status == 200, reason=None if status == 200 else "http", exit_code=None, http_status=status)
+    book.finish(
+        run_id, n, succeeded=status == 200, reason=None if status == 200 else "http", exit_code=None, http_status=status
+    )
 
 
 def test_a_global_rule_covers_the_cluster_and_schedules_that_were_already_failing():
@@ -169,7 +171,9 @@ def test_the_largest_notification_fits_and_carries_no_mention_or_header(service)
     trigger = rule_of(body(**(PAGERDUTY if service == "pagerduty" else {"body": service}))).trigger
     for kind in TYPES:
         news = [News(kind, "n" * 64, "s" * 64, 0, RULE_ID, 0, reason=hostile, output=hostile)] * 20
-        message = json.loads(render(Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)).body)
+        message = json.loads(
+            render(Draft("ops/all", trigger, True, news, 99, RULE_ID if service == "pagerduty" else None)).body
+        )
         assert accepts(service, message | {"routing_key": ROUTING_KEY})
         assert not {"@", "<"} & set(str(message.get("payload", {}).get("summary", message)))
         assert "\n" not in render(Draft("ops/all", trigger, False, news, 20)).env["FENCEPOST_SUBJECT"]
