@@ -61,7 +61,7 @@ def pytest_collection_finish() -> None:
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
-    """Say how much the explorers have walked: they prove nothing about what they never visited."""
+    """Report the number of states searched and the simulator's fresh seeds."""
     told = [each for report in terminalreporter.getreports("passed") for each in report.user_properties]
     visited = [value for name, value in told if name == "states visited"]
     if visited:

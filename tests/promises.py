@@ -1,9 +1,9 @@
-"""What users are promised, each once: judges over what happened, for every explorer (docs/design/guarantees.md, Invariants).
+"""Invariant checkers shared by the simulators and the exhaustive search (docs/design/guarantees.md, Invariants).
 
-An explorer hands in what the checkpoint claims, and beside it what was seen outside: by engines, by whoever was told of
-a permit, by clients, on each voter. A judge yields what is broken, with the number of its invariant.
+Callers pass the checkpoint's records together with independent observations from engines, workers, clients and
+voters. Each checker yields violations, prefixed with the invariant's number.
 
-| invariant | judge | asked by |
+| invariant | checker | used by |
 |---|---|---|
 | 1, 2, 3, 6, and that a definite state has its evidence | `of_attempt`, `of_work` | `search`, `simulate` |
 | 4, and that a run is as definite as its attempts | `of_run` | `search`, `simulate` |
@@ -21,7 +21,7 @@ a permit, by clients, on each voter. A judge yields what is broken, with the num
 | 19 | `of_dependant` | `simulate` |
 | 20 | `of_places` | `simulate` |
 
-9 and 11 are about what may follow, so each explorer tries them: a late proposal, and the way to rest.
+9 and 11 concern future behaviour, so each caller tests them by sending a late proposal and running to quiescence.
 """
 
 from bisect import bisect_left, bisect_right
@@ -42,18 +42,18 @@ NOT_CONSUMED = "not_consumed"
 NEVER_RAN = frozenset({NOT_CONSUMED, "not_started"})
 """Reasons of attempts that are tried again without using up a retry."""
 NO_ANSWER = "no_answer"
-"""Of a delivery's try: no 2xx was seen, and nothing of it is alive; whether it arrived is not claimed."""
+"""A delivery attempt finished without a 2xx response. The request may or may not have arrived."""
 
 
 class Attempt(NamedTuple):
-    """One attempt, as the checkpoint has it and as others saw it.
+    """An attempt's recorded state and its observed behaviour.
 
     Attributes:
-        permits: how many different permits anybody was told of.
+        permits: number of distinct permits that were returned.
         submissions: how often an engine was asked to run it.
-        work: what the engine knows of it; `alive` also if it may still start, `gone` if it ended without a result.
-        released: its schedule lets go of work whose outcome is unknown.
-        vouched: a human answers for its being quiet: nobody contradicted the statement, or it insists (`of_statement`).
+        work: the job's state in the engine; `alive` also if it may still start, `gone` if it ended without a result.
+        released: its schedule frees the slot when the outcome is unknown.
+        vouched: attested as stopped, either uncontradicted or with an explicit override (`of_statement`).
     """
 
     n: int
@@ -68,18 +68,18 @@ class Attempt(NamedTuple):
 
     @property
     def counts(self) -> bool:
-        """Whether overlap and capacity count its work: not what a human answers for, nor what was released."""
+        """Whether the job counts towards overlap and capacity limits: running, and neither attested nor released."""
         return self.work == "alive" and not self.vouched and not self.released
 
 
 class Run(NamedTuple):
-    """One run, as the checkpoint has it.
+    """A run's recorded state.
 
     Attributes:
         reopened_after: the last attempt before it was opened again, or 0.
         allowed: attempts in all, where failures are confirmed; None for no limit.
-        delivers: it is a webhook's.
-        releases: it holds nothing while its outcome is unknown.
+        delivers: the target is a webhook.
+        releases: it holds no slot while its outcome is unknown.
     """
 
     state: str
@@ -91,7 +91,7 @@ class Run(NamedTuple):
 
 
 def of_attempt(one: Attempt) -> Iterator[str]:
-    """Yield what is claimed of an attempt and is not so."""
+    """Yield contradictions between an attempt's record and its observed behaviour."""
     state, launched, given_back = one.state, one.submissions > 0, one.reason == NOT_CONSUMED
     if one.permits > 1:
         yield "invariant 1: two permits for one attempt"
@@ -116,7 +116,7 @@ def of_attempt(one: Attempt) -> Iterator[str]:
 
 
 def of_run(run: Run, attempts: Sequence[Attempt]) -> Iterator[str]:
-    """Yield what does not fit between a run and its attempts, oldest first."""
+    """Yield inconsistencies between a run and its attempts, which must be ordered oldest first."""
     for attempt, _ in pairwise(attempts):
         has_arrived = run.delivers and run.state == "Succeeded" and attempt.state == "Succeeded"
         if attempt.state not in {"Failed", "NotLaunched"} and attempt.n > run.reopened_after and not has_arrived:
@@ -151,10 +151,10 @@ class Delivery(NamedTuple):
 
 
 def of_delivery(run: Run, received: Collection[Delivery], *, had_time: bool) -> Iterator[str]:
-    """Yield what is wrong with a webhook's occurrence, once nothing of it is left to be done.
+    """Yield violations of at-least-once delivery for a finished webhook run.
 
     Args:
-        received: every request of it that arrived, whatever became of the answer.
+        received: every request that arrived, even if its response was lost.
         had_time: it ended before its deadline.
     """
     if len(set(received)) > 1:
@@ -166,12 +166,12 @@ def of_delivery(run: Run, received: Collection[Delivery], *, had_time: bool) -> 
 
 
 def of_news(happened: Collection[str], told: Collection[str | None], *, unnamed: int) -> Iterator[str]:
-    """Yield what is wrong with the notices that a rule's reader got, once nothing is left to be sent.
+    """Yield a violation if a rule's notifications omit an event. Call after all have been delivered.
 
     Args:
-        happened: runs that there was news of.
-        told: runs that the notices name.
-        unnamed: how much more they only count.
+        happened: runs that had a matching event.
+        told: runs named in the notifications.
+        unnamed: number of further events that the notifications only count.
     """
     untold = set(happened) - set(told)
     if len(untold) > unnamed:
@@ -179,7 +179,7 @@ def of_news(happened: Collection[str], told: Collection[str | None], *, unnamed:
 
 
 def of_shadow(planned: Collection[int], runs: Collection[int]) -> Iterator[str]:
-    """Yield which instants ran that another scheduler runs.
+    """Yield a violation if an occurrence planned in shadow mode was run.
 
     Args:
         planned: instants that fell due while their schedule was in shadow.
@@ -191,12 +191,12 @@ def of_shadow(planned: Collection[int], runs: Collection[int]) -> Iterator[str]:
 
 
 def of_dependant(succeeded: Collection[int], runs: Sequence[int], skipped: Sequence[int]) -> Iterator[str]:
-    """Yield what is wrong with the instants of a schedule that runs after another one.
+    """Yield violations in the occurrences of a dependent schedule.
 
     Args:
-        succeeded: instants of the other's planned runs that succeeded while this one was there to follow.
-        runs: instants of this one's runs, in any order.
-        skipped: likewise of its skips.
+        succeeded: scheduled times of upstream runs that succeeded while the dependency existed.
+        runs: scheduled times of the dependent schedule's runs, in any order.
+        skipped: scheduled times of its skipped occurrences.
     """
     have = [*runs, *skipped]
     if len(set(have)) < len(have):
@@ -208,7 +208,7 @@ def of_dependant(succeeded: Collection[int], runs: Sequence[int], skipped: Seque
 
 
 def of_work(state: str, attempts: Iterable[Attempt]) -> Iterator[str]:
-    """Yield what a run's state denies and engines know of."""
+    """Yield contradictions between a run's state and the engines' observations."""
     if state == "Cancelled" and any(attempt.work == "alive" for attempt in attempts):
         yield "invariant 6: run Cancelled while its work is alive or can start"
     if state == "Skipped" and any(each.submissions and each.reason not in NEVER_RAN for each in attempts):
@@ -218,13 +218,13 @@ def of_work(state: str, attempts: Iterable[Attempt]) -> Iterator[str]:
 def of_instants(
     planned: Sequence[int], runs: Iterable[int], skipped: Iterable[tuple[int, int, int]], since_ms: int = 0
 ) -> Iterator[str]:
-    """Yield which planned instants have not exactly one run or skip.
+    """Yield a violation unless every planned occurrence has exactly one run or skip.
 
     Args:
         planned: in order; up to the watermark, and after `since_ms`.
         runs: instants of runs.
         skipped: first, last and how many of each range.
-        since_ms: what lies up to it may have been forgotten.
+        since_ms: records up to this time may have been pruned.
     """
     have = list(runs)
     for first_ms, last_ms, count in skipped:
@@ -240,7 +240,7 @@ def of_instants(
 
 
 def of_schedule(alive: Mapping[str, int], most: int) -> Iterator[str]:
-    """Yield breaches of overlap, by how many attempts of each run count as alive."""
+    """Yield overlap violations, given the number of live attempts of each run."""
     if any(count > 1 for count in alive.values()):
         yield "invariant 7: two attempts of one run are alive side by side"
     if len(alive) > most:
@@ -248,12 +248,12 @@ def of_schedule(alive: Mapping[str, int], most: int) -> Iterator[str]:
 
 
 def of_clients(history: Collection[Operation], model: Model) -> list[str]:
-    """Return what clients were told that no order of their operations explains."""
+    """Return the linearizability violations in a client history."""
     return [f"invariant 8: not linearizable: {violation}" for violation in check(history, model)]
 
 
 def of_voters(digests: dict[int, bytes], voter: str, index: int, digest: bytes) -> Iterator[str]:
-    """Yield whether a voter that applied an entry has another state than those before it; keeps the first digest."""
+    """Yield a violation if voters' digests differ at `index`. The first digest is stored in `digests`."""
     if digests.setdefault(index, digest) != digest:
         yield f"invariant 10: {voter} has another digest at {index}"
 
@@ -262,7 +262,7 @@ def of_statement(work: Work, *, heard: bool, insists: bool) -> Iterator[str]:
     """Yield whether a human's word that some work is quiet was taken although the record knew better.
 
     Args:
-        work: what the engine knows of it.
+        work: the job's state in the engine.
         heard: whoever watches the work had said that it lives, and has neither fallen silent nor taken it back.
         insists: its author was told of that word, and went on against it.
     """
@@ -271,30 +271,30 @@ def of_statement(work: Work, *, heard: bool, insists: bool) -> Iterator[str]:
 
 
 def of_end(causes: Iterable[bool]) -> Iterator[str]:
-    """Yield whether something ended, stopped or stands still without a cause: a person who asked, or a fault that hit it."""
+    """Yield a violation if a termination or stall was caused by neither a request nor an injected fault."""
     if not any(causes):
         yield "invariant 13: it ended or stands still, though nobody asked for that and no fault hit it"
 
 
 def of_places(at_work: Mapping[str, tuple[int, int]]) -> Iterator[str]:
-    """Yield where a worker has more at work than it has places for; by what they are for, how much and how many."""
+    """Yield each exceeded worker slot limit, given (running, limit) by limit name."""
     for name, (count, most) in at_work.items():
         if count > most:
             yield f"invariant 20: {count} {name} at once, and there are {most} places"
 
 
 def of_views(answers: Mapping[str, object]) -> Iterator[str]:
-    """Yield whether two answers about one fact differ, by who gave them."""
+    """Yield a violation if the sources in `answers` disagree about one fact."""
     if any(one != other for one, other in pairwise(answers.values())):
         yield f"invariant 15: two answers about one fact differ: {dict(answers)}"
 
 
 def of_reach(namespaces: Collection[str] | None, touched: Iterable[str | None]) -> Iterator[str]:
-    """Yield what a credential read, changed or was given beyond its namespaces.
+    """Yield a violation if a credential accessed resources outside its namespaces.
 
     Args:
-        namespaces: what it is bound to; None for all.
-        touched: the namespace of each thing; None for what all namespaces share.
+        namespaces: the credential's scope; None for all.
+        touched: the namespace of each resource accessed; None for cluster-wide resources.
     """
     beyond = sorted({str(each) for each in touched if namespaces is not None and each not in namespaces})
     if beyond:

@@ -1,4 +1,4 @@
-"""What is built once for all tests of it."""
+"""Shared fixtures for deployment tests."""
 
 import subprocess
 from collections.abc import Iterator
@@ -21,7 +21,7 @@ def package() -> Path:
 
 @pytest.fixture
 def network() -> Iterator[Namespaces]:
-    """Yield three hosts' networks, which reach each other."""
+    """Yield three connected network namespaces."""
     made = Namespaces()
     try:
         made.create()

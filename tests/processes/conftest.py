@@ -1,4 +1,4 @@
-"""What fails in a story says what it compared, as in a test."""
+"""Enables pytest's assertion rewriting in the crash scenario modules."""
 
 import pytest
 

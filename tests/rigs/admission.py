@@ -1,4 +1,4 @@
-"""What a worker says to the admission routes, over their real handlers."""
+"""Sends worker requests to the real admission route handlers."""
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request

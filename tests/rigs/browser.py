@@ -1,4 +1,4 @@
-"""A real browser that tells on the page: Debian's Chromium, driven by Playwright, for tests that are marked `host`."""
+"""Chromium driven by Playwright, with page errors reported as test failures. For tests marked `host`."""
 
 import os
 import shutil
@@ -15,7 +15,7 @@ SIZES = {390: 844, 1280: 800, 1920: 1080}
 
 @asynccontextmanager
 async def browser() -> AsyncIterator[Any]:
-    """Yield a Chromium; whoever runs this without one is told what to install."""
+    """Launch Chromium, or fail with installation instructions."""
     from playwright.async_api import async_playwright  # noqa: PLC0415 - `make test-host` installs it
 
     os.environ.setdefault("FONTCONFIG_FILE", str(Path(__file__).parent / "fonts.conf"))
@@ -31,9 +31,9 @@ async def browser() -> AsyncIterator[Any]:
 
 @asynccontextmanager
 async def page(chromium: Any, url: str, *, width: int = 1280, dark: bool = False, **more: Any) -> AsyncIterator[Any]:
-    """Yield a fresh window with nobody signed in.
+    """Yield a page in a new, signed-out browser context.
 
-    It fails if the page broke its own policy, asked another host for anything, or wrote an error.
+    Fails on a Content Security Policy violation, a request to another host, or a script or console error.
     """
     size = {"width": width, "height": SIZES.get(width, 800)}
     scheme = "dark" if dark else "light"
@@ -54,7 +54,7 @@ async def page(chromium: Any, url: str, *, width: int = 1280, dark: bool = False
 
 
 def _is_fault(message: Any) -> bool:
-    """Return whether the browser's console tells of a mistake of the page; a server that is away is none."""
+    """Return whether a console message is a page error. Connection errors are ignored."""
     return message.type == "error" and not any(each in message.text for each in ("net::ERR", "htmx:sse:error"))
 
 
@@ -63,7 +63,7 @@ def _leaves(url: str, here: str) -> bool:
 
 
 async def grave(window: Any) -> list[str]:
-    """Return what axe-core calls serious or critical of the page as it is."""
+    """Return the serious and critical accessibility violations that axe-core finds."""
     await window.evaluate(AXE.read_text())
     found = await window.evaluate("axe.run(document, {resultTypes: ['violations']})")
     return [

@@ -1,4 +1,4 @@
-"""The next occurrence of a trigger alone, with its reading on the schedule's clock."""
+"""Calendar functions that take a bare trigger and also return local times."""
 
 from dataclasses import dataclass
 
@@ -17,7 +17,7 @@ class Planned:
 
 
 def next_after(trigger: TriggerSpec, timezone: str, anchor_ms: int, after_ms: int) -> Planned | None:
-    """Return the first planned instant strictly after one."""
+    """Return the first occurrence strictly after `after_ms`."""
     found = next_occurrence(Timing(trigger, timezone, anchor_ms), after_ms)
     return None if found is None else Planned(found.at_ms, local_text(found.at_ms, zone(timezone)), found.rule)
 

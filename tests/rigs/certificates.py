@@ -1,4 +1,4 @@
-"""Authorities and what they certify, as of this machine's clock: OpenSSL judges by no other."""
+"""Test CAs and certificates. They use the system clock because OpenSSL validates against it."""
 
 import ssl
 import time
@@ -15,13 +15,13 @@ def now_ms() -> int:
 
 
 class House:
-    """A cluster's authority."""
+    """A cluster's certificate authority."""
 
     def __init__(self) -> None:
         self.ca, self.key = Authority.create("a-cluster", now_ms=now_ms())
 
     def certified(self, name: str, role: Role = "voter", *, later_ms: int = 0, life: timedelta = LIFETIME) -> bytes:
-        """Return a certificate with its key that was issued now, or so much later."""
+        """Return a PEM certificate and key, issued `later_ms` from now."""
         key, request = new_request()
         made = Authority(self.ca, self.key).issue(
             request, name=name, role=role, hosts=["127.0.0.1"], now_ms=now_ms() + later_ms, life=life
@@ -29,14 +29,14 @@ class House:
         return made + key
 
     def contexts(self, name: str, role: Role = "voter", *, by: "House | None" = None, later_ms: int = 0) -> Contexts:
-        """Return what a host of this house speaks TLS with, its certificate perhaps by another house."""
+        """Return TLS contexts that trust this CA and present a certificate issued by `by` (default: this CA)."""
         made = Contexts(self.ca)
         made.present((by or self).certified(name, role, later_ms=later_ms), b"")
         return made
 
 
 def shake_hands(caller: ssl.SSLContext, listener: ssl.SSLContext, meant: str) -> None:
-    """Carry both ends to the end of their handshake; raises what either finds wrong."""
+    """Complete a TLS handshake in memory, raising either side's error."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [
         caller.wrap_bio(down, up, server_hostname=meant),

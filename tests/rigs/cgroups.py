@@ -1,4 +1,4 @@
-"""A cgroup as a service manager makes it for a worker, where this host lets root make one."""
+"""Creates a delegated cgroup as a service manager would. Requires root and a writable cgroup v2 tree."""
 
 import os
 from collections.abc import Iterator
@@ -11,7 +11,7 @@ CAN_BE_MADE = bool(MOUNTS) and os.access(MOUNTS[0], os.W_OK) and os.geteuid() ==
 
 @contextmanager
 def delegated(name: str) -> Iterator[Path]:
-    """Make a cgroup, and end whatever is left in it."""
+    """Create a cgroup; on exit, kill its processes and remove it."""
     made = Path(MOUNTS[0], f"fencepost-test-{name}")
     made.mkdir()
     try:
@@ -20,5 +20,5 @@ def delegated(name: str) -> Iterator[Path]:
         (made / "cgroup.kill").write_text("1")
         while made.is_dir():
             for place in (*(each for each in made.iterdir() if each.is_dir()), made):
-                with suppress(OSError):  # the last of it is about to end
+                with suppress(OSError):  # processes may still be exiting
                     place.rmdir()

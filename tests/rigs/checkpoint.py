@@ -60,14 +60,14 @@ class Book:
         return answer
 
     def restore(self, generation: int | None = None) -> dict[str, int]:
-        """Begin a generation, as `fencepost restore` does before a voter has the tables; return what the open runs are now."""
+        """Start a new generation as `fencepost restore` does; return counts of unfinished runs by new state."""
         later = queries.head(self.db).generation + 1 if generation is None else generation
         runs = restore(self.db, Restore(later, self.now_ms, "olga", "all voters are gone (their disks are here)"))
         self.machine.forget()
         return runs
 
     def edit(self, statement: str) -> None:
-        """Change rows behind the machine's back, as another file in this one's place would."""
+        """Run SQL directly and clear the state machine's cache, as if the database file had been replaced."""
         self.db.execute(statement)
         self.machine.forget()
 
@@ -114,7 +114,7 @@ class Book:
         return self.do(ops.Materialise(**{**values, **changes}))
 
     def a_run(self, due_ms: int = 1_000) -> str:
-        """Materialise one instant and return its run id."""
+        """Materialise one occurrence and return its run ID."""
         self.now_ms = max(self.now_ms, due_ms)
         (run_id,) = self.materialise(due_ms).detail["runs"]
         assert isinstance(run_id, str)
@@ -157,7 +157,7 @@ class Book:
         return self.do(ops.CancelOp(operation=self.operation(key), run_id=run_id))
 
     def attest(self, run_id: str, n: int = 1, **changes: Any) -> OpResult:
-        """Attest an attempt, once its permit cannot be used any more."""
+        """Advance the clock past the permit's expiry and attest the attempt."""
         admitted_ms = self.attempt(run_id, n).admitted_ms
         self.now_ms = max(self.now_ms, (admitted_ms or 0) + 60_001)
         values: dict[str, Any] = {
@@ -185,12 +185,12 @@ class Book:
 
 
 def hook(name: str = "tick", **changes: Any) -> schedule_spec.ScheduleSpec:
-    """Return a schedule of deliveries to the endpoint `ledger`."""
+    """Return a webhook schedule for the endpoint `ledger`."""
     return rows.webhook(name, **{"schedule_id": SCHEDULE if name == "tick" else OTHER_SCHEDULE, **changes})
 
 
 def delivering(*schedules: schedule_spec.ScheduleSpec, **endpoint: Any) -> Book:
-    """Return a book whose owner is node1, with an endpoint and one schedule that sends to it (or the ones given)."""
+    """Return a checkpoint owned by node1, with an endpoint and `schedules` (default: one webhook schedule)."""
     book = Book()
     book.acquire()
     assert book.apply(*(schedules or (hook(),)), endpoints=(rows.endpoint(**endpoint),)).kind == "done"
@@ -198,7 +198,7 @@ def delivering(*schedules: schedule_spec.ScheduleSpec, **endpoint: Any) -> Book:
 
 
 def owned_book(*schedules: schedule_spec.ScheduleSpec) -> Book:
-    """Return a book whose owner is node1, with one schedule (or the ones given) applied at instant 0."""
+    """Return a checkpoint owned by node1, with `schedules` (default: one) applied at time 0."""
     book = Book()
     book.acquire()
     assert book.apply(*(schedules or (spec(),))).kind == "done"

@@ -12,7 +12,7 @@ class _Jumping(selectors.DefaultSelector):
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         ready = super().select(0)
         if not ready:
-            assert timeout is not None, "every task waits for something that no timer will bring"
+            assert timeout is not None, "deadlock: all tasks are blocked and no timer is pending"
             self.now_s += max(timeout, 0.0)
         return ready
 
@@ -27,11 +27,11 @@ class VirtualLoop(asyncio.SelectorEventLoop):
 
 
 class VirtualClock:
-    """Both clocks of one host: monotonic is the loop's, wall starts at `start_ms`.
+    """A host's clocks: monotonic time follows the loop, and wall time starts at `start_ms`.
 
     Attributes:
-        step_ms: what the wall clock is ahead; may be stepped.
-        suspended_s: how long the host slept, while the loop's time stood still.
+        step_ms: offset of the wall clock; change it to step the clock.
+        suspended_s: time spent suspended, which the loop's clock does not count.
     """
 
     def __init__(self, start_ms: int, loop: VirtualLoop | None = None) -> None:

@@ -1,4 +1,4 @@
-"""Commands started for tests as real processes; every wait is for an event, with a limit far above what it takes."""
+"""Runs commands as real processes. Waits are event-driven, with generous timeouts."""
 
 import asyncio
 import os
@@ -37,7 +37,7 @@ opened = ExitStack()
 
 
 def engine(folder: Path, limits: Limits = LIMITS, users: Collection[str] = ()) -> CommandEngine:
-    """One life's engine, open until the end of the test."""
+    """Return a command engine for one worker incarnation, closed when the test finishes."""
     folder.mkdir(exist_ok=True)
     made = CommandEngine(
         folder,
@@ -61,7 +61,7 @@ async def submit(engine: CommandEngine, run_id: str, *argv: str, **target: objec
 
 
 async def ended(engine: CommandEngine, run_id: str, *argv: str, **target: object) -> Outcome:
-    """Run a command to its end, as a worker does."""
+    """Run a command to completion and release it, as a worker does."""
     work = await submit(engine, run_id, *argv, **target)
     async with asyncio.timeout(60):
         outcome = await work.observe()
@@ -76,7 +76,7 @@ async def shell(folder: Path, script: str, **options: object) -> Outcome:
 
 
 def fifo(folder: Path) -> Path:
-    """A named pipe through which a command says that it has come so far."""
+    """Create a named pipe on which a command can signal progress."""
     path = folder / "so-far"
     os.mkfifo(path)
     return path
@@ -88,7 +88,7 @@ async def up(path: Path) -> None:
 
 
 async def pid_from(path: Path) -> host.Process:
-    """Wait until a process has written its pid to its named pipe, and return it: as one that is dead, if it has ended since."""
+    """Read a PID from a named pipe and return its process, marked dead if it has already exited."""
     pid = int(await asyncio.to_thread(path.read_text))
     return host.process(pid) or host.Process(pid, 0, 0, 0, 0, "X", alive=False)
 
@@ -114,14 +114,14 @@ def keepers(folder: Path) -> list[host.Key]:
 
 
 def living(folder: Path) -> list[host.Process]:
-    """Return what is alive of a test's command, whose run id is the name of its folder, by its variables or its keeper."""
+    """Find the live processes of the run named after `folder`, by environment or keeper."""
     kept = [record for path in (folder / "keepers").glob("*") if (record := read_record(path))]
     keeper = next((record.keeper for record in kept if record.run_id == folder.name and not record.is_final), None)
     return host.find_related(folder.name, 1, keeper=keeper, leader=None)
 
 
 def end_all(folder: Path) -> None:
-    """End what is alive of the commands of a folder and of those in it, and close the engines."""
+    """Kill the commands of `folder` and its subfolders, and close the engines."""
     for place in (folder, *folder.iterdir()):
         for each in living(place):
             host.send(each.key, signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""What `fencepost init` is asked for."""
+"""Inputs for `fencepost init`."""
 
 import itertools
 from collections.abc import Callable
@@ -22,6 +22,6 @@ def layout(
 
 
 def numbers() -> Callable[[int], str]:
-    """Return secrets that differ, for once predictable."""
+    """Return a deterministic generator of distinct secrets."""
     drawn = itertools.count(1)
     return lambda length: f"{next(drawn):0{2 * length}x}"

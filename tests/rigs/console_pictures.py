@@ -1,6 +1,6 @@
-"""The pictures of docs/how-to/console.md, made anew: `PYTHONPATH=.venv/host python -m tests.rigs.console_pictures [FOLDER]`.
+"""Regenerates console screenshots: `PYTHONPATH=.venv/host python -m tests.rigs.console_pictures [FOLDER]`.
 
-Without a folder it writes the few that the page shows; with one, every page in every size, light and dark, to look at.
+Writes the screenshots for docs/how-to/console.md, or, given FOLDER, every page in every size and colour scheme.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ PAGES = {
 
 
 async def shown(chromium: Any, site: Console, path: str, width: int, file: Path, *, dark: bool, whole: bool) -> None:
-    """Take a picture of a page as an operator sees it."""
+    """Sign in as an operator and take a screenshot of a page."""
     async with page(chromium, site.url, width=width, dark=dark) as window:
         await window.goto(site.url)
         await window.fill("input[name=token]", TOKENS[OPERATOR].decode())
@@ -40,7 +40,6 @@ async def shown(chromium: Any, site: Console, path: str, width: int, file: Path,
 
 
 async def pictures(folder: Path | None) -> None:
-    """Write them all."""
     target = folder or SHOWN
     target.mkdir(parents=True, exist_ok=True)
     async with browser() as chromium:

@@ -1,7 +1,7 @@
-"""A command that is killed before each name that it makes, changes or removes: `python -m tests.rigs.cut_off FOLDER WORD…`.
+"""Kills a command before each rename, unlink, mkdir and rmdir: `python -m tests.rigs.cut_off FOLDER ARG…`.
 
-The folder `before` in FOLDER is what it begins with. In the copy `whole` it gets to its end. In `1`, `2`, … it is killed before
-its first name, its second, and so on.
+Each run starts from a copy of FOLDER/before. The run in `whole` completes; the run in folder N is killed before its
+Nth change.
 """
 
 import os
@@ -26,7 +26,7 @@ def killed_at_each_name(home: Path, *words: str) -> list[Path]:
 
 
 def _kill_before(change: int) -> None:
-    """Have this process end at once when it is about to make its n-th change."""
+    """Exit this process immediately before its Nth directory change."""
     left = change
 
     def watch(event: str, _: tuple[object, ...]) -> None:
@@ -41,7 +41,7 @@ def _kill_before(change: int) -> None:
 def _run(home: Path, words: list[str]) -> None:
     shutil.copytree(home / "before", home / "whole")
     os.chdir(home / "whole")
-    assert main(words) == 0  # also so that each child has all modules
+    assert main(words) == 0  # also imports every module before forking
     for change in count(1):
         folder = home / str(change)
         shutil.copytree(home / "before", folder)

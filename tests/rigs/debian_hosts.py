@@ -1,4 +1,4 @@
-"""Debian hosts on one machine: systemd runs each in namespaces and a cgroup of its own, over a folder that they share."""
+"""Debian hosts on one machine, each running systemd in its own namespaces and cgroup over a shared base image."""
 
 import os
 import secrets
@@ -16,7 +16,7 @@ from tests.rigs.processes import wait_for
 
 ROOT: Final = Path(__file__).parents[2]
 BASE: Final = ROOT / "build" / "debian"
-"""A bare Debian with what the package depends on, since these hosts reach no mirror, with ssh between them, and with sudo."""
+"""Minimal Debian with ssh, sudo and the package's dependencies preinstalled, since the hosts cannot reach a mirror."""
 PACKAGES: Final = "systemd-sysv,dbus,python3,adduser,libstdc++6,iproute2,openssh-server,sudo"
 _TOOLS: Final = ("mmdebstrap", "dpkg-buildpackage", "dh", "lintian", "ip", "ssh-keygen")
 _STACK: Final = "cd $0 && mkdir a b c d && mount -t overlay overlay -o lowerdir=a,upperdir=b,workdir=c d"
@@ -34,7 +34,7 @@ def _missing() -> str:
 
 
 MISSING: Final = _missing()
-"""What this machine lacks for such hosts; empty if nothing."""
+"""The unmet prerequisites for booting these hosts, or an empty string."""
 
 _BOOT: Final = """
 set -e
@@ -59,7 +59,7 @@ exec env -i container=test PATH=/usr/sbin:/usr/bin /sbin/init
 
 
 def base() -> Path:
-    """Return the folder that all hosts begin with; made once, until `make clean`."""
+    """Return the base image, which is built once and cached until `make clean`."""
     if not BASE.exists():
         draft = BASE.with_name(f"{BASE.name}-{secrets.token_hex(4)}")
         draft.mkdir(parents=True)
@@ -76,13 +76,13 @@ def base() -> Path:
 
 
 class Host:
-    """One host that runs."""
+    """A running Debian host."""
 
     def __init__(self, name: str, init: int) -> None:
         self.name, self._init = name, init
 
     def run(self, command: str, *, check: bool = True) -> subprocess.CompletedProcess[str]:
-        """Run a line in root's shell; with `check` it has to succeed."""
+        """Run a shell command as root; with `check`, assert that it succeeds."""
         enter = ["nsenter", f"--target={self._init}", "--mount", "--uts", "--ipc", "--net", "--pid"]
         environ = ["env", "-i", "PATH=/usr/sbin:/usr/bin", "HOME=/root", "USER=root"]
         words = [*enter, *environ, "bash", "-c", f"cd; {command}"]
@@ -91,7 +91,7 @@ class Host:
         return done
 
     def cut_power(self) -> None:
-        """End all that runs on it at once; its disk stays."""
+        """Kill every process on the host, keeping its disk."""
         os.kill(self._init, signal.SIGKILL)
 
     def put(self, name: str, content: bytes) -> None:
@@ -99,16 +99,16 @@ class Host:
         Path(f"/proc/{self._init}/root/root", name).write_bytes(content)
 
     def says(self, command: str) -> str:
-        """Return what a line prints, without the spaces around it."""
+        """Run a shell command and return its stripped standard output."""
         return self.run(command, check=False).stdout.strip()
 
 
 @contextmanager
 def running_host(folder: Path, name: str, network: str | None = None) -> Iterator[Host]:
-    """Boot a host, and take it away again with all that it runs.
+    """Boot a host, and kill all its processes on exit.
 
     Args:
-        folder: becomes its disk; what is in there from an earlier boot stays.
+        folder: the host's disk, preserved across boots.
         network: file of its network namespace; None for one with loopback alone.
     """
     for each in ("upper", "work", "root"):
@@ -144,7 +144,7 @@ def _init_below(process: subprocess.Popen[bytes]) -> int | None:
 
 def _removed(cgroup: Path) -> bool:
     for place in sorted((each for each in cgroup.rglob("*") if each.is_dir()), reverse=True):
-        with suppress(OSError):  # the last of it is about to end
+        with suppress(OSError):  # processes may still be exiting
             place.rmdir()
     with suppress(OSError):
         cgroup.rmdir()

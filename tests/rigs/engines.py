@@ -1,6 +1,6 @@
-"""Each engine with the world outside it, for the contract that all of them keep (`tests/worker/engine/test_contract.py`).
+"""A harness for each engine, used by the contract tests in `tests/worker/engine/test_contract.py`.
 
-Work of the rigs goes on until a test ends it or the engine does. What began and what lives is counted outside the engine.
+Jobs run until the test or the engine stops them. Launches and liveness are observed outside the engine.
 """
 
 import asyncio
@@ -29,12 +29,12 @@ from tests.rigs.worker import claim
 
 
 class Rig(Protocol):
-    """One kind of engine and what is around it; its work is the first attempt of one run."""
+    """An engine and its environment, running the first attempt of one run."""
 
     run_id: str
 
     def life(self) -> AbstractAsyncContextManager[Engine]:
-        """The engine in one life of a worker, which ends as a crash does: what can go on without it goes on."""
+        """Yield the engine of one worker incarnation. Exiting simulates a crash, which detached jobs survive."""
         ...
 
     def claim(self) -> Claim:
@@ -46,7 +46,7 @@ class Rig(Protocol):
         ...
 
     def begun(self) -> int:
-        """How often the work has begun."""
+        """Return the number of launches."""
         ...
 
     async def until_begun(self) -> None: ...
@@ -60,12 +60,12 @@ class Rig(Protocol):
 
 async def _until(holds: Callable[[], bool]) -> None:
     async with asyncio.timeout(20):
-        while not holds():  # noqa: ASYNC110 - it is told by files and other processes
+        while not holds():  # noqa: ASYNC110 - polls files and other processes
             await asyncio.sleep(0.005)
 
 
 class Commands:
-    """Real processes; one that was told to end takes its time for it."""
+    """Real processes that exit slowly on SIGTERM."""
 
     SCRIPT = """
         echo begun >> begun
@@ -74,7 +74,7 @@ class Commands:
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
-        self.run_id = folder.name  # found among all processes of this host
+        self.run_id = folder.name  # must be unique on this host
 
     @asynccontextmanager
     async def life(self) -> AsyncIterator[Engine]:
@@ -106,7 +106,7 @@ class Commands:
 
 
 class Webhooks:
-    """A real endpoint, which answers when it is told to. It sees that a connection is closed a little after that."""
+    """A real endpoint that responds once `end` is called. It detects closed connections after a short delay."""
 
     run_id = "r1"
 
@@ -120,7 +120,7 @@ class Webhooks:
             yield engine
 
     async def _answer(self, writer: asyncio.StreamWriter) -> None:
-        while not self.may_answer.is_set():  # a write is what tells of a connection that was closed
+        while not self.may_answer.is_set():  # only a write detects a closed connection
             writer.write(b"HTTP/1.1 102 Processing\r\n\r\n")
             await writer.drain()
             await asyncio.sleep(0.01)
@@ -150,7 +150,7 @@ class Webhooks:
 
 
 class Tasks:
-    """Python functions of this process; one that is told to end takes its time for it."""
+    """In-process async tasks that exit slowly when cancelled."""
 
     run_id = "r1"
 
@@ -182,7 +182,7 @@ class Tasks:
     async def life(self) -> AsyncIterator[Engine]:
         engine = TaskEngine(signatures({"work": self.function}), commands.HostClock(), self.folder)
         yield engine
-        self.may_end.set()  # a process that ends takes its functions along
+        self.may_end.set()  # in-process tasks die with their worker
         await _until(lambda: not engine.calls)
 
     def claim(self) -> Claim:
@@ -206,7 +206,7 @@ class Tasks:
 
 
 class BlockingTasks(Tasks):
-    """The same in threads, which nobody can end but they themselves."""
+    """Threaded tasks, which can only be cancelled cooperatively."""
 
     def function(self, run: Run) -> None:
         with self._running():
@@ -217,7 +217,7 @@ class BlockingTasks(Tasks):
 
 
 class Remote:
-    """Jobs of the reference engine; one that is told to stop takes its time for it."""
+    """Jobs on the reference remote engine that exit slowly when cancelled."""
 
     run_id = "r1"
 
@@ -251,7 +251,7 @@ class Remote:
 
 
 class Simulated:
-    """The engine that the simulator of the whole product puts in the place of all others, on a real clock."""
+    """The simulator's engine, on a real clock."""
 
     run_id = "r1"
 

@@ -1,4 +1,4 @@
-"""An executor on virtual time: a job runs in one go when the test says so, or never if its process dies before."""
+"""A manually stepped executor: each job runs atomically when the test requests it."""
 
 from collections import deque
 from collections.abc import Callable

@@ -1,7 +1,6 @@
-"""Voters without a cluster: one real checkpoint in memory, one log, and leadership by decree.
+"""Fake Raft nodes that share one log and a real in-memory checkpoint.
 
-Every proposal takes a moment of virtual time. A test elects and deposes, holds proposals back, or lets one fail in one
-of the ways a real node may.
+Proposals take virtual time. Tests choose the leader, delay proposals and inject the failures of a real node.
 """
 
 import asyncio
@@ -29,7 +28,7 @@ HEALTHY = [PeerStatus("node2", True, 1, "d2", "voter"), PeerStatus("node3", True
 
 @dataclass
 class FakeLog:
-    """What a majority of voters holds: applied commands, and the one checkpoint they make."""
+    """The committed commands and the resulting checkpoint."""
 
     machine: Checkpoint = field(default_factory=lambda: Checkpoint(CLUSTER_ID))
     db: sqlite3.Connection = field(default_factory=InMemory)
@@ -41,7 +40,7 @@ class FakeLog:
         self.machine.create(self.db)
 
     def restore(self, now_ms: int) -> None:
-        """Begin the next generation, as `fencepost restore` does between two lives of the voters."""
+        """Start the next generation, as `fencepost restore` does while the voters are stopped."""
         generation = queries.head(self.db).generation + 1
         restore(self.db, Restore(generation, now_ms, "olga", "all voters are gone"))
         self.machine.forget()
@@ -56,10 +55,13 @@ class FakeLog:
 
 
 class FakeNode:
-    """One voter.
+    """A fake voter.
 
-    `fail` is consulted once, by the next proposal; a command with an `unbearable` operation fails its trial each time;
-    proposals wait while they are not `flowing`; `others` are the voters that it sees.
+    Attributes:
+        fail: returns the error for the next proposal only.
+        unbearable: selects operations that always fail the leader's trial application.
+        flowing: proposals block while this event is clear.
+        others: the peers listed in its status.
     """
 
     def __init__(self, log: FakeLog, clock: VirtualClock, name: str = "node1") -> None:
@@ -89,7 +91,7 @@ class FakeNode:
         self._changed.set()
 
     def depose(self, leader: str | None = None) -> None:
-        """End leadership; proposals in flight are unknown."""
+        """Step down; in-flight proposals raise `OutcomeUnknown`."""
         self.leads, self.leader = None, leader
         for pending in self._pending:
             pending.set_exception(OutcomeUnknown("leadership ended"))

@@ -1,4 +1,4 @@
-"""A tenant's receiver for tests with real processes, in threads: it keeps what came, and has its effects by the SDK."""
+"""A threaded webhook receiver for process tests. It records requests and deduplicates them with the SDK."""
 
 import sqlite3
 import threading
@@ -17,7 +17,7 @@ SECRET = f"whsec_{b64encode(b'tenant' * 6).decode()}"
 
 @dataclass(frozen=True)
 class Request:
-    """What came, and after how many others to the same path."""
+    """A received request; `number` counts requests to its path from 1."""
 
     headers: dict[str, str]
     body: bytes
@@ -29,7 +29,7 @@ class Request:
 
 
 class Hooks:
-    """Keeps each request by its path, then answers what `answer` says: a status, or None to hang up without a word.
+    """Records requests by path and responds with the status that `answer` returns, or disconnects on None.
 
     An effect is a row of the tenant's own database, committed with the key of its request.
     """
@@ -63,7 +63,7 @@ class Hooks:
             request_queue_size = 500
 
             def handle_error(self, *_: object) -> None:
-                """A sender that was killed hangs up: that is what these tests are about."""
+                """Ignore disconnects: these tests kill senders on purpose."""
 
         self.server = Server(("127.0.0.1", 0), Handler)
         self.url = f"http://127.0.0.1:{self.server.server_port}"
@@ -93,6 +93,6 @@ class Hooks:
         return db
 
     def effects(self) -> list[tuple[str, str]]:
-        """Return path and instant of each effect."""
+        """Return the path and scheduled time of each effect."""
         with closing(self._connected()) as db:
             return db.execute("SELECT path, scheduled_for FROM effect").fetchall()

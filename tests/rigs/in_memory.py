@@ -1,10 +1,10 @@
-"""A database that is nowhere but in memory."""
+"""An in-memory SQLite database."""
 
 import sqlite3
 
 
 class InMemory(sqlite3.Connection):
-    """It goes with whoever holds it, so nobody has to close it as one closes a file."""
+    """A connection that closes itself when garbage-collected."""
 
     def __init__(self) -> None:
         super().__init__(":memory:", isolation_level=None, check_same_thread=False)

@@ -1,4 +1,4 @@
-"""A ledger of a worker on a clock that stands still."""
+"""A worker ledger with a frozen clock."""
 
 from pathlib import Path
 from random import Random

@@ -1,4 +1,4 @@
-"""What is left open by voters that a test kills or drops: where a process ends, the kernel closes its files."""
+"""Closes the databases of abandoned in-process voters, as the kernel would on process exit."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -9,7 +9,7 @@ from weakref import WeakSet
 
 
 class Known(sqlite3.Connection):
-    """One that can be referred to without being kept, and tells whether it is open."""
+    """A connection that supports weak references and tracks whether it is open."""
 
     is_open = True
 
@@ -20,7 +20,7 @@ class Known(sqlite3.Connection):
 
 @contextmanager
 def closed_at_the_end() -> Iterator[None]:
-    """Close the databases that were opened meanwhile, and that somebody still holds by then."""
+    """On exit, close every SQLite connection that was opened in the block and is still open."""
     opened, connect = WeakSet[Known](), sqlite3.connect
 
     def known(*what: Any, **how: Any) -> Known:

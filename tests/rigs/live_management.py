@@ -1,4 +1,4 @@
-"""Management over the real state machine: an owner without a cluster, and words to ask it."""
+"""The management API on the real state machine without Raft, and request helpers."""
 
 from typing import Any
 
@@ -14,7 +14,7 @@ NAME = {"namespace": "demo", "name": "tick"}
 
 
 class LiveOwner(FakeOwner):
-    """A loop without a cluster: each op is one command on the checkpoint itself."""
+    """An owner that applies each operation directly to the checkpoint."""
 
     version = VERSION
 
@@ -61,7 +61,7 @@ async def permitted(owner: Voter, live: LiveOwner, name: str, n: int) -> str:
 
 
 def permit(owner: Voter, live: LiveOwner, run_id: str) -> None:
-    """Have the first attempt of a run claimed and permitted."""
+    """Claim and admit the first attempt of a run."""
     assert live.commit(ClaimOp(run_id, 1, "w1", "a4", "l1", ("default",))).kind == "claimed"
     run, (attempt,) = queries.run(owner.db, run_id), queries.attempts(owner.db, run_id)
     assert run is not None

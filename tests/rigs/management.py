@@ -1,4 +1,4 @@
-"""A voter's surroundings in memory: a checkpoint made of rows, a loop that answers by script, a relay of one hop."""
+"""In-memory fakes for the management API: a checkpoint of inserted rows, a scripted owner and a one-hop relay."""
 
 import asyncio
 import hashlib
@@ -39,7 +39,7 @@ from tests.rigs.in_memory import InMemory
 
 T = TypeVar("T")
 PIECE_BYTES = 2_000
-"""What a worker sends of an output at once, here."""
+"""Size of the output chunks that the fake owner returns."""
 NOW_MS = 1_767_225_600_000  # 2026-01-01T00:00:00Z
 KEY = "019b76da-a800-7000-8000-000000000001"  # minted at NOW_MS
 CLUSTER = "0198c0de-0000-7000-8000-000000000000"
@@ -59,13 +59,13 @@ BEARERS = Bearers(TOKENS.items())
 
 
 def employing(*workers: str) -> Bearers:
-    """Return everybody's credentials, and of workers those of these names alone."""
+    """Return the standard credentials, with the worker credentials replaced by those of `workers`."""
     others = [(who, token) for who, token in TOKENS.items() if who.role != "worker"]
     return Bearers([*others, *((Principal(name, "worker"), f"worker-token-of-{name}".encode()) for name in workers)])
 
 
 def write_configurations(folder: Path) -> None:
-    """Write the file of each principal, and one whose credential no voter knows."""
+    """Write a client configuration for each principal, plus one with an invalid token."""
     tokens = {principal.name: token for principal, token in TOKENS.items()} | {"old": b"old-token-of-olga"}
     for name, token in tokens.items():
         (folder / f"{name}.token").write_bytes(token)
@@ -86,7 +86,7 @@ class FakeClock:
 
 
 class FakeNode:
-    """A voter whose checkpoint is what a test wrote into it."""
+    """A voter whose checkpoint tables the test fills directly."""
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -174,10 +174,11 @@ class FakeNode:
 
 @dataclass
 class FakeOwner:
-    """The loop: answers each op as told, and remembers it.
+    """An owner loop that records each operation and returns or raises `answer`.
 
     Attributes:
-        written: what runs wrote, by run and stream; their newest attempt may still write if a run is in `writing`.
+        written: job output by (run, stream).
+        writing: runs whose latest attempt may produce more output.
     """
 
     name: str
@@ -230,7 +231,7 @@ class FakeOwner:
 
 
 class FakeRelay:
-    """One hop to another voter of the same test; `fails` stands in for the network."""
+    """Relays to another fake voter. `fails` is raised before delivery and `loses` after it."""
 
     def __init__(self) -> None:
         self.voters: dict[str, Voter] = {}
@@ -252,7 +253,7 @@ class FakeRelay:
 
 
 class Voter:
-    """One voter's management with everything around it."""
+    """One voter's management API and its fake dependencies."""
 
     def __init__(self, owner: FakeOwner, relay: FakeRelay) -> None:
         name = owner.name
@@ -288,7 +289,7 @@ class Voter:
         raw: bytes | None = None,
         **query: str,
     ) -> Reply:
-        """Ask as the listener would: find the route, then call it; a Problem becomes its reply."""
+        """Route, authorize and handle a request as the listener would, converting a Problem to a response."""
         route, params = self.table.find(method, path)
         headers = {"authorization": f"Bearer {TOKENS[principal].decode()}"}
         if key is not None:
@@ -303,7 +304,7 @@ class Voter:
 
 
 def cluster(owner: str | None = "node1", first: FakeOwner | None = None) -> tuple[Voter, Voter]:
-    """Return two voters that agree on who owns; `first` is the loop of node1, if not the plain one."""
+    """Return two voters that agree on the owner; `first` overrides node1's owner loop."""
     relay = FakeRelay()
     return Voter(first or FakeOwner("node1", owner), relay), Voter(FakeOwner("node2", owner), relay)
 

@@ -1,4 +1,4 @@
-"""Ten thousand schedules and as many runs as a test wants, beside those of a night that people tell."""
+"""Adds thousands of schedules and runs to the payouts scenario, for scale tests."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -15,7 +15,7 @@ FIRST_MS, SPAN_MS = ms("16T15:00:00"), 12 * 3_600_000
 
 
 def fill(owner: Voter, schedules: int = 10_000, runs: int = 20_000) -> None:
-    """Copy one schedule and one run that ended well so many times; each 500th failed."""
+    """Insert copies of one schedule and one successful run, marking every 500th run as failed."""
     columns, one = _one(owner, "schedules", "name = 'fx-rates'")
     spec = msgspec.json.decode(one["spec"])
 

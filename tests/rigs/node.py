@@ -94,7 +94,7 @@ def disk(home: Path, name: str = "node1", voters: int = 1) -> Path:
 
 
 async def leads(*nodes: Node) -> Node:
-    """Return the first node that says it leads."""
+    """Wait for one of the nodes to become leader and return it."""
 
     async def wait(node: Node) -> Node:
         async for seen in node.leadership():

@@ -1,4 +1,4 @@
-"""One schedule's life, hour by hour, through the management API."""
+"""Drives one schedule hour by hour through the management API."""
 
 from datetime import datetime
 

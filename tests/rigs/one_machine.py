@@ -1,4 +1,4 @@
-"""`fencepost dev` as a person runs it."""
+"""Runs `fencepost dev` as a subprocess."""
 
 import signal
 import subprocess
@@ -30,7 +30,7 @@ command = {{ argv = ["sh", "-c", "echo begun; read word < {pipe}; echo ended"] }
 def dev(
     folder: Path, *words: str, command: str = "dev", killed: bool = False
 ) -> Iterator[tuple[subprocess.Popen[bytes], Path]]:
-    """Run it as a person would, and end it as Ctrl-C does, or as a power cut does: `killed`."""
+    """Yield the process and its output file. On exit, send SIGINT, or SIGKILL if `killed`."""
     said = folder / "said"
     with said.open("ab") as out:
         process = subprocess.Popen(
@@ -44,11 +44,11 @@ def dev(
     finally:
         process.kill()
         process.wait()
-        wait_for("all its parts to be gone", lambda: not parts(folder / ".fencepost"))
+        wait_for("the voter and worker to exit", lambda: not parts(folder / ".fencepost"))
 
 
 def parts(folder: Path) -> dict[str, int]:
-    """Return the pid of the voter and of the worker that run from a folder, by the name of their file."""
+    """Return the PIDs of the voter and worker running from `folder`, by configuration file name."""
     words = ["pgrep", "-af", "--", f"--config {folder}/"]
     found = subprocess.run(words, capture_output=True, text=True, check=False).stdout.splitlines()
     return {Path(line.split()[-1]).stem: int(line.split()[0]) for line in found}

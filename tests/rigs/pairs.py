@@ -1,4 +1,4 @@
-"""Attempts in every state, and a fitting command of every kind, for walks over the tables."""
+"""Attempts in every state and a valid command of every kind, for exhaustive transition tests."""
 
 from typing import Any
 
@@ -30,9 +30,9 @@ OF: dict[str, Any] = {"run_id": "r", "attempt": 1, "incarnation": "a", "ledger":
 NOW_MS = 1_000
 TIMEOUT_MS = 2_000
 ANSWERED_BY_MS = NOW_MS + 60_000 + TIMEOUT_MS
-"""By then a delivery's try that was permitted at `NOW_MS` is over."""
+"""The deadline of a delivery attempt admitted at `NOW_MS`."""
 EXPIRED_MS = NOW_MS + 60_001
-"""By then a permit that was granted at `NOW_MS` cannot be used any more."""
+"""The time at which a permit granted at `NOW_MS` has expired."""
 
 
 def claim(n: int = 1, **changes: Any) -> words.Claim:
@@ -56,7 +56,7 @@ def admit(**changes: Any) -> words.Admit:
 
 
 def facts(worker: str | None = "w1", **changes: Any) -> words.Facts:
-    """Return what is known beside an attempt, which its own worker reports."""
+    """Return the context of a transition, by default one reported by the attempt's own worker."""
     return words.Facts(worker=worker, **changes)
 
 
@@ -98,7 +98,7 @@ RESTORE = words.Restore(run_id="r", n=1, pool="default", digest="d", generation=
 
 
 def now_for(command: words.Command) -> int:
-    """Return an instant at which a command is given: an attestation comes once no permit can be used any more."""
+    """Return a valid time for a command; an attestation must follow the permit's expiry."""
     return EXPIRED_MS if isinstance(command, words.Attest) else NOW_MS
 
 
@@ -113,7 +113,7 @@ def after(*commands: words.Command, n: int = 1, **claimed: Any) -> Attempt:
 
 
 def tried(*commands: words.Command, n: int = 1, now_ms: int = NOW_MS) -> Attempt:
-    """Return a delivery's try that was permitted, and then led on by these commands at one instant."""
+    """Return an admitted delivery attempt after applying `commands` at `now_ms`."""
     attempt = after(admit(), n=n, timeout_ms=TIMEOUT_MS)
     for command in commands:
         moved, decision = step(attempt, command, facts(awaited=True), now_ms=now_ms)
@@ -124,12 +124,12 @@ def tried(*commands: words.Command, n: int = 1, now_ms: int = NOW_MS) -> Attempt
 
 
 def a_try(state: AttemptState, n: int = 1) -> Attempt:
-    """Return a delivery's try in a state that one can be in."""
+    """Return a delivery attempt in `state`."""
     return replace(in_state(state, n), timeout_ms=TIMEOUT_MS)
 
 
 def in_state(state: AttemptState, n: int = 1) -> Attempt:
-    """Return an attempt that came to this state by moves of the table."""
+    """Return an attempt that reached `state` through real transitions."""
     ways: dict[AttemptState, tuple[words.Command, ...]] = {
         AttemptState.CLAIMED: (),
         AttemptState.ADMITTED: (admit(),),

@@ -1,4 +1,4 @@
-"""A voter that only notes what its links tell it, and the listener and peers of one."""
+"""A fake voter that records link events, with a real listener and peer links."""
 
 import asyncio
 import random
@@ -34,7 +34,7 @@ RETIRED = "9" * 32
 
 
 class FakeVoter:
-    """Notes (what, peer, session) and, for received ones, the frame; `seen` waits for the next note."""
+    """Queues (event, peer, session or frame) tuples; `seen` waits for the next one."""
 
     def __init__(self, name: str) -> None:
         self.identity = identity(name)
@@ -130,7 +130,7 @@ async def serving(
 
 
 async def until(holds: Callable[[], object]) -> None:
-    """Wait for a log line, of which nothing tells but the list that it ends up in."""
+    """Poll until a condition holds, typically that a log line has been captured."""
     async with asyncio.timeout(20):
         while not holds():  # noqa: ASYNC110 - structlog's capture is a plain list
             await asyncio.sleep(0.005)

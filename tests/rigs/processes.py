@@ -28,20 +28,21 @@ T = TypeVar("T")
 ROOT = Path(__file__).parents[2]
 FENCEPOST = [sys.executable, "-m", "fencepost"]
 ENVIRON = {**os.environ, "PYTHONPATH": str(ROOT), "SSL_CERT_FILE": os.devnull}
-"""The checkout that the test stands in, wherever the environment's own copy is; nobody speaks TLS on loopback, and to
-read the authorities of the web takes a tenth of each start."""
+"""Import from this checkout, and skip the system CA bundle, which is unused and takes a tenth of startup time."""
 HANG_S = 60.0
-"""No step of these tests takes nearly as long; past it something hangs."""
+"""A step that takes this long is assumed to hang."""
 LOOK_MOST_S = 0.2
 
 
 BASE_PORTS = [first + rank for first in range(10_000, 32_000, 500) for rank in range(0, 100, 10)]
-"""Below the range from which the system gives ports to those who dial."""
+"""Below the ephemeral port range."""
 
 
 def free_base_port(voters: int) -> int:
-    """Return a base port whose ports for `voters` nodes can be bound now, and that no other test takes before this
-    process ends: whoever holds its UDP port has it."""
+    """Reserve a base port with free ports for `voters` nodes.
+
+    Binding the same UDP port locks out other tests until this process exits.
+    """
     for base in random.sample(BASE_PORTS, len(BASE_PORTS)):
         with socket.socket(type=socket.SOCK_DGRAM) as claim, suppress(OSError):
             claim.bind(("127.0.0.1", base))
@@ -62,19 +63,19 @@ def _is_free(port: int) -> bool:
 
 
 def wait_for(what: str, look: Callable[[], T | None], within_s: float = HANG_S) -> T:
-    """Return the first true answer of `look`; fail, naming `what`, if none comes in time."""
+    """Poll `look` and return its first truthy result. `what` describes the condition in the timeout error."""
     deadline, pause_s = time.monotonic() + within_s, 0.01
     while True:
         if found := look():
             return found
         if time.monotonic() > deadline:
-            raise AssertionError(f"waited {within_s:.0f} s in vain for {what}")
+            raise AssertionError(f"timed out after {within_s:.0f} s waiting for {what}")
         time.sleep(pause_s)
         pause_s = min(1.3 * pause_s, LOOK_MOST_S)
 
 
 def fresh_key() -> str:
-    """Return a UUIDv7 of now, as a client mints it."""
+    """Return a new UUIDv7 operation key."""
     stamp = time.time_ns() // 1_000_000
     bits = (stamp << 80) | (7 << 76) | (secrets.randbits(12) << 64) | (0b10 << 62) | secrets.randbits(62)
     return str(uuid.UUID(int=bits))
@@ -100,7 +101,7 @@ class Cluster:
         assert done.returncode == 0, done.stderr
 
     def give_short_life(self, worker: str) -> None:
-        """Put a certificate that ends in a minute in the place of the one that `init` made."""
+        """Replace a worker's certificate with one that expires in a minute."""
         folder = self.dir / "credentials"
         authority = Authority((folder / "ca.pem").read_bytes(), (folder / "ca.key").read_bytes())
         key, request = new_request()
@@ -111,9 +112,9 @@ class Cluster:
     def told(
         self, *words: str, config: str = "operator.toml", patience_s: float = 10.0
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command to its end in this process: what is asked again and again needs no interpreter each time.
+        """Run a CLI command in this process, avoiding interpreter startup.
 
-        With `patience_s` a change that nobody can do is given up sooner or later than by a person's command.
+        `patience_s` overrides the client's total retry time.
         """
         out, err = StringIO(), StringIO()
         with (
@@ -128,14 +129,14 @@ class Cluster:
     def call(
         self, *words: str, config: str = "operator.toml", program: Path = ROOT
     ) -> subprocess.CompletedProcess[str]:
-        """Run a command to its end in a process of its own, as a person would; `program` is where the checkout is."""
+        """Run a CLI command in a subprocess, using the build at `program`."""
         env = {**ENVIRON, "PYTHONPATH": str(program), "FENCEPOST_CONFIG": str(self.dir / config)}
         return subprocess.run(
             [*FENCEPOST, *words], capture_output=True, text=True, timeout=HANG_S, cwd=self.folder, env=env, check=False
         )
 
     def json(self, *words: str, config: str = "operator.toml") -> Any:
-        """Return what a reading command prints, or None while it cannot."""
+        """Return a command's parsed `--json` output, or None if it fails."""
         done = self.told(*words, "--json", config=config)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
@@ -143,7 +144,7 @@ class Cluster:
         return self.folder / f"{name}.log"
 
     def start(self, *names: str, program: Path = ROOT, options: Sequence[str] = ()) -> None:
-        """Start voters and workers by name; `program` is where the checkout is that they run."""
+        """Start voters and workers by name, using the build at `program`."""
         for name in names:
             role = {"work": "worker", "cons": "console"}.get(name[:4], "runner")
             with self.log(name).open("ab") as log:
@@ -173,7 +174,7 @@ class Cluster:
             self.processes.pop(name).wait()
 
     def owner(self) -> str | None:
-        """Return the voter that says of itself that it owns, as the first reachable voter tells it."""
+        """Return the owner according to the first reachable voter."""
         status = self.json("status")
         return status["owner"] if status else None
 
@@ -190,7 +191,7 @@ class Cluster:
         assert done.returncode == 0, done.stderr
 
     def stop(self) -> None:
-        """End all: the workers first, which otherwise wait for somebody to take their last reports."""
+        """Stop all processes. Workers go first because they need a voter to accept their final reports."""
         voters = [process for name, process in self.processes.items() if name in self.voters]
         workers = [process for process in self.processes.values() if process not in voters]
         for several in (workers, voters):
@@ -206,7 +207,7 @@ class Cluster:
 
 @contextmanager
 def running_cluster(folder: Path, voters: int = 3, workers: int = 1, made: Cluster | None = None) -> Iterator[Cluster]:
-    """Start all voters and workers (of a cluster already made, if given); leave no process behind, whatever happens."""
+    """Start the voters and workers of `made` or of a new cluster, and stop them on exit."""
     cluster = made or Cluster(folder, voters, workers)
     try:
         cluster.start_voters()
@@ -217,6 +218,6 @@ def running_cluster(folder: Path, voters: int = 3, workers: int = 1, made: Clust
 
 
 def events(cluster: Cluster, name: str, event: str) -> list[dict[str, object]]:
-    """Return the log lines of an event, this life's and earlier ones'."""
+    """Return a process's log entries for `event`, including those from before a restart."""
     lines = [json.loads(line) for line in cluster.log(name).read_text().splitlines() if line.startswith("{")]
     return [line for line in lines if line.get("event") == event]

@@ -1,4 +1,4 @@
-"""A voter's surroundings under a test's control."""
+"""A harness for one Raft replica, with a manual clock and fake links."""
 
 from pathlib import Path
 from random import Random
@@ -27,7 +27,7 @@ from tests.rigs.state_machine import Appends
 
 CLUSTER = "11111111-2222-4333-8444-555555555555"
 TIMING = Timing(raft_min_s=0.3, raft_max_s=0.6, heartbeat_s=0.1)
-"""What the instants in the tests of one voter rest on, whatever the defaults are."""
+"""Fixed so that single-voter tests do not depend on the defaults."""
 
 
 def identity(name: str = "node1", voters: int = 3, cluster_id: str = CLUSTER) -> Identity:
@@ -47,7 +47,7 @@ class ManualClock:
 
 
 class FakeLink:
-    """Remembers what was sent; `say` makes what the peer would send."""
+    """Records sent frames; `say` encodes a frame from the peer."""
 
     def __init__(self, peer: str, session: str = "s1", disk_id: str | None = None) -> None:
         self._peer, self._session = peer, session
@@ -136,7 +136,7 @@ class Bench:
             self.replica.tick()
 
     def catch_up(self) -> None:
-        """Have a follower apply what is committed, as for a reader of its tables."""
+        """Apply all committed entries, as a follower does before a read."""
         index = self.replica.catch_up()
         while self.replica.lacks(index):
             self.replica.tick()
@@ -148,7 +148,7 @@ def gather(bench: Bench) -> None:
 
 
 def stand(bench: Bench) -> int:
-    """Make the bench's voter a candidate, as a majority would vote for it; return its term."""
+    """Grant the voter a pre-vote majority so that it becomes a candidate; return its term."""
     gather(bench)
     bench.wait(0.7)
     asked_term = bench.replica.leadership.term + 1

@@ -1,4 +1,4 @@
-"""Raw bytes to a listener, and what came back, for requests that no client library would send."""
+"""Sends raw HTTP requests that a client library would reject."""
 
 import asyncio
 from dataclasses import dataclass
@@ -12,7 +12,7 @@ class RawAnswer:
 
 
 async def send_raw(port: int, request: bytes) -> RawAnswer:
-    """Send the bytes, read one answer, hang up; fails loudly when the connection ends without one."""
+    """Send a request and read one response. Raises if the connection closes first."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(request)

@@ -1,4 +1,4 @@
-"""An endpoint for tests: takes requests as raw bytes and answers what a test wants, however odd."""
+"""A raw HTTP endpoint that records requests and sends arbitrary responses."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence

@@ -1,4 +1,4 @@
-"""The reference engine (`examples/remote_engine.py`) as a process of its own; what its jobs do is counted on disk."""
+"""Runs `examples/remote_engine.py` as a subprocess, recording job side effects on disk."""
 
 import json
 import signal
@@ -34,7 +34,7 @@ async def work(headers, told):
             await asyncio.sleep(0.01)
         Path(place + ".ended").touch()
     except asyncio.CancelledError:
-        await asyncio.sleep(0.1)  # it takes its time
+        await asyncio.sleep(0.1)  # slow shutdown
         raise
     finally:
         Path(place + ".over").touch()
@@ -46,14 +46,14 @@ remote_engine.web.run_app(remote_engine.application(), host="127.0.0.1", port=in
 
 
 class Service:
-    """A service that runs jobs, each for as long as a test wants.
+    """A remote engine whose jobs run until the test releases them.
 
-    A job notes its attempt in `NAME.effects`, ends by itself once there is `NAME.go`, and then leaves `NAME.ended`.
+    A job appends its attempt number to `NAME.effects`, waits for `NAME.go`, then creates `NAME.ended`.
     """
 
     def __init__(self, folder: Path, name: str = "job") -> None:
         self.place = folder / name
-        self.port = free_base_port(1) + 1  # nobody who dials gets it, also while it is not bound
+        self.port = free_base_port(1) + 1  # outside the ephemeral range, so it stays free across restarts
         self._process: subprocess.Popen[bytes] | None = None
 
     @property
@@ -61,7 +61,7 @@ class Service:
         return f"http://127.0.0.1:{self.port}/jobs"
 
     def start(self) -> None:
-        """Start it, unless it runs, and wait until it answers."""
+        """Start the service if needed and wait until it accepts connections."""
         if self._process is not None:
             return
         env = {"ENGINE_TOKEN": TOKEN, "DATABASE": f"{self.place}.db", "PYTHONDONTWRITEBYTECODE": "1"}
@@ -78,7 +78,6 @@ class Service:
         self._process.send_signal(number)
 
     def kill(self) -> None:
-        """End it as kill -9 does."""
         if self._process is not None:
             self._process.kill()
             self._process.wait()
@@ -101,7 +100,7 @@ class Service:
 
 
 def job(url: str, body: str = "{}", *, attempt: int = 1, timeout_ms: int | None = None, wait_ms: int = 30_000) -> Claim:
-    """The claim of a remote job, whose endpoint wants a secret."""
+    """Return a claim for a remote job whose endpoint requires a secret."""
     endpoint = Endpoint(url, wait_ms, headers={"Authorization": SecretName("engine")})
     target = RemoteTarget("service", body, timeout_ms)
     return claim(("r1", attempt), incarnation="i", ledger="l", target=target, endpoint=endpoint)
@@ -109,7 +108,7 @@ def job(url: str, body: str = "{}", *, attempt: int = 1, timeout_ms: int | None 
 
 @asynccontextmanager
 async def remote(folder: Path, pace: PollSettings = QUICK) -> AsyncIterator[RemoteEngine]:
-    """The engine of one life of a worker."""
+    """Yield the remote engine of one worker incarnation."""
     keep_secret(folder, "engine", f"Bearer {TOKEN}")
     secrets = SecretFiles(folder / "secrets")
     async with RemoteEngine(secrets, networks=LOOPBACK, clock=commands.HostClock(), pace=pace) as engine:

@@ -1,4 +1,4 @@
-"""A schedule with a retention, and what a prune leaves of its runs."""
+"""Helpers for retention and pruning tests."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Records and messages with sensible values, of which a test names the ones it is about."""
+"""Factories for records and messages, with defaults that tests override."""
 
 import dataclasses
 from collections.abc import Iterable
@@ -34,13 +34,13 @@ def spec(name: str = "tick", trigger: Cron | Every | None = None, **changes: Any
 
 
 def endpoint(name: str = "ledger", *, places: int = 10, namespace: str = "demo", **changes: Any) -> EndpointSpec:
-    """Return an endpoint whose tries may take a second."""
+    """Return an endpoint with a one-second timeout."""
     values: dict[str, Any] = {"url": "https://ledger.example/hook", "timeout_ms": 1_000, **changes}
     return EndpointSpec(namespace, name, Endpoint(**values), places)
 
 
 def webhook(name: str = "tick", to: str = "ledger", body: str = "{}", **changes: Any) -> ScheduleSpec:
-    """Return a schedule of deliveries, tried without a limit unless one is given."""
+    """Return a webhook schedule, by default with unlimited retries."""
     values: dict[str, Any] = {"target": WebhookTarget(to, body), "retry": Retry(attempts=None), "overlap": "allow"}
     return spec(name, **(values | changes))
 
@@ -167,7 +167,7 @@ def held(
 
 
 def rule(name: str = "on-call", *kinds: NewsKind, **changes: Any) -> ScheduleSpec:
-    """Return a rule that is told of some kinds of news, and sends its notices to the endpoint `ledger`."""
+    """Return a notification rule that sends events of `kinds` to the endpoint `ledger`."""
     told = kinds or ("failed", "recovered", "unknown", "missed", "endpoint_off")
     about = {key: changes.pop(key) for key in ("schedules", "body") if key in changes}
     values = {"schedule_id": "0190a0a0-0000-7000-8000-0000000000cc", **changes}

@@ -1,4 +1,4 @@
-"""A runner on virtual time over the fake node, a few words to operate it, and a worker that speaks the real protocol."""
+"""A runner on virtual time and a fake node, and a fake worker that uses the real protocol."""
 
 import asyncio
 import contextlib
@@ -109,7 +109,7 @@ async def running(*voters: Voter) -> AsyncIterator[None]:
 
 
 class Door(Protocol):
-    """Where a worker asks: a voter, as far as a worker can see it."""
+    """The part of a voter that workers use."""
 
     @property
     def admission(self) -> Admission: ...
@@ -117,7 +117,7 @@ class Door(Protocol):
 
 @dataclass
 class FakeWorker:
-    """Speaks for one incarnation; what it holds is up to the test."""
+    """One worker incarnation, whose held attempts the test controls."""
 
     voter: Door
     name: str = "w1"
@@ -216,7 +216,7 @@ class FakeWorker:
         )
 
     def answered(self, claim: Claim, status: int = 200, **said: Any) -> Finish:
-        """Say how an endpoint answered a delivery."""
+        """Build the report of a delivery's HTTP response."""
         of, ok = self._of(claim.binding.run_id, claim.binding.attempt), 200 <= status < 300
         how = {"succeeded": ok, "reason": None if ok else "http", "http_status": status, "ended_ms": NOON_MS}
         return Finish(**{**of, **how, **said})
@@ -228,7 +228,7 @@ class FakeWorker:
         return ConfirmStopped(**self._of(run_id, attempt), consumed=True, exit_code=None, ended_ms=NOON_MS)
 
     def never_began(self, claim: Claim) -> ConfirmStopped:
-        """Say that a stop was noted before the permission was consumed."""
+        """Build the report of a stop recorded before the permit was consumed."""
         of = self._of(claim.binding.run_id, claim.binding.attempt)
         return ConfirmStopped(**of, consumed=False, exit_code=None, ended_ms=NOON_MS)
 
@@ -239,7 +239,7 @@ class FakeWorker:
         return CannotTell(**self._of(run_id, attempt), evidence="no row")
 
     def handed_over(self, run_id: str) -> HandOver:
-        """Say that this life ends and leaves an attempt running."""
+        """Build the report of a worker that exits and leaves an attempt running."""
         return HandOver(**self._of(run_id, 1), by=self.incarnation)
 
     def drop(self, claim: Claim) -> None:

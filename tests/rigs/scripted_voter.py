@@ -1,4 +1,4 @@
-"""A management listener that does what a test tells it, connection by connection, on a real socket."""
+"""A scripted management listener on a real socket."""
 
 import json
 import socket
@@ -38,7 +38,7 @@ class ScriptedVoter:
 
     def __exit__(self, *_: object) -> None:
         with suppress(OSError):
-            self._listening.shutdown(socket.SHUT_RDWR)  # wakes accept, where the script was not played to its end
+            self._listening.shutdown(socket.SHUT_RDWR)  # unblocks accept() if the script is unfinished
         self._thread.join()
         self._listening.close()
 
@@ -55,7 +55,7 @@ class ScriptedVoter:
 
 
 def closed_url() -> str:
-    """Return an address where nobody listens."""
+    """Return the URL of a closed port."""
     with socket.create_server(("127.0.0.1", 0)) as free:
         return f"http://127.0.0.1:{free.getsockname()[1]}"
 
@@ -86,7 +86,7 @@ def sends(everything: bytes) -> Act:
 
 
 def hangs_up(_: socket.socket) -> None:
-    """Close without a word."""
+    """Close the connection without a response."""
 
 
 def resets(connection: socket.socket) -> None:

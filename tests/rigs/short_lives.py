@@ -1,4 +1,4 @@
-"""`fencepost`, but its certificates live for seconds."""
+"""Runs `fencepost` with certificates that expire in seconds."""
 
 import sys
 from datetime import timedelta

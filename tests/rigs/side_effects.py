@@ -1,4 +1,4 @@
-"""Count launches by what they left on disk, never by what the product says of itself."""
+"""Counts launches from their side effects on disk, independently of the scheduler's records."""
 
 from collections import Counter
 from datetime import UTC, datetime, timedelta
@@ -11,12 +11,12 @@ UNTIL_LET_GO = "for i in $(seq 1000); do test -e let_go && break; sleep 0.05; do
 
 
 def let_go(folder: Path) -> None:
-    """Let the commands that run until then end."""
+    """Release the commands blocked in `UNTIL_LET_GO`."""
     (folder / "let_go").touch()
 
 
 def command_schedule(name: str, script: str, *, every: str = "1s", more: str = "") -> str:
-    """Return one schedule of a file whose command runs `script` with sh."""
+    """Return the TOML of a schedule that runs `script` with sh."""
     return f"""
 [[schedule]]
 namespace = "test"
@@ -45,7 +45,7 @@ def living(path: Path) -> list[str]:
 
 
 def instants_between(first: str, last: str, every_s: int = 1) -> list[str]:
-    """Return every instant text from first to last, both included."""
+    """Return the timestamps from `first` to `last`, inclusive."""
     at, end = (datetime.strptime(t, "%Y-%m-%dT%H:%M:%SZ").replace(tzinfo=UTC) for t in (first, last))
     found = []
     while at <= end:

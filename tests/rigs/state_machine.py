@@ -1,4 +1,4 @@
-"""The smallest state machine that shows every kind of loss: a list of what was applied, in order, written behind."""
+"""A minimal write-behind state machine that exposes lost, repeated and reordered commands."""
 
 import sqlite3
 
@@ -6,18 +6,17 @@ from fencepost.cluster.errors import FailStop
 
 
 class Appends:
-    """Appends each command to a list; the result is its position. Applied twice = it stands there twice.
+    """Appends each command to a list and returns its position and text.
 
-    It writes nothing before it must, and looks at the table only after it was told to forget: so whoever leaves out a
-    call of the port, or makes it at the wrong time, gets other tables, or hears of what is not committed.
+    Writes are deferred and the table is reread only after `forget`, so a missing or misordered call by the store
+    produces different tables or exposes uncommitted state.
 
-    Not total, so that the leader's trial has something to find: a poison always makes it raise, half-way; a rival only
-    where it follows a rival.
+    To exercise the leader's trial application, a `poison` command always raises partway through, and a `rival`
+    command raises if it follows another.
 
     Attributes:
-        told: the last position that is committed, as far as the port said; None where it has not said since the last
-            time that memory was void.
-        calls: every command that it was given to apply, in order.
+        told: the position at the last `committed` call; None if there was none since `forget`.
+        calls: every command passed to `apply`, in order.
     """
 
     version = 1
@@ -33,7 +32,7 @@ class Appends:
         db.execute("CREATE TABLE appended (position INTEGER PRIMARY KEY, op TEXT NOT NULL)")
 
     def complete(self, db: sqlite3.Connection) -> None:
-        """Its tables never change."""
+        """The schema never changes."""
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
         self.calls.append(command)
@@ -41,7 +40,7 @@ class Appends:
         self._last = (position + 1, command.decode())
         self._held.append(self._last)
         if command.startswith(b"poison"):
-            self.flush(db)  # it may write at any time
+            self.flush(db)  # a state machine may flush at any time
             raise FailStop("an unknown kind of command")
         if command.startswith(b"rival") and before.startswith("rival"):
             raise ValueError("two rivals in a row")
@@ -54,14 +53,14 @@ class Appends:
             self._held = []
 
     def committed(self) -> None:
-        assert not self._held, "committed without what was held back"
+        assert not self._held, "committed before buffered writes were flushed"
         self.told = self._flushed or None
 
     def forget(self) -> None:
         self._held, self._last, self._flushed, self.told = [], None, 0, None
 
     def misled(self, committed: int) -> bool:
-        """Whether it would tell anything but the last position that readers see."""
+        """Return whether the cached commit position disagrees with the one that readers see."""
         return self.told != committed and (self.told is not None or self._flushed > 0)
 
 

@@ -1,4 +1,4 @@
-"""A real runner's standard input, as a program uses it: lines in, one JSON object a line out."""
+"""Drives a real runner through standard input: one command per line in, one JSON object per line out."""
 
 import json
 import subprocess
@@ -8,7 +8,7 @@ from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster
 
 
 class Desk:
-    """One voter's process with its standard input and output in our hands; its log is the cluster's as of every other."""
+    """A voter process with piped standard input and output. It logs to the usual cluster log file."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:
         with cluster.log(name).open("ab") as log:

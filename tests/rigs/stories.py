@@ -1,4 +1,4 @@
-"""The words of a story: each one command to a checkpoint, answered in a line."""
+"""Interpreter for checkpoint scenario files. Each line is one command, followed by its expected result."""
 
 import hashlib
 import shlex
@@ -23,7 +23,7 @@ PAUSES = {"backoff": "ms", "factor": "milli", "max": "ms"}
 
 
 class Telling:
-    """One checkpoint, and the short names (r1, r2, …) that its runs have in the story, in order of appearance."""
+    """Runs a scenario on one checkpoint, naming runs r1, r2, … in order of appearance."""
 
     def __init__(self) -> None:
         self.book = Book()
@@ -178,7 +178,7 @@ class Telling:
         return self._said(self.book.do(redeliver))
 
     def tell_invite(self, words: Words) -> str:
-        """Add a credential, or renew one that there is."""
+        """Add a credential, or rotate it if it exists."""
         operation, named = self._operation(words), (words["name"], _digest(words["invitation"]))
         known = credentials.named(self.book.db, words["name"]) is not None
         add = ops.AddCredential(operation, named[0], "worker", None, None, named[1])
@@ -281,7 +281,7 @@ STORIES = sorted((Path(__file__).parents[1] / "runner" / "checkpoint" / "stories
 
 
 def told(text: str) -> str:
-    """Return the story with every answer as the checkpoint gives it now."""
+    """Run a scenario and return its text with the actual results filled in."""
     telling, blocks = Telling(), []
     for block in text.strip().split("\n\n"):
         asked = block.split("\n----")[0]

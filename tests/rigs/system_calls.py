@@ -1,4 +1,4 @@
-"""The order of system calls of one voter, read from a trace by strace, and what must hold in it.
+"""Checks the order of writes, syncs and messages in one voter's strace output.
 
 Positions are lines of the trace. A call that strace shows in two halves begins and ends at different lines.
 """
@@ -18,7 +18,7 @@ TRACED = "fdatasync,fsync,pwrite64,sendto,sendmsg,recvfrom,recvmsg"
 STRACE = ["strace", "-f", "-ttt", "-yy", "-xx", "-s", "1048576", "-e", f"trace={TRACED}"]
 WAL = "raft.db-wal"
 SYNCS = ("fdatasync", "fsync")
-TELLING_BYTES = 20  # a command as long as this is found in the pages of a WAL
+TELLING_BYTES = 20  # minimum length for identifying a command in WAL pages
 
 _LINE = re.compile(r"^(\d+)\s+[\d.]+ (.*)$")
 _RESUMED = re.compile(r"^<\.\.\. \w+ resumed>(.*)$")
@@ -41,11 +41,11 @@ class Call:
 
 @dataclass(frozen=True, slots=True)
 class Told:
-    """A frame of Raft that left (`out`) or came in.
+    """A Raft frame that was sent (`out`) or received.
 
     Attributes:
-        position: where its first byte left, or its last one came.
-        burst: the same for frames that left one after the other, with no other call between them.
+        position: trace line of the first byte sent or the last byte received.
+        burst: shared by frames sent consecutively with no other call between them.
     """
 
     position: int
@@ -56,14 +56,14 @@ class Told:
 
 @dataclass(slots=True)
 class Findings:
-    """What was found out of order, and how often there was anything to find."""
+    """Ordering violations, and the number of checks of each kind."""
 
     problems: list[str] = field(default_factory=list)
     looked_at: Counter[str] = field(default_factory=Counter)
 
 
 def read_calls(lines: Iterable[str]) -> list[Call]:
-    """Return the calls in the order of their ends; what strace says of signals and threads is skipped."""
+    """Parse calls in completion order, skipping signal and thread lines."""
     begun: dict[str, tuple[int, str]] = {}
     calls: list[Call] = []
     for position, line in enumerate(lines, start=1):
@@ -93,7 +93,7 @@ def _path_of(shown: str) -> str:
 
 
 class Disk:
-    """Which bytes of the log were on disk when."""
+    """The WAL writes and syncs in a trace."""
 
     def __init__(self, calls: list[Call]) -> None:
         wal = [call for call in calls if call.what.endswith(WAL) and call.result >= 0]
@@ -101,7 +101,7 @@ class Disk:
         self._syncs = [call for call in wal if call.name in SYNCS]
 
     def covers(self, after: int, before: int, needle: bytes = b"") -> bool:
-        """Whether something (with these bytes in it) was written to the WAL after a position and synced before another."""
+        """Return whether `needle` was written to the WAL and synced between two trace positions."""
         first = next(
             (w.ended for w in self._writes if w.began > after and w.ended < before and needle in w.content), None
         )
@@ -109,14 +109,14 @@ class Disk:
 
 
 class Stream:
-    """One direction of one connection: WebSocket messages in what is sent over it."""
+    """Reassembles WebSocket messages in one direction of a connection."""
 
     def __init__(self) -> None:
         self._left = b""
         self._began = 0
 
     def take(self, call: Call) -> Iterator[tuple[int, bytes]]:
-        """Yield the messages that end in a call, each with where its first byte was; noise is skipped, call by call."""
+        """Yield (start position, message) for each message that `call` completes, skipping other traffic."""
         content = call.content[: call.result]
         if content.startswith((b"GET ", b"HTTP/1.1 101")):
             _, _, content = content.partition(b"\r\n\r\n")
@@ -133,7 +133,7 @@ class Stream:
 
 
 def _message(stream: bytes) -> tuple[int, bytes] | None:
-    """Return size and content of the first WebSocket frame, None if it is not all there, size 0 if it is none."""
+    """Return the first WebSocket frame's size and payload; None if incomplete, size 0 if invalid."""
     if len(stream) < 2:
         return None
     if stream[0] & 0x70 or stream[0] & 0x0F not in {0, 1, 2, 8, 9, 10}:
@@ -158,7 +158,7 @@ def _message(stream: bytes) -> tuple[int, bytes] | None:
 
 
 def frames_of(calls: list[Call]) -> list[Told]:
-    """Return every frame of Raft in the trace, in the order in which their last bytes went."""
+    """Return the Raft frames in the trace, in completion order."""
     streams: dict[tuple[str, bool], Stream] = {}
     told, burst = [], 0
     for call in calls:
@@ -176,7 +176,7 @@ def frames_of(calls: list[Call]) -> list[Told]:
 
 
 def judge(calls: list[Call], management_port: int) -> Findings:
-    """Hold the calls of one voter against the order of durability."""
+    """Check one voter's calls against the durability ordering rules."""
     disk, told, found = Disk(calls), frames_of(calls), Findings()
     _judge_following(disk, told, found)
     _judge_terms(disk, told, found)
@@ -192,7 +192,7 @@ def _note(found: Findings, what: str, holds: object, problem: str) -> None:
 
 
 def _judge_following(disk: Disk, told: list[Told], found: Findings) -> None:
-    """Between a batch that came in and its acknowledgement its entries are written and synced."""
+    """Check that a follower syncs entries before acknowledging them."""
     heard: dict[tuple[int, int], tuple[int, bytes]] = {}
     acknowledged: set[tuple[int, int]] = set()
     for each in told:
@@ -212,9 +212,9 @@ def _judge_following(disk: Disk, told: list[Told], found: Findings) -> None:
 
 
 def _judge_terms(disk: Disk, told: list[Told], found: Findings) -> None:
-    """A term is synced before it is spoken in, and a vote between its request and its answer.
+    """Check that a term is synced before it is used, and a vote before it is granted.
 
-    What a voter said in its old term in the same tick leaves together with the first words of the new one.
+    Frames of the old term from the same tick are sent together with the first frames of the new one.
     """
     asked: dict[int, int] = {}
     last: Told | None = None
@@ -238,7 +238,7 @@ def _judge_terms(disk: Disk, told: list[Told], found: Findings) -> None:
 
 
 def _judge_leading(disk: Disk, told: list[Told], found: Findings) -> None:
-    """A leader says that an entry of its term is committed only after its own sync of it."""
+    """Check that a leader syncs an entry of its term before announcing it as committed."""
     sent: dict[int, bytes] = {}
     for each in told:
         message = each.frame.message
@@ -253,7 +253,7 @@ def _judge_leading(disk: Disk, told: list[Told], found: Findings) -> None:
 
 
 def _judge_answers(disk: Disk, calls: list[Call], told: list[Told], port: int, found: Findings) -> None:
-    """A caller's change is answered after the own sync and after a follower's acknowledgement."""
+    """Check that a mutation's response follows both the local sync and a follower's acknowledgement."""
     asked: dict[str, int] = {}
     for call in calls:
         if f":{port}->" not in call.what:
@@ -267,11 +267,11 @@ def _judge_answers(disk: Disk, calls: list[Call], told: list[Told], port: int, f
                 isinstance(each.frame.message, Matched) and not each.out and came < each.position < call.began
                 for each in told
             )
-            _note(found, "answer backed", backed, f"at line {call.began}: nobody has acknowledged it")
+            _note(found, "answer backed", backed, f"at line {call.began}: no follower acknowledged it")
 
 
 def not_here(why: str) -> None:
-    """Skip, with the reason; under CI nothing is skipped."""
+    """Skip the test, or fail it in CI."""
     if os.environ.get("CI") == "true":
         pytest.fail(f"CI must be able to trace: {why}")
     pytest.skip(why)

@@ -1,11 +1,11 @@
-"""A TCP proxy in the test's own process, from one voter to another, which can hold back either direction or break."""
+"""An in-process TCP proxy between two voters that can delay either direction or reset connections."""
 
 import asyncio
 import contextlib
 
 
 class Proxy:
-    """What one voter dials in order to reach another.
+    """Forwards one voter's connections to another.
 
     Attributes:
         port: where it listens.
@@ -28,11 +28,11 @@ class Proxy:
                 self.cut()
 
     def hold(self, sender: str) -> None:
-        """Keep what comes from one of the two, until mended: it then arrives late, and in order."""
+        """Buffer traffic from `sender` until the proxy is healed, then deliver it in order."""
         self._flows[sender].clear()
 
     def cut(self) -> None:
-        """Reset all connections; end new ones at once."""
+        """Reset existing connections and reject new ones."""
         self._cut = True
         for writer in self._writers:
             writer.transport.abort()

@@ -1,4 +1,4 @@
-"""The outside of a worker, small and in memory: an owner with an attempt table, an engine, a fuse that kills.
+"""In-memory environment for a worker: a fake owner, a fake engine and crash injection.
 
 The owner and the engine's work outlive the worker's process; the ledger is the real one, on disk.
 """
@@ -54,11 +54,11 @@ TERMINAL = frozenset({"Succeeded", "Failed", "Cancelled", "NotLaunched"})
 
 
 class Killed(BaseException):
-    """kill -9, here."""
+    """A simulated SIGKILL."""
 
 
 class Fuse:
-    """Counts the places where a process may die, and kills it at one of them; the dead do nothing more."""
+    """Counts crash points, and raises `Killed` at point `at` and at every later one."""
 
     def __init__(self, at: int | None = None) -> None:
         self.at = at
@@ -75,7 +75,7 @@ class Fuse:
 
 
 class FusedLedger(Ledger):
-    """The real ledger, with a place to die before and after each commit."""
+    """The real ledger, with a crash point before and after each commit."""
 
     fuse: Fuse
 
@@ -103,7 +103,7 @@ class Attempt:
 
 @dataclass
 class Owner:
-    """The checkpoint's attempt table as far as one worker meets it. `ready` runs wait for a slot."""
+    """A model of the attempt table for one worker. `ready` runs wait for a slot."""
 
     attempts: dict[Key, Attempt] = field(default_factory=dict)
     ready: list[Key] = field(default_factory=list)
@@ -113,7 +113,7 @@ class Owner:
     number: int = 0
     tokens: int = 0
     denial: str | None = None
-    listed: set[Key] = field(default_factory=set)  # what the worker holds, for all that its polls say
+    listed: set[Key] = field(default_factory=set)  # attempts held, according to the worker's polls
     before_permit: Callable[[Attempt], None] = lambda _: None
     before_report: Callable[[AnyReport], None] = lambda _: None
     after_report: Callable[[AnyReport], None] = lambda _: None
@@ -284,12 +284,12 @@ class Work:
     key: Key
     receipt: Receipt | None
     stopped: asyncio.Event = field(default_factory=asyncio.Event)
-    late: Receipt | None = None  # what the first question finds, if the answer to the submission was lost
+    late: Receipt | None = None  # found by the first status check if the submit response was lost
 
     def stop(self) -> None:
         self.stopped.set()
         if self.world.addressable:
-            self.world.stopping.add(self.key)  # the engine knows, whoever observes it then
+            self.world.stopping.add(self.key)  # the stop request survives a worker restart
 
     def release(self) -> None:
         pass
@@ -319,7 +319,7 @@ class Work:
 
 @dataclass
 class Sending:
-    """The world's engine as it is for deliveries: they end with the worker."""
+    """The fake webhook engine. Deliveries do not survive the worker."""
 
     world: "World"
 
@@ -337,7 +337,7 @@ class Sending:
 
 
 class World:
-    """Everything around the worker's process; one life after another goes through `life`."""
+    """The worker's environment. Each call to `life` runs one incarnation."""
 
     def __init__(self, loop: VirtualLoop, data_dir: Path, *, seed: int = 1) -> None:
         self.loop = loop
@@ -350,7 +350,7 @@ class World:
         self.ends_after_s: dict[Key, float] = {}
         self.ends_at_s: dict[Key, float] = {}
         self.work_s = 1.0
-        self.lasts_s: dict[str, float] = {}  # of runs for which it is not `work_s`
+        self.lasts_s: dict[str, float] = {}  # per-run overrides of `work_s`
         self.stop_takes_s = 0.5
         self.addressable = False
         self.reattached: Counter[Key] = Counter()
@@ -448,7 +448,7 @@ class World:
         answers = []
         for item in message.items:
             if isinstance(item, ConfirmStopped):
-                assert (item.run_id, item.attempt) not in self.alive, "said stopped, and it is alive"
+                assert (item.run_id, item.attempt) not in self.alive, "reported as stopped while still running"
             answers.append(self.owner.report(item))
         self._reply(message)
         return answers
@@ -469,7 +469,7 @@ class World:
         if self.lose_reply(message):
             raise ReplyLost("lost on the way")
 
-    # lives
+    # incarnations
 
     def open(self) -> Ledger:
         ledger = FusedLedger.open(self.data_dir, worker="w1", clock=self.clock, randomness=self.random)
@@ -511,7 +511,7 @@ class World:
         hands_over: bool = False,
         host: Host | None = None,
     ) -> bool:
-        """Run one process life until a condition holds and it has drained; False if the fuse killed it."""
+        """Run one incarnation until the condition holds, then drain it. Return False if it was killed."""
         with self.worker(slots=slots, hands_over=hands_over, host=host) as worker:
             try:
                 async with asyncio.TaskGroup() as group:
@@ -529,7 +529,7 @@ class World:
         """Wait, in virtual time, until a condition holds."""
         end_s = self.loop.time() + within_s
         while not condition():
-            assert self.loop.time() < end_s, "it never came to pass"
+            assert self.loop.time() < end_s, "timed out waiting for the condition"
             await asyncio.sleep(0.05)
 
     def rows_unanswered(self) -> int:
@@ -541,7 +541,7 @@ class World:
 
 
 def check(world: World) -> None:
-    """What must hold whatever was killed where."""
+    """Assert the invariants that must hold after any crash."""
     for key, attempt in world.owner.attempts.items():
         assert world.submitted[key] <= 1
         if attempt.state == "NotLaunched" or attempt.reason == "not_consumed":

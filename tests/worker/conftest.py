@@ -26,7 +26,7 @@ def folder() -> Iterator[Path]:
 
 @pytest.fixture
 async def nothing_left(folder: Path) -> AsyncIterator[None]:
-    """End what a failed test leaves of its commands, so that it disturbs no other one."""
+    """Kill commands left by a failed test, so that they cannot affect other tests."""
     yield
     end_all(folder)
 

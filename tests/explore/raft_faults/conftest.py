@@ -1,4 +1,4 @@
-"""Simulated disks live in memory: what a crash leaves is decided by the simulation, not by the speed of an fsync."""
+"""Keeps simulated disks in memory. The simulation decides which writes survive a crash, so fsync is irrelevant."""
 
 import tempfile
 from collections.abc import Iterator
@@ -19,6 +19,6 @@ def tmp_path() -> Iterator[Path]:
 
 @pytest.fixture(autouse=True)
 def _watched() -> Iterator[None]:
-    """Record what is done to files, in every story too."""
+    """Record file operations in every test."""
     with files_watched():
         yield

@@ -1,4 +1,4 @@
-"""What becomes of a cancellation that meets a crash or a loss, in the rows of `test_crash_rows.py`."""
+"""Scenarios for `test_crash_rows.py`: cancellation combined with a crash or message loss."""
 
 import signal
 from pathlib import Path
@@ -22,8 +22,8 @@ def cancelled_after_a_hand_over(hand: Hand) -> None:
     hand.signal(signal.SIGTERM)
     assert hand.ended() == 0
     hand.cancel(run_id)
-    wait_for("its silence to be long", hand.is_given_up)
-    assert [each["unresolved"] for each in hand.shown(run_id)["attempts"]] == [False], "its worker will hear of it"
+    wait_for("the contact timeout to pass", hand.is_given_up)
+    assert [each["unresolved"] for each in hand.shown(run_id)["attempts"]] == [False], "the worker is expected back"
     hand.start()
     _stopped(hand, run_id)
 
@@ -36,7 +36,7 @@ def _stopped(hand: Hand, run_id: str) -> None:
 
 
 def cancelled_before_it_starts(hand: Hand) -> None:
-    """C54 (c): the stop comes before the grant is heard of, and the grant afterwards."""
+    """C54 (c): the worker receives the stop request before the permit."""
     reply = hand.door.gate("permits", "reply", grants)
     hand.start()
     run_id = hand.trigger()
@@ -47,12 +47,12 @@ def cancelled_before_it_starts(hand: Hand) -> None:
     assert [state for state, _ in attempts(shown)] == ["Cancelled"]
     assert "consumed=False" in shown["attempts"][0]["evidence"]
     hand.signal(signal.SIGTERM)
-    assert hand.ended() == 0, "it has heard of the grant by now"
+    assert hand.ended() == 0, "the worker must have received the permit"
     assert hand.effects() == []
 
 
 def cancelled_while_cut_off(hand: Hand) -> None:
-    """Cancelling is committed, and nobody there hears of it; then the stop is confirmed after all."""
+    """Cancel while the worker is partitioned; it confirms the stop after reconnecting."""
     run_id = hand.running()
     hand.door.open = False
     hand.cancel(run_id)

@@ -1,4 +1,4 @@
-"""What a webhook goes through in each row of `test_crash_rows.py`: sent at least once, under one key, and no human needed."""
+"""Webhook scenarios for `test_crash_rows.py`: at-least-once delivery under one key, without manual recovery."""
 
 from typing import TYPE_CHECKING
 
@@ -10,7 +10,7 @@ if TYPE_CHECKING:
 
 
 def arrives(hand: Hand, run_id: str, *tries: int) -> None:
-    """Let the endpoint answer; so many attempts came to it, all the same, and had one effect. None was ever Unknown."""
+    """Release the endpoint; assert that attempts `tries` arrived, identical, with one effect and no Unknown state."""
     hand.let_go()
     shown = hand.until(run_id, "Succeeded")
     assert hand.effects() == list(tries), attempts(shown)
@@ -39,7 +39,7 @@ def dies_while_the_endpoint_has_it(hand: Hand) -> None:
 
 
 def dies_after_the_answer(hand: Hand) -> None:
-    """C65: two failures, and a 200 that nobody has on record."""
+    """C65: two failures, then a success that the worker dies before recording."""
     hand.refuse(500, 500)
     hand.let_go()
     hand.start(special="answered")
@@ -54,7 +54,7 @@ def killed_before_it_reports(hand: Hand) -> None:
     run_id = hand.running()
     hand.door.open = False
     hand.let_go()
-    wait_for("the end on record in the ledger", lambda: hand.ledger_states() == ["ended"])
+    wait_for("the ledger to record the outcome", lambda: hand.ledger_states() == ["ended"])
     hand.kill()
     hand.door.open = True
     hand.start()

@@ -1,4 +1,4 @@
-"""An HTTP proxy between one worker and the voters, in a thread of the test, that stops exactly one message."""
+"""A threaded HTTP proxy between one worker and the voters that can delay or drop a chosen message."""
 
 import asyncio
 import threading
@@ -37,12 +37,12 @@ def finishes(asked: Body, _reply: Body) -> bool:
 
 @dataclass
 class Gate:
-    """Holds back the first message that it is about, until it is let through or dropped.
+    """Holds the first matching message until it is released or dropped.
 
-    `about` gets the request and the reply, which is empty on its way in.
+    The predicate `about` receives the request and the reply, which is empty on the request side.
 
     Attributes:
-        reached: the message has come so far; of a reply, the voters have done what was asked.
+        reached: set once the message is held. For a reply, the voters have already executed the request.
     """
 
     path: str
@@ -57,16 +57,16 @@ class Gate:
         assert self.reached.wait(HANG_S), f"no {self.side} of {self.path} came to the gate"
 
     def drop(self) -> None:
-        """Let it never arrive: its connection is reset."""
+        """Discard the message and reset its connection."""
         self._free.set()
 
     def let_through(self) -> None:
-        """Let it arrive, late."""
+        """Deliver the held message."""
         self._passes = True
         self._free.set()
 
     def held(self) -> bool:
-        """Hold a message; returns whether it may go on. Blocks a thread of the proxy's pool."""
+        """Block a pool thread until the test decides; return whether to deliver the message."""
         self.reached.set()
         assert self._free.wait(HANG_S)
         return self._passes
@@ -83,11 +83,11 @@ class Exchange:
 
 
 class Door:
-    """What one worker takes for the voters' admission listeners.
+    """A proxy in front of the voters' admission listeners.
 
     Attributes:
-        open: False: whoever knocks is cut off.
-        exchanges: what the voters answered, arrived or not.
+        open: while False, every connection is reset.
+        exchanges: all voter responses, including dropped ones.
     """
 
     def __init__(self, urls: Sequence[str]) -> None:
@@ -104,12 +104,12 @@ class Door:
         assert self._ready.wait(HANG_S)
 
     def gate(self, path: str, side: Side, about: Callable[[Body, Body], bool] = any_message) -> Gate:
-        """Hold back the next message of a path and side, of those it is about."""
+        """Hold the next matching message."""
         self._gates.append(gate := Gate(f"/v1/{path}", side, about))
         return gate
 
     def losing(self, path: str, side: Side, about: Callable[[Body, Body], bool] = any_message) -> Gate:
-        """Lose the next message of a path and side, of those it is about."""
+        """Drop the next matching message."""
         gate = self.gate(path, side, about)
         gate.drop()
         return gate
@@ -123,7 +123,7 @@ class Door:
         return [each for each in self.exchanges if each.path == f"/v1/{path}"]
 
     def close(self) -> None:
-        """Cut all off, and end the thread."""
+        """Drop all connections and stop the thread."""
         self.open = False
         for gate in self._gates:
             gate.drop()
@@ -167,7 +167,7 @@ class Door:
         return True
 
     async def _forward(self, request: web.Request, raw: bytes) -> tuple[int, dict[str, str], bytes] | None:
-        """Ask the voters in turn, as a worker would, until one takes it; None if that one's answer is lost."""
+        """Try each voter until one accepts the request; return None if its response is lost."""
         found = None
         headers = {"Authorization": request.headers["Authorization"], "Content-Type": request.content_type}
         for url in self.urls:

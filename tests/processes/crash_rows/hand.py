@@ -1,4 +1,4 @@
-"""One worker under test, behind a door, with a schedule that only it serves."""
+"""One worker under test, with its own admission proxy and schedule."""
 
 import os
 import shutil
@@ -26,7 +26,7 @@ WORKERS_TIMING = "poll_wait_s = 1.0\npoll_pause_s = 0.05\nbackoff_first_s = 0.05
 
 
 class Hand:
-    """A worker of one row: its process, its door, its pool and its schedule, all of one name."""
+    """A scenario's worker process and proxy. Its pool and schedule are both called `name`."""
 
     def __init__(self, yard: "Yard", number: int, name: str) -> None:
         self.name = name
@@ -39,7 +39,7 @@ class Hand:
         self.config = self._written(self.worker, self.data)
 
     def drops_grants_after(self, grant_expiry_s: float) -> None:
-        """Let it take no grant that came later than this; before it starts."""
+        """Set the permit expiry. Call before `start`."""
         self.config = self._written(self.worker, self.data, grant_expiry_s)
 
     def _written(self, file: str, data: Path, grant_expiry_s: float = HANG_S) -> Path:
@@ -53,11 +53,11 @@ class Hand:
         return path
 
     def start(self, special: str | None = None, *options: str) -> None:
-        """Start its process, perhaps a special one, or with options of its command line."""
+        """Start the worker; `special` names a hook from `PLACES` and `options` are CLI arguments."""
         self.process = self._started(self.config, special, *options)
 
     def running(self, *options: str) -> str:
-        """Start it and a run, and wait until its acceptance is on record; returns the run's id."""
+        """Start the worker, trigger a run and return its ID once it is accepted and launched."""
         self.start(None, *options)
         run_id = self.trigger()
         self.until_attempt(run_id, "Accepted")
@@ -103,31 +103,31 @@ class Hand:
 
     @property
     def mark(self) -> Path:
-        """What a process writes that has come to its place."""
+        """The file that the worker creates on reaching its crash point."""
         return self._yard.folder / f"{self.name}.mark"
 
     def is_given_up(self) -> bool:
-        """Return whether the owner has not heard of it for longer than it takes to lose a worker."""
+        """Return whether the worker has been out of contact for longer than the contact timeout."""
         workers = (self._yard.get("/v1/status") or {}).get("workers", ())
         return any(each["name"] == self.worker and each["last_contact_s"] > CONTACT_S + 1 for each in workers)
 
     def halted(self) -> None:
-        """Wait until the process stands at its place."""
-        wait_for(f"{self.name} at its place", self.mark.exists)
+        """Wait until the worker reaches its crash point."""
+        wait_for(f"{self.name} to reach its crash point", self.mark.exists)
 
     def believes_proofs(self) -> None:
-        """Let its schedule's Unknown runs end when their host proves that nothing of them is alive."""
+        """Set the schedule's `on_unknown` policy to `prove`."""
         text = self._yard.schedules(self.name)
-        with _ONE_AT_A_TIME:  # a cluster of tests has one schedule file
+        with _ONE_AT_A_TIME:  # scenarios share one schedule file
             self._yard.cluster.apply(text.replace('every = "1d"', 'every = "1d"\non_unknown = "prove"'))
 
     def command(self, run_id: str) -> int:
-        """Return the pid of the command, as the worker told the owner."""
+        """Return the command's PID as reported by the worker."""
         (attempt,) = self.shown(run_id)["attempts"]
         return int(attempt["execution_id"].split("/")[1])
 
     def kill_keeper(self, run_id: str) -> None:
-        """Kill (SIGKILL) the process that keeps the command, which is its parent."""
+        """Send SIGKILL to the command's keeper (its parent process)."""
         found = host.process(self.command(run_id))
         assert found is not None
         os.kill(found.parent, signal.SIGKILL)
@@ -140,11 +140,11 @@ class Hand:
         self._yard.post("/v1/cancel", {"run_id": run_id})
 
     def let_go(self) -> None:
-        """Let the commands of this row end."""
+        """Allow this scenario's jobs to finish."""
         (self._yard.folder / f"{self.name}.go").touch()
 
     def ended_by_itself(self) -> bool:
-        """Return whether a launched command has come to its end."""
+        """Return whether a launched job ran to completion."""
         return (self._yard.folder / f"{self.name}.ended").exists()
 
     def ledger_states(self) -> list[str]:
@@ -157,7 +157,7 @@ class Hand:
         return [int(line) for line in self._effects.read_text().split()] if self._effects.exists() else []
 
     def refuse(self, *statuses: int) -> None:
-        """Let its endpoint answer the next webhooks with these."""
+        """Queue HTTP statuses for the endpoint's next responses."""
         self._yard.refusals[self.name] += statuses
 
     def kill_engine(self) -> None:
@@ -167,7 +167,7 @@ class Hand:
         service.start()
 
     def requests(self) -> list["Request"]:
-        """Return what came to its endpoint."""
+        """Return the requests that the endpoint received."""
         return self._yard.hooks.received[f"/{self.name}"]
 
     def tenant_effects(self) -> int:
@@ -178,11 +178,11 @@ class Hand:
         wait_for(f"launch {count} of {self.name}", lambda: len(self.effects()) >= count)
 
     def shown(self, run_id: str) -> dict[str, Any]:
-        """Return the run as `show` tells of it."""
+        """Fetch a run's details."""
         return dict(wait_for("an answer", lambda: self._yard.get(f"/v1/runs/{run_id}")))
 
     def until(self, run_id: str, state: str, look: Callable[[dict[str, Any]], bool] = bool) -> dict[str, Any]:
-        """Wait until a run is in a state; returns it as `show` tells of it."""
+        """Wait until a run is in `state` and satisfies `look`; return its details."""
         seen: dict[str, Any] = {}
 
         def found() -> dict[str, Any] | None:
@@ -207,5 +207,5 @@ def attempts(shown: dict[str, Any]) -> list[tuple[str, str | None]]:
 
 
 def moves(shown: dict[str, Any], op: str) -> int:
-    """Return how often an op moved an attempt of the run."""
+    """Count the run's attempt events for operation `op`."""
     return sum(event["op"] == op and event["attempt"] is not None for event in shown["events"])

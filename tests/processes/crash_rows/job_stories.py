@@ -1,4 +1,4 @@
-"""What a remote job goes through in each row of `test_crash_rows.py`; its effects are counted where its engine runs it."""
+"""Remote job scenarios for `test_crash_rows.py`. Side effects are counted in the remote engine."""
 
 import signal
 
@@ -12,12 +12,12 @@ def dies_before_submitting(hand: Hand) -> None:
     hand.kill()
     hand.start()
     shown = hand.until(run_id, "Unknown", lambda run: "cannot find the job" in run["attempts"][0]["evidence"])
-    assert [state for state, _ in attempts(shown)] == ["Unknown"], "and its retries are left"
+    assert [state for state, _ in attempts(shown)] == ["Unknown"], "an Unknown attempt must not be retried"
     assert hand.effects() == []
 
 
 def dies_before_keeping_the_receipt(hand: Hand) -> None:
-    """Nobody has its place on record: it is found by its submission key, and accepted from then on."""
+    """The receipt is lost, so the restarted worker finds the job by its submission key."""
     hand.start(special="submitted")
     run_id = hand.trigger()
     hand.halted()
@@ -31,7 +31,7 @@ def dies_before_keeping_the_receipt(hand: Hand) -> None:
 
 
 def engine_is_killed(hand: Hand) -> None:
-    """The reference engine knows that its jobs end with it, and says so."""
+    """After a restart, the reference engine reports its interrupted jobs as failed."""
     run_id = hand.running()
     hand.kill_engine()
     hand.launched(2)
@@ -46,7 +46,7 @@ def cancelled_while_its_engine_is_silent(hand: Hand) -> None:
     shown = hand.until(run_id, "Unknown")
     assert "no job status" in shown["attempts"][0]["evidence"]
     hand.cancel(run_id)
-    assert hand.shown(run_id)["state"] == "Cancelling", "nobody knows that it has stopped"
+    assert hand.shown(run_id)["state"] == "Cancelling", "the stop is unconfirmed"
     hand.signal_engine(signal.SIGCONT)
     shown = hand.until(run_id, "Cancelled")
     assert "was stopped on request" in shown["attempts"][0]["evidence"]

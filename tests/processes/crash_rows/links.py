@@ -1,4 +1,4 @@
-"""Proxies between voters, in a thread of the test: any of them can be cut off from the others and mended."""
+"""Threaded proxies between voters, for creating and healing partitions."""
 
 import asyncio
 import re
@@ -11,7 +11,7 @@ from tests.rigs.tcp_proxy import Proxy
 
 
 class Links:
-    """All the ways from one voter to another, each of which goes through a proxy of its own."""
+    """One proxy for each ordered pair of voters."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._proxies: dict[tuple[str, str], Proxy] = {}
@@ -33,7 +33,7 @@ class Links:
             self._loop.call_soon_threadsafe(proxy.cut)
 
     def mute(self, speaker: str, listener: str) -> None:
-        """Keep all that one voter says to another, until mended."""
+        """Buffer traffic from `speaker` to `listener` until the link is healed."""
         for ends, proxy in self._proxies.items():
             if {speaker, listener} == set(ends):
                 self._loop.call_soon_threadsafe(proxy.hold, speaker)
@@ -44,7 +44,7 @@ class Links:
             self._loop.call_soon_threadsafe(proxy.mend)
 
     def close(self) -> None:
-        """Cut all, and end the thread."""
+        """Drop all connections and stop the thread."""
         self._loop.call_soon_threadsafe(self._stop.set)
         self._thread.join(HANG_S)
         self._loop.close()

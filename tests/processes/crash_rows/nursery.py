@@ -1,7 +1,7 @@
-"""Voters and workers forked from a process that has imported everything: 20 ms of work each, where Python takes 700.
+"""Starts voters and workers from a preloaded fork server, which takes 20 ms each instead of 700.
 
-A worker may be told to stand still for ever at one place between two durable steps, so that it can be killed just there.
-The product has no such thing: this wraps its ledger and its engine before the product's own composition runs.
+A worker can be halted between two durable steps and killed there. The product has no such hooks: this module patches
+the ledger and engines before startup.
 """
 
 import ctypes
@@ -31,7 +31,7 @@ _one_at_a_time = threading.Lock()
 def start(
     role: str, config: Path, log: Path, special: str | None = None, mark: Path | None = None, *options: str
 ) -> BaseProcess:
-    """Start `fencepost ROLE --config CONFIG`; `special` is one of `PLACES`, which writes `mark` once it stands there."""
+    """Start `fencepost ROLE --config CONFIG`. `special` names a hook in `PLACES`, which creates `mark` on halting."""
     with _one_at_a_time:
         _forks.set_forkserver_preload(
             [__name__, "fencepost.process.worker_process", "fencepost.process.runner_process"]
@@ -42,10 +42,10 @@ def start(
 
 
 def ended(process: BaseProcess, within_s: float) -> int | None:
-    """Wait until a process has ended; returns its exit code, or None if it has not in time.
+    """Wait for a process to exit and return its exit code, or None on timeout.
 
-    Starting one asks after all others. Two threads that ask after the same one at a time take its exit code from each
-    other, and one of them is told 255.
+    Starting a process polls all the others. The lock prevents two threads from reading the same exit code, which
+    would give one of them 255.
     """
     if not wait([process.sentinel], within_s):
         return None
@@ -70,7 +70,7 @@ def _halt(mark: Path) -> None:
 
 
 def _consumed(mark: Path) -> None:
-    """Permission is used up, the engine was not asked."""
+    """Halt after consuming the permit, before submitting."""
     consume = Ledger.consume
 
     async def halting(self: Ledger, *given: Any) -> Any:
@@ -82,7 +82,7 @@ def _consumed(mark: Path) -> None:
 
 
 def _submitting(mark: Path) -> None:
-    """The engine was asked, and has not answered."""
+    """Halt after submitting, before the engine responds."""
 
     async def halting(_: OwnKeeper) -> None:
         _halt(mark)
@@ -91,7 +91,7 @@ def _submitting(mark: Path) -> None:
 
 
 def _submitted(mark: Path) -> None:
-    """The engine has accepted, the receipt is not kept."""
+    """Halt after the engine accepts, before the receipt is stored."""
     submit = Engines.submit
 
     async def halting(self: Engines, *given: Any) -> Any:
@@ -103,7 +103,7 @@ def _submitted(mark: Path) -> None:
 
 
 def _answered(mark: Path) -> None:
-    """An endpoint has taken a webhook, and nothing of that is on disk."""
+    """Halt after a successful delivery, before the outcome is stored."""
     observe = Delivery.observe
 
     async def halting(self: Delivery) -> Outcome:
@@ -116,12 +116,12 @@ def _answered(mark: Path) -> None:
 
 
 def _delegated(mark: Path) -> None:
-    """Does not halt: it starts in the cgroup that `mark` leads to, as under a service manager."""
+    """Join the cgroup that `mark` links to, as under a service manager. Does not halt."""
     (mark / "cgroup.procs").write_text("0")
 
 
 def _rebooted(mark: Path) -> None:
-    """Does not halt: what it sees of its host is another boot."""
+    """Simulate a reboot by replacing the boot ID. Does not halt."""
     boot = mark.with_suffix(".boot")
     boot.write_text("00000000-0000-4000-8000-000000000001\n")
     libc = ctypes.CDLL(None, use_errno=True)

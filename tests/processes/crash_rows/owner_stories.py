@@ -1,4 +1,4 @@
-"""What owners go through in each row of `test_crash_rows.py`: killed, stopped, cut off or told to end at an exact place."""
+"""Owner scenarios for `test_crash_rows.py`: killed, suspended, partitioned or shut down at an exact point."""
 
 import signal
 import time
@@ -13,14 +13,14 @@ SUCCEEDED = ("Succeeded", None)
 
 
 def ends_once(hand: Hand, run_id: str) -> None:
-    """Let the work end; it was permitted and launched once, and nothing of it was tried again."""
+    """Let the job finish, and assert that it had one attempt, one permit and one launch."""
     hand.let_go()
     shown = hand.until(run_id, "Succeeded")
     assert (attempts(shown), moves(shown, "admit"), hand.effects()) == ([SUCCEEDED], 1, [1])
 
 
 def owner_dies_before_commit_1(yard: Yard, hand: Hand) -> None:
-    """It plans the occurrence while no other voter can take it in, and dies with it."""
+    """The owner plans an occurrence while its followers are suspended, then dies before committing it."""
     owner = yard.owner()
     at_ms = (int(time.time()) + 2) * 1000
     yard.one_shot(hand, at_ms)
@@ -54,7 +54,7 @@ def owner_dies_with_a_permit_s_reply(yard: Yard, hand: Hand) -> None:
 
 
 def owner_stands_still_with_an_ask(yard: Yard, hand: Hand) -> None:
-    """It wakes up after its time, with a request that it has not looked at."""
+    """A suspended owner resumes after being replaced, with an unread permit request."""
     owner = yard.owner()
     run_id, ask = _asked_of(yard, hand, owner)
     yard.signal(signal.SIGSTOP, owner)
@@ -86,8 +86,8 @@ def _asked_of(yard: Yard, hand: Hand, owner: str) -> tuple[str, Gate]:
 
 
 def _refused_and_then_granted_once(yard: Yard, hand: Hand, run_id: str) -> None:
-    first = wait_for("what the old owner says", lambda: hand.door.of("permits"))[0]
-    assert first.status in {421, 503}, "it owns no longer, or cannot tell"
+    first = wait_for("the old owner's response", lambda: hand.door.of("permits"))[0]
+    assert first.status in {421, 503}, "the old owner must not grant a permit"
     hand.door.urls = yard.admission_urls
     hand.launched()
     assert [answer["kind"] for answer in hand.door.answers("permits")] == ["granted"]
@@ -105,7 +105,7 @@ def quorum_is_lost(yard: Yard, hand: Hand) -> None:
     yard.kill(*yard.others(owner))
     ask.let_through()
     told = wait_for("the answer", lambda: second.door.of("permits"))
-    # As a rule "unknown": the owner has proposed it. On a busy machine it may have stepped down before it was asked.
+    # Usually "unknown", because the owner proposed it. Under load, the owner may step down before the request arrives.
     assert (told[0].status, told[0].reply.get("certainty")) in {(503, "unknown"), (503, "not_done"), (421, None)}
     status, answer = yard.once("/v1/trigger", {"namespace": "test", "name": "quorum"})
     assert (status, answer["certainty"]) in {(503, "unknown"), (503, "not_done")}
@@ -130,7 +130,7 @@ def owner_is_told_to_end(yard: Yard, hand: Hand) -> None:
 
 
 def trigger_s_reply_dies_with_the_owner(yard: Yard, hand: Hand) -> None:
-    """C45: it took effect; the voter that passed it on is told nothing, and repeats nothing by itself."""
+    """C45: the trigger commits, but the relaying voter gets no response and does not retry."""
     owner = yard.owner()
     deaf, other = yard.others(owner)
     asked = ("POST", "/v1/trigger", {"namespace": "test", "name": hand.name}, fresh_key())
@@ -153,7 +153,7 @@ def trigger_s_reply_dies_with_the_owner(yard: Yard, hand: Hand) -> None:
 
 
 def cancel_meets_a_failover(yard: Yard, hand: Hand) -> None:
-    """C54 (f): a follower is asked while nobody owns; the answer is clear, and a repetition with its key final."""
+    """C54 (f): a cancel during failover reports its certainty, and a retry with the same key takes effect once."""
     run_id = hand.running()
     owner = yard.owner()
     follower = yard.others(owner)[0]
@@ -169,15 +169,15 @@ def cancel_meets_a_failover(yard: Yard, hand: Hand) -> None:
 
 
 def last_owner_is_told_to_end(yard: Yard, hand: Hand) -> None:
-    """Nobody could follow: what runs is observed to its end and a stop is passed on, but nothing begins."""
+    """An owner with no successor drains: it tracks running jobs and forwards cancellations, but starts no new jobs."""
     run_id, stopped, late = hand.running(), yard.hands["stopped"], yard.hands["late"]
     to_cancel, waiting = stopped.running(), late.trigger()
     yard.signal(signal.SIGTERM, *yard.cluster.voters)
-    wait_for("it to have heard", lambda: '"stopping"' in yard.cluster.log("node1").read_text())
+    wait_for("the owner to begin shutdown", lambda: '"stopping"' in yard.cluster.log("node1").read_text())
     late.start()
     stopped.cancel(to_cancel)
     stopped.until(to_cancel, "Cancelled")
-    polls = wait_for("what the waiting worker is told", lambda: late.door.of("poll"))
+    polls = wait_for("a poll response for the waiting worker", lambda: late.door.of("poll"))
     assert not any(each.reply.get("claims") for each in polls)
     hand.let_go()
     assert yard.ended("node1") == 0

@@ -1,4 +1,4 @@
-"""What a worker goes through in each row of `test_crash_rows.py`: a crash or a loss at an exact place, and what is left."""
+"""Worker scenarios for `test_crash_rows.py`: a crash or message loss at an exact point."""
 
 import os
 import signal
@@ -13,11 +13,11 @@ SUCCEEDED = ("Succeeded", None)
 
 
 def left_unknown(hand: Hand, run_id: str, *evidence: str) -> None:
-    """Wait until the run is Unknown and its trail holds what the worker's next life says; nothing was tried again."""
+    """Wait until the run is Unknown with the given evidence, and assert that it was not retried."""
     shown = hand.until(
         run_id, "Unknown", lambda run: all(words in run["attempts"][0]["evidence"] for words in evidence)
     )
-    assert [state for state, _ in attempts(shown)] == ["Unknown"], "and its retries are left"
+    assert [state for state, _ in attempts(shown)] == ["Unknown"], "an Unknown attempt must not be retried"
 
 
 def claim_reply_lost(hand: Hand) -> None:
@@ -43,7 +43,7 @@ def dies_before_asking(hand: Hand) -> None:
     shown = hand.until(run_id, "Succeeded")
     *fenced, last = attempts(shown)
     assert {state for state, _ in fenced} == {"NotLaunched"}, (
-        "until its silence shows, it may be given the next one too"
+        "a dead worker may receive more claims until the contact timeout"
     )
     assert (last, moves(shown, "admit")) == (SUCCEEDED, 1)
     assert hand.effects() == [len(fenced) + 1]
@@ -71,7 +71,7 @@ def restarts_before_consuming(hand: Hand) -> None:
     reply.drop()
     hand.start()
     left_unknown(hand, run_id, "reserved_only")
-    assert hand.effects() == [], "a permit is never inherited, nor given anew"
+    assert hand.effects() == [], "a permit is never inherited, or reissued"
 
 
 def grant_expires(hand: Hand) -> None:
@@ -86,7 +86,7 @@ def grant_expires(hand: Hand) -> None:
 
 
 def sleeps_on_its_grant(hand: Hand) -> None:
-    """Its host is suspended, in effect: the grant is there when it wakes, and too old."""
+    """The permit arrives while the worker is suspended and expires before it resumes."""
     hand.drops_grants_after(2.0)
     reply = hand.door.gate("permits", "reply", grants)
     hand.start()
@@ -129,7 +129,7 @@ def dies_after_consuming(hand: Hand) -> None:
 
 
 def dies_while_submitting(hand: Hand) -> None:
-    """Its engine was asked, and has begun."""
+    """The worker dies after the engine has started the job."""
     _taken_up(hand, _halted_at(hand, "submitting"))
 
 
@@ -145,7 +145,7 @@ def _halted_at(hand: Hand, place: str) -> str:
 
 
 def _taken_up(hand: Hand, run_id: str) -> None:
-    """Kill the worker while its command runs; the next life sees that end."""
+    """Kill the worker while its command runs, and assert that the next incarnation reports the outcome."""
     hand.launched()
     hand.kill()
     hand.start()
@@ -174,18 +174,18 @@ def comes_back_to_work_that_was_given_up(hand: Hand) -> None:
     hand.kill()
     assert attempts(hand.until(run_id, "Unknown")) == [("Unknown", "worker_out_of_contact")]
     hand.start()
-    assert attempts(hand.until(run_id, "Active")) == [("Accepted", None)], "it is heard to watch it"
+    assert attempts(hand.until(run_id, "Active")) == [("Accepted", None)], "the worker must report that it reattached"
     hand.let_go()
     assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
     assert hand.effects() == [1]
 
 
 def hands_over_and_comes_back(hand: Hand) -> None:
-    """It is away for longer than it takes to lose a worker, and its run does not show it."""
+    """After a handover, the run stays Active beyond the contact timeout."""
     run_id = hand.running("--hand-over")
     hand.signal(signal.SIGTERM)
     assert hand.ended() == 0
-    wait_for("its silence to be long", hand.is_given_up)
+    wait_for("the contact timeout to pass", hand.is_given_up)
     assert hand.shown(run_id)["state"] == "Active"
     hand.start()
     hand.let_go()
@@ -196,7 +196,7 @@ def hands_over_and_comes_back(hand: Hand) -> None:
 
 
 def host_is_started_again(hand: Hand) -> None:
-    """All that ran on it is gone, as after a loss of power."""
+    """Every process on the host dies, as in a power failure."""
     hand.believes_proofs()
     run_id = hand.running()
     command = hand.command(run_id)
@@ -208,7 +208,7 @@ def host_is_started_again(hand: Hand) -> None:
     assert attempts(shown) == [("Quiesced", "proved_quiet")]
     assert "the host has rebooted" in shown["attempts"][0]["evidence"]
     hand.let_go()
-    assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "its schedule goes on"
+    assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "the schedule must resume"
     assert hand.effects() == [1, 1]
 
 
@@ -228,7 +228,7 @@ def all_of_a_service_is_killed(hand: Hand) -> None:
         assert attempts(shown) == [("Quiesced", "proved_quiet")]
         assert "cgroup is empty" in shown["attempts"][0]["evidence"]
         hand.let_go()
-        assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "its schedule goes on"
+        assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "the schedule must resume"
         assert hand.effects() == [1, 1]
 
 
@@ -301,18 +301,18 @@ def cut_off_while_its_work_ends(hand: Hand) -> None:
 def told_twice_to_end(hand: Hand) -> None:
     run_id = hand.running()
     while hand.ended(0.1) is None:
-        with suppress(ProcessLookupError):  # it has ended just now
+        with suppress(ProcessLookupError):  # it may have just exited
             hand.signal(signal.SIGTERM)
     assert hand.ended() == 1, "work was running: the first signal alone would have waited for it"
     _taken_up(hand, run_id)
 
 
 def killed_before_it_reports(hand: Hand) -> None:
-    """The end is on its disk, and nobody has heard of it."""
+    """The outcome is in the ledger but has not been reported."""
     run_id = hand.running()
     hand.door.open = False
     hand.let_go()
-    wait_for("the end on record in the ledger", lambda: hand.ledger_states() == ["ended"])
+    wait_for("the ledger to record the outcome", lambda: hand.ledger_states() == ["ended"])
     hand.kill()
     hand.door.open = True
     hand.start()

@@ -1,4 +1,4 @@
-"""A cluster whose voters and workers can be killed, stopped and cut off one by one, and the hands that rows work with."""
+"""A cluster whose voters and workers can be killed, suspended and partitioned individually."""
 
 import http.client
 import json
@@ -25,7 +25,7 @@ VOTERS_TIMING = f"claim_s = 6.0\ncontact_s = {CONTACT_S}\nrepeat_s = 0.3\nstop_g
 
 
 class Yard:
-    """A cluster and the hands that its rows work with."""
+    """A cluster with one worker per scenario."""
 
     def __init__(self, folder: Path, names: list[str], voters: int) -> None:
         self.folder = folder
@@ -51,7 +51,7 @@ class Yard:
         self.hands = {name: Hand(self, number, name) for number, name in enumerate(names, 1)}
 
     def _answer(self, path: str, request: Request) -> int | None:
-        """Answer a webhook as a hand's command would: once it is let go. Of the `refusals` of a hand each counts once."""
+        """Respond to a webhook with the next queued refusal, or succeed once the scenario releases it."""
         name = path.strip("/")
         with (self.folder / f"{name}.effects").open("a") as effects:
             effects.write(f"{request.headers['x-attempt']}\n")
@@ -97,31 +97,32 @@ class Yard:
         return [each for each in self.cluster.voters if each != name]
 
     def owner(self, *but: str) -> str:
-        """Wait until a voter owns, and no longer one of those named; returns its name."""
+        """Wait for an owner that is not in `but` and return its name."""
         return str(wait_for("an owner", lambda: next(iter(self._owning(but)), None)))
 
     def _owning(self, but: Container[str]) -> list[str]:
-        """Return the voters that say of themselves that they own."""
+        """Return the voters that report themselves as owner."""
         asked = [name for name in self.cluster.voters if name not in but]
         told = [self._asked("GET", "/v1/status", None, only=name)[1] for name in asked]
         return [each["node"] for each in told if each and each["owner"] == each["node"]]
 
     def admission_url(self, voter: str) -> str:
-        """Return where a voter's admission listener is."""
         return self.admission_urls[self.cluster.voters.index(voter)]
 
     def trigger(self, name: str) -> str:
-        """Start a run of a hand's schedule; returns its id."""
+        """Trigger a scenario's schedule and return the run ID."""
         return str(self.post("/v1/trigger", {"namespace": "test", "name": name})["run_id"])
 
     def one_shot(self, hand: Hand, at_ms: int) -> None:
-        """Let a hand's schedule fire at one instant."""
+        """Change a scenario's schedule to fire once, at `at_ms`."""
         at = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat()
         self.cluster.apply(self.schedules(hand.name).replace('every = "1d"', f'at = "{at}"'))
 
     def schedules(self, *names: str) -> str:
-        """Return one pool and one schedule for each hand: a command that writes its attempt and ends once let go, or,
-        where the hand's name begins with `hook` or `job`, a webhook or a remote job that does the same."""
+        """Return TOML with a pool and schedule per scenario. Each job records its attempt and waits to be released.
+
+        Names starting with `hook` get a webhook, those starting with `job` a remote job, and the rest a command.
+        """
         text = ""
         for name in names or self.hands:
             if name.startswith("hook"):
@@ -140,7 +141,7 @@ class Yard:
         return text
 
     def _job(self, name: str) -> str:
-        """Return pool, endpoint and schedule of a hand whose work a service runs."""
+        """Return the TOML for a remote job scenario."""
         service = self.services[name]
         return f"""
 [[pool]]
@@ -163,7 +164,7 @@ remote = {{ endpoint = "{name}", body = '{service.told}' }}
 """
 
     def _webhook(self, name: str) -> str:
-        """Return pool, endpoint and schedule of a hand that delivers."""
+        """Return the TOML for a webhook scenario."""
         return f"""
 [[pool]]
 name = "{name}"
@@ -183,11 +184,11 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
 """
 
     def get(self, path: str, only: str | None = None) -> Any:
-        """Return what a voter answers as the owner or through it, or None while none can."""
+        """Return the body of a successful, non-stale response, or None."""
         return self._asked("GET", path, None, only=only)[1]
 
     def post(self, path: str, body: dict[str, Any]) -> Any:
-        """Change something, whoever owns meanwhile; returns the answer."""
+        """Retry a mutation under one key until it succeeds; return the response body."""
         key = fresh_key()
         return wait_for(f"POST {path}", lambda: self._asked("POST", path, body, key)[1])
 
@@ -238,7 +239,7 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
         return (status, answer) if whole else (status, None)
 
     def close(self) -> None:
-        """Leave no process behind."""
+        """Kill all processes and close the proxies."""
         for hand in self.hands.values():
             hand.let_go()
         for child in self.children:
@@ -254,7 +255,7 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
 
 @contextmanager
 def yard_of(folder: Path, names: list[str], voters: int) -> Iterator[Yard]:
-    """Start the voters and apply the schedules; leave nothing behind, whatever happens."""
+    """Start the voters and apply the schedules; clean up on exit."""
     yard = Yard(folder, names, voters)
     try:
         yard.start(*yard.cluster.voters)

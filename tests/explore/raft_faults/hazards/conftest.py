@@ -1,4 +1,4 @@
-"""Clusters for scripts: `ours(…)` makes one on a disk of its own."""
+"""Provides `ours(…)`, a factory for scripted clusters with separate data directories."""
 
 from collections.abc import Callable, Iterator
 from pathlib import Path
