@@ -259,12 +259,12 @@ def of_voters(digests: dict[int, bytes], voter: str, index: int, digest: bytes) 
 
 
 def of_statement(work: Work, *, heard: bool, insists: bool) -> Iterator[str]:
-    """Yield whether a human's word that some work is quiet was taken although the record knew better.
+    """Yield a violation if an attestation was accepted while the worker reported the job as running.
 
     Args:
         work: the job's state in the engine.
-        heard: whoever watches the work had said that it lives, and has neither fallen silent nor taken it back.
-        insists: its author was told of that word, and went on against it.
+        heard: the worker reported the job as running, is still in contact and has not retracted the report.
+        insists: the attester saw that report and overrode it.
     """
     if work == "alive" and heard and not insists:
         yield "invariant 12: taken as quiet on a human's word, while its worker is heard to say that it lives"

@@ -1,4 +1,4 @@
-"""Random expressions, zones and places in time, and the comparison of the calendar with the oracle on them."""
+"""Generates random cron expressions and compares the calendar with the oracle."""
 
 import random
 from datetime import UTC, datetime, timedelta
@@ -56,7 +56,7 @@ POLICIES = tuple(DstPolicy(gap, fold) for gap in ("next", "skip") for fold in ("
 
 
 def expression(rng: random.Random) -> str:
-    """Draw an expression that can be meant."""
+    """Generate a valid expression."""
     while True:
         fields = [_minutes(rng), _hours(rng), rng.choice(DAYS), _months(rng), rng.choice(WEEKDAYS)]
         if rng.random() < 0.25:
@@ -92,7 +92,7 @@ def _months(rng: random.Random) -> str:
 
 
 def disagreement(text: str, where: ZoneInfo, centre: datetime, policy: DstPolicy, rng: random.Random) -> str | None:
-    """Compare the calendar with the oracle around an instant; returns what differs, in a line that can be replayed."""
+    """Compare the calendar with the oracle around `centre`; return a reproducible description of any difference."""
     centre = centre.replace(second=0, microsecond=0)
     start, end = centre - AROUND, centre + AROUND
     seen = planned(Text(text), where, start - MARGIN, end + MARGIN, gap=policy.gap, fold=policy.fold)

@@ -1,4 +1,4 @@
-"""What is planned, found by looking at every minute and second: no code of the product but its pinned time zone files.
+"""A brute-force cron oracle that shares only the pinned time zone files with the product.
 
 It reads the text of an expression for itself, one date or time at a time, and walks real time with `zoneinfo`.
 Every change of an offset from 1990 to 2040 falls on a whole minute (`changes` checks it), so seconds are looked at within
@@ -21,7 +21,7 @@ BOUNDS = {"second": (0, 59), "minute": (0, 59), "hour": (0, 23), "day": (1, 31),
 
 @dataclass(frozen=True)
 class Seen:
-    """One planned instant: `what` is run, gap (made up) or skipped (by `dst_gap = "skip"`)."""
+    """An occurrence. `what` is `run`, `gap` (moved past a DST gap) or `skipped` (by `dst_gap = "skip"`)."""
 
     at: datetime
     what: str
@@ -109,9 +109,9 @@ def _weekday_item(item: str, day: date) -> bool:
 
 
 def planned(text: Text, where: ZoneInfo, start: datetime, end: datetime, *, gap: str, fold: str) -> Iterator[Seen]:
-    """Yield what is planned in `[start, end)` (whole minutes, UTC), unordered.
+    """Yield the occurrences in `[start, end)` (whole minutes, UTC), unordered.
 
-    What the clock repeats within a day of either end is not known to be a first or a last pass there.
+    Repeated local times within a day of either bound cannot be classified as first or last.
     """
     passes: dict[datetime, list[datetime]] = {}
     ends_of_gaps: dict[datetime, str] = {}

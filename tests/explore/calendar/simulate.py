@@ -1,8 +1,7 @@
-"""`python -m tests.explore.calendar.simulate SEEDS [FIRST]`: the calendar against the oracle, change after change of every zone.
+"""Checks the calendar against the oracle: `python -m tests.explore.calendar.simulate SEEDS [FIRST]`.
 
-A seed stands for one change of one zone's clock from 1990 to 2040, in an order of its own, and for a place in time
-somewhere else in that zone; as many seeds as it prints changes look at each of them once. A seed says what it looked at
-again whenever it is run.
+Each seed deterministically selects one offset transition from 1990 to 2040 and a random time in the same zone.
+To cover every transition, use as many seeds as the printed transition count.
 """
 
 import random
@@ -23,7 +22,7 @@ def places() -> list[tuple[str, datetime]]:
 
 
 def look(seed: int, place: tuple[str, datetime]) -> str | None:
-    """Return what disagrees for one seed, or None."""
+    """Return a mismatch for one seed, or None."""
     rng = random.Random(f"explore/calendar/{seed}")
     name, changed = place
     elsewhere = SINCE + timedelta(seconds=rng.randrange(int((UNTIL - SINCE).total_seconds())))

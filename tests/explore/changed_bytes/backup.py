@@ -1,4 +1,4 @@
-"""What is made of a backup in which a byte has changed."""
+"""Single-byte corruption of a backup."""
 
 import io
 import sqlite3
@@ -22,7 +22,7 @@ class BackupFolder:
     """A folder with one backup in it."""
 
     def make(self, folder: Path, copy: Callable[[], None]) -> None:
-        """Write the image of a small life."""
+        """Write a backup of a short workload."""
         folder.mkdir()
         machine = Checkpoint(CLUSTER)
         with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
@@ -40,7 +40,7 @@ class BackupFolder:
         return sum(1 for _ in image.read(io.BytesIO((folder / NAME).read_bytes())))
 
     def judge(self, folder: Path, sound: int) -> Verdict:
-        """Say whether a reader notices: every byte of a backup counts."""
+        """Check that the reader detects the corruption; every byte of a backup is protected."""
         try:
             self.live_on(folder)
         except InvalidCopy as why:

@@ -1,7 +1,7 @@
-"""One byte changes in one file of a folder: does its process notice, or does it do no harm?
+"""Corrupts one byte at a time and checks that each change is detected or harmless.
 
-`python -m tests.explore.changed_bytes.sweep COUNT [SEED]` draws so many bytes (`make sweep BYTES=20000`).
-`... one KIND FILE OFFSET MASK` shows one of them again.
+`python -m tests.explore.changed_bytes.sweep COUNT [SEED]` tests COUNT random bytes (`make sweep BYTES=20000`).
+`... one KIND FILE OFFSET MASK` replays one case.
 """
 
 import os
@@ -33,15 +33,15 @@ class Kind(Protocol):
     """One kind of folder, and the process that is started on it."""
 
     def make(self, folder: Path, copy: Callable[[], None]) -> None:
-        """Make a folder, and have it copied as its process leaves it."""
+        """Populate `folder` and call `copy` when it is in the state to test."""
         ...
 
     def live_on(self, folder: Path) -> Any:
-        """Start the process on a folder, and return what it comes to."""
+        """Run the process on a folder and return its final state."""
         ...
 
     def judge(self, folder: Path, sound: Any) -> Verdict:
-        """Do the same with a folder in which a byte has changed; `sound` is what it comes to if none has."""
+        """Run on a corrupted folder and compare with `sound`, the uncorrupted result."""
         ...
 
 
@@ -59,7 +59,7 @@ KINDS: Mapping[str, Kind] = {
 
 @dataclass(frozen=True)
 class Byte:
-    """A byte that changes."""
+    """A byte to corrupt by XOR with `mask`."""
 
     kind: str
     file: str
@@ -71,7 +71,7 @@ class Byte:
 
 
 class Sweep:
-    """One kind of folder, made once, in which one byte after the other changes."""
+    """Builds one data folder and tests corrupted copies of it."""
 
     def __init__(self, name: str, home: Path) -> None:
         self.name, self._kind, self._home = name, KINDS[name], home
@@ -84,7 +84,7 @@ class Sweep:
             self._sound = self._kind.live_on(folder)
 
     def drawn(self, random: Random) -> Iterator[Byte]:
-        """Draw bytes for ever: every file has its turn, and any bit or letter may change."""
+        """Yield random corruptions indefinitely, cycling through the files."""
         names = [name for name, content in self.files.items() if content]
         while True:
             for name in names:
@@ -120,18 +120,18 @@ def _copy(folder: Path, to: Path) -> None:
 
 @contextmanager
 def swept(name: str) -> Iterator[Sweep]:
-    """Make a folder of a kind, in memory where there is some."""
+    """Yield a sweep for one kind of folder, on tmpfs if available."""
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as home:
         yield Sweep(name, Path(home))
 
 
 def replay_line(byte: Byte) -> str:
-    """Return the command that shows a byte again."""
+    """Return the command that replays a case."""
     return f".venv/bin/python -m tests.explore.changed_bytes.sweep one {byte}"
 
 
 def look(name: str, count: int, seed: int) -> tuple[Counter[Fate], list[str]]:
-    """Change so many bytes of a kind of folder, one at a time; return how they fared, and what did harm."""
+    """Test `count` corruptions; return outcome counts and descriptions of the harmful cases."""
     fates, harm = Counter[Fate](), []
     with swept(name) as sweep:
         for byte, _ in zip(sweep.drawn(Random(f"{name}/{seed}")), range(count), strict=False):
@@ -160,7 +160,7 @@ def main(count: int, seed: int) -> int:
 
 
 def show(kind: str, file: str, offset: str, mask: str) -> int:
-    """Show one byte again."""
+    """Replay one case."""
     with swept(kind) as sweep:
         verdict = sweep.judge(Byte(kind, file, int(offset), int(mask)))
     print(f"{verdict.fate.value}: {verdict.why}")

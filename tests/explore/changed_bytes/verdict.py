@@ -1,21 +1,21 @@
-"""What became of a byte that changed: nothing, somebody noticed, or it did harm."""
+"""Outcomes of a single-byte corruption."""
 
 from dataclasses import dataclass
 from enum import Enum
 
 
 class Fate(Enum):
-    """In the order in which a person wants to read them."""
+    """Outcomes in report order."""
 
     HARM = "harm"
-    REFUSED = "refused"  # the process does not start, and says in a line why
-    NOTICED = "noticed"  # it starts, and does not go by what has changed
-    HARMLESS = "harmless"  # everything is as it would have been
+    REFUSED = "refused"  # startup fails with a one-line error
+    NOTICED = "noticed"  # the process starts and does not use the corrupt data
+    HARMLESS = "harmless"  # same result as without corruption
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """One fate, and in words what shows it."""
+    """An outcome and its explanation."""
 
     fate: Fate
     why: str = ""

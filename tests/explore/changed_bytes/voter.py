@@ -1,7 +1,7 @@
-"""What a voter makes of a folder in which a byte has changed: a real checkpoint, opened as its program does.
+"""Single-byte corruption of a voter's data directory.
 
-It is one of three and follows, or it is alone and leads. Then it gets more commands, and everything that it goes by is
-compared with what a voter holds whose bytes are as they were.
+The voter is a follower in a cluster of three, or a single leader. It applies further commands, and its state is
+then compared with that of an uncorrupted voter.
 """
 
 import sqlite3
@@ -50,7 +50,7 @@ class Recorded(Checkpoint):
 
 @cache
 def life() -> tuple[bytes, ...]:
-    """Return the commands of a small life, which leaves rows in most tables."""
+    """Return a short workload that populates most tables."""
     machine = Recorded()
     book = Book(machine=machine)
     book.acquire()
@@ -83,7 +83,7 @@ def all_rows(db: sqlite3.Connection) -> Rows:
 
 @dataclass(frozen=True)
 class Held:
-    """What a voter goes by.
+    """The voter state to compare.
 
     Attributes:
         log: term and content of each entry that it may still send, by index.
@@ -128,7 +128,7 @@ class Voter:
         return False
 
     def take(self, commands: Sequence[bytes], after: int) -> bool:
-        """Have the commands behind an index committed and applied; return whether it did."""
+        """Commit and apply `commands` following index `after`; return whether that succeeded."""
         if self._link is not None:
             for index, command in enumerate(commands, start=after):
                 append = Append(index + 1, index, TERM if index > 1 else 0, ((TERM, REGULAR + command),))
@@ -147,7 +147,7 @@ class Voter:
         return True
 
     def copy_wals(self) -> None:
-        """Let the thread do what is due."""
+        """Run pending background WAL checkpoints."""
         for _ in range(8):
             self.clock.mono += 0.2
             self.replica.tick()
@@ -158,7 +158,9 @@ class Voter:
         self.replica._checkpoint.commit()
         kept = {entry.index: (entry.term, entry.command) for entry in log.entries[1:]}
         who = self.replica.identity, self.replica.configuration, status.cluster_version
-        vote = None if log.voted_for == who[0].name else log.voted_for  # who may have lost its vote keeps it
+        vote = (
+            None if log.voted_for == who[0].name else log.voted_for
+        )  # a voter that may have lost its vote records one for itself
         return Held(self.replica.read(all_rows), kept, log.last_index, (log.term, vote), who)
 
     def close(self) -> None:
@@ -168,7 +170,7 @@ class Voter:
 
 @dataclass(frozen=True)
 class VoterFolder:
-    """One way in which a voter leaves its folder.
+    """A voter's data directory after a crash or clean shutdown.
 
     Attributes:
         voters: of its cluster.
@@ -190,7 +192,6 @@ class VoterFolder:
             voter.close()
 
     def make(self, folder: Path, copy: Callable[[], None]) -> None:
-        """Make such a folder, and have it copied as it is left."""
         create_disk(folder, identity(voters=self.voters))
         with self.started(folder) as voter:
             assert voter.take(life()[: -LATER - 3], 1)
@@ -204,7 +205,7 @@ class VoterFolder:
             copy()
 
     def live_on(self, folder: Path) -> Held | str:
-        """Start a voter there, and let it go on; return what it goes by then, or why it does not go by it."""
+        """Start a voter and apply more commands; return its state, or the problem that it reports."""
         with self.started(folder) as voter:
             goes_on = voter.take(life()[-LATER:], 1 + len(life()) - LATER)
             trouble = voter.replica.status().trouble
@@ -214,7 +215,7 @@ class VoterFolder:
             return voter.held()
 
     def judge(self, folder: Path, sound: Held) -> Verdict:
-        """Say what a voter makes of the folder; `sound` is what it holds if no byte has changed."""
+        """Classify the outcome, given the uncorrupted state `sound`."""
         try:
             found = self.live_on(folder)
         except Unfit as why:
@@ -228,7 +229,7 @@ class VoterFolder:
 
 
 def differences(found: Held, sound: Held) -> str:
-    """Return what a voter goes by and should not, in words; a log may have lost its beginning."""
+    """Describe how two states differ, ignoring log compaction."""
     odd = [f"rows of {name}" for name in sound.rows if found.rows.get(name) != sound.rows[name]]
     odd += [f"entry {index}" for index, entry in found.log.items() if sound.log.get(index, entry) != entry]
     for what in ("last_index", "vote", "identity"):

@@ -1,4 +1,4 @@
-"""What a worker makes of a ledger in which a byte has changed: the real one, with its owner and its engine in memory."""
+"""Single-byte corruption of a real worker ledger, with a fake owner and engine."""
 
 import asyncio
 from collections.abc import Callable
@@ -23,7 +23,7 @@ States = dict[Key, str]
 
 @dataclass
 class WorkerFolder:
-    """A worker that has died with attempts in every state: some ended, some told, some still running.
+    """The data directory of a dead worker with running, finished and reported attempts.
 
     Attributes:
         killed: by kill -9, so that its newest commits stand in the WAL; else its ledger was closed.
@@ -34,7 +34,7 @@ class WorkerFolder:
     _now_s: float = 0.0
 
     def make(self, folder: Path, copy: Callable[[], None]) -> None:
-        """Live until some attempts have ended, some of them while nobody owned, and be killed."""
+        """Run until some attempts have finished, several during an outage, then kill the worker."""
         loop = VirtualLoop()
         world = self._world(loop, folder)
         world.owner.ready = [(f"r{n}", 1) for n in range(RUNS)]
@@ -61,7 +61,7 @@ class WorkerFolder:
             copy()
 
     def live_on(self, folder: Path) -> States:
-        """Start another life on the folder, until nothing is open any more; return what the cluster heard."""
+        """Restart the worker, run until all attempts settle, and return their states at the owner."""
         loop = VirtualLoop()
         try:
             world = self._world(loop, folder, seed=2)
@@ -75,7 +75,7 @@ class WorkerFolder:
             loop.close()
 
     def judge(self, folder: Path, sound: States) -> Verdict:
-        """Hold what the cluster heard against what it hears if no byte has changed."""
+        """Compare the reported states with those of the uncorrupted run."""
         try:
             heard = self.live_on(folder)
         except Unfit as why:
@@ -94,5 +94,5 @@ class WorkerFolder:
 
 
 def told(attempt: Attempt) -> str:
-    """Return what the cluster takes for the end of an attempt."""
+    """Return an attempt's outcome as recorded by the owner."""
     return f"{attempt.state} {attempt.reason}" if attempt.state in TERMINAL else "Unknown"

@@ -1,4 +1,4 @@
-"""Is a history linearizable: could its operations have happened one at a time, each between its call and its answer?
+"""Linearizability checker for client histories.
 
 The search goes from answer to answer in the order of time. Before each it lets open calls happen, one after the other,
 until the answered one has; it never comes twice to where it was. A call that only observes happens as soon as its
@@ -21,12 +21,12 @@ MOST_PLACES: Final = 2_000_000
 
 
 class Undecided(Exception):
-    """The search was ended before it was through: ask for shorter runs, or for fewer clients of one key."""
+    """The search limit was reached. Use shorter runs or fewer clients per key."""
 
 
 @dataclass(frozen=True, slots=True)
 class Violation:
-    """An answer that nothing explains, whatever is assumed of the calls before it.
+    """A response that no linearization explains.
 
     Attributes:
         operation: the first one, in the order of answers, that cannot be explained.
@@ -44,7 +44,7 @@ class Violation:
 
 
 def check(history: Iterable[Operation], model: Model, most_places: int = MOST_PLACES) -> list[Violation]:
-    """Return what contradicts the model, at most one finding for each key; nothing if the history is linearizable.
+    """Return at most one violation per key; an empty list means that the history is linearizable.
 
     Args:
         history: in any order.
@@ -56,7 +56,7 @@ def check(history: Iterable[Operation], model: Model, most_places: int = MOST_PL
     """
     by_key: dict[Hashable, list[Operation]] = defaultdict(list)
     for operation in history:
-        if not isinstance(operation.outcome, NotDone):  # must have left no trace: whoever saw one is not explained
+        if not isinstance(operation.outcome, NotDone):  # dropped, so any read of its effect is a violation
             by_key[operation.key].append(operation)
     found = (_Search(operations, model, most_places).violation() for operations in by_key.values())
     return [violation for violation in found if violation is not None]
@@ -64,7 +64,7 @@ def check(history: Iterable[Operation], model: Model, most_places: int = MOST_PL
 
 @dataclass(frozen=True, slots=True)
 class _Moment:
-    """One answer, and what was open when it came; a bit is an open call's for as long as it is open.
+    """A response and the calls pending at that time. Each pending call is assigned one bit.
 
     Attributes:
         observes: whether the answered call only observes.
@@ -85,7 +85,7 @@ class _Moment:
 
 @dataclass(frozen=True, slots=True)
 class _Place:
-    """Where the search is: before which answer, and what it assumes to have happened.
+    """A search state: the next response and the calls assumed to have taken effect.
 
     Attributes:
         ahead: the bits of open calls that may change the state and have happened.
@@ -101,7 +101,7 @@ class _Place:
 
 
 class _Visited:
-    """Places where the search was, and thereby those that offer no more than one of them.
+    """Visited search states, with pruning of dominated states.
 
     Of two that are equal otherwise, the one that owes less and has used less is enough: what only observes may happen
     once more without harm, and what has an unknown outcome may happen later or never.
@@ -112,7 +112,7 @@ class _Visited:
         self._left = most
 
     def enter(self, place: _Place) -> bool:
-        """Return whether it is a new one."""
+        """Record a state; return False if a visited state dominates it."""
         others = self._seen[place.moment, place.state, place.ahead]
         if any(owed & place.owed == owed and used & place.used == used for owed, used in others):
             return False
@@ -161,17 +161,17 @@ class _Search:
         return Violation(culprit, tuple(states), _around(self._operations, culprit))
 
     def _push(self, place: _Place) -> None:
-        """Keep a place for later: the furthest come first, of those the ones that have used least, then the newest."""
+        """Queue a state, ordered by furthest progress, then fewest unknown calls used, then most recent."""
         self._pushed += 1
         heapq.heappush(self._todo, (-place.moment, place.used.bit_count(), -self._pushed, place))
 
     def _next(self, place: _Place, moment: _Moment) -> _Place:
-        """Return the place before the next answer; what was answered is forgotten."""
+        """Advance to the next response, dropping the completed call."""
         owed = place.owed | self._moments[place.moment + 1].fresh
         return self._place(place.moment + 1, place.state, place.ahead & ~moment.bit, owed, place.used)
 
     def _after(self, place: _Place, moment: _Moment) -> Iterator[_Place]:
-        """Yield where one more call leads, the more likely ones last."""
+        """Yield the states reached by linearizing one more call, most likely last."""
         for call, numbers in self._unknown.items():
             after, _ = self._model.step(place.state, call)
             if after == place.state:
@@ -187,7 +187,7 @@ class _Search:
                     yield self._place(place.moment, after, place.ahead | bit, place.owed, place.used)
 
     def _place(self, number: int, state: Hashable, ahead: int, owed: int, used: int) -> _Place:
-        """Return a place, once everything has observed whose result fits its state."""
+        """Build a search state, linearizing every pending read whose result matches."""
         for bit, operation in self._moments[number].observing.items():
             if owed & bit and self._model.step(state, operation.call)[1] == _done(operation).result:
                 owed &= ~bit
@@ -236,7 +236,7 @@ def _done(operation: Operation) -> Done:
 
 
 def _around(operations: Sequence[Operation], culprit: Operation, margin: int = 8) -> tuple[Operation, ...]:
-    """Return what a person wants to see beside a violation: the last few answered before it, and what was open."""
+    """Return context for a violation: the latest completed and pending operations."""
     end = _done(culprit).answered
     begun = [operation for operation in operations if operation.called <= end]
     answered = [o for o in begun if isinstance(o.outcome, Done) and o.outcome.answered <= end]

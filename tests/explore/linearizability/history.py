@@ -1,4 +1,4 @@
-"""What clients did to a replicated store and what they were told, as they saw it on one clock."""
+"""Client operations and their outcomes, timed on a single clock."""
 
 from collections.abc import Hashable
 from dataclasses import dataclass
@@ -24,7 +24,7 @@ class NotDone:
 
 @dataclass(frozen=True, slots=True)
 class Unknown:
-    """It took effect once, at any time after its call, or it will, or it never does: nobody was told."""
+    """No definite response: the call takes effect at most once, at any time after it was sent."""
 
 
 @dataclass(frozen=True, slots=True)

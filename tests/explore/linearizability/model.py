@@ -1,4 +1,4 @@
-"""What the checker must know of an object."""
+"""The sequential specification that the checker requires."""
 
 from collections.abc import Hashable
 from typing import Any, Protocol

@@ -1,4 +1,4 @@
-"""A story in which every way of dying is tried at every store operation, and what is left is opened again.
+"""Injects every kind of crash at every storage operation of a scenario, then checks recovery.
 
 Run many by hand: `PYTHONHASHSEED=0 .venv/bin/python -m tests.explore.raft_faults.crashes SEED [LAST_SEED]`
 (`make simulate-crashes SEEDS=50`). The seed is of the story and of what is drawn to be lost.
@@ -49,7 +49,7 @@ DRAWN = 2
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """What a voter that opens a folder finds in it, after it has put its files in order."""
+    """A voter's state after crash recovery."""
 
     log: LogView
     applied: int
@@ -57,7 +57,7 @@ class Found:
 
 
 class Reopened:
-    """Opens what a crash left as a start does, and applies what the log holds beyond the checkpoint."""
+    """Recovers crash images as at startup and replays the committed log, caching the results."""
 
     def __init__(self, home: Path, identities: dict[str, Identity]) -> None:
         self._home, self._identities = home, identities
@@ -69,7 +69,7 @@ class Reopened:
         return len(self._seen)
 
     def find(self, voter: str, left: Content) -> Found | str:
-        """Return what is found, or why the voter would not start."""
+        """Return the recovered state, or the startup error."""
         self.asked += 1
         key = blake2b(voter.encode())
         for name, content in sorted(left.items()):
@@ -100,11 +100,11 @@ class Reopened:
 
 
 class Crashes:
-    """Stops at every event of a history that changes a file, and looks at what each way of dying leaves there.
+    """Checks recovery from every kind of crash after each storage event.
 
     Attributes:
-        places: where it stopped.
-        problems: what was wrong, with the place.
+        places: number of crash points visited.
+        problems: violations, each with its crash point.
     """
 
     def __init__(self, world: World, random: Random, reopened: Reopened) -> None:
@@ -214,7 +214,7 @@ def tell_story(world: World) -> None:
 
 @contextmanager
 def _killed_at(world: World, name: str, place: int) -> Iterator[None]:
-    """Kill a voter at some store operation to come, so that its next life meets what it had not synced."""
+    """Kill a voter at its Nth storage operation, so that it restarts with unsynced data."""
     left = place
 
     def count(event: Event) -> None:
@@ -272,11 +272,11 @@ def _leader(world: World) -> Process:
 
 
 def _until(world: World, holds: Callable[[], bool], what: str) -> None:
-    assert world.run_until(holds, 20.0), f"waited in vain for {what}: {world.violations[:3]}"
+    assert world.run_until(holds, 20.0), f"timed out waiting for {what}: {world.violations[:3]}"
 
 
 def run_story(seed: int) -> tuple[World, Crashes, Reopened]:
-    """Tell the story of a seed, dying everywhere; what is wrong is in the crashes and in the world."""
+    """Run one seed's scenario with crash injection. Violations are collected in the World and Crashes."""
     memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
     with files_watched(), tempfile.TemporaryDirectory(dir=memory) as home:
         world = World(Path(home) / "world", seed, 3, BOUNDS)
@@ -292,7 +292,7 @@ def run_story(seed: int) -> tuple[World, Crashes, Reopened]:
 
 
 def main(first: int, last: int) -> int:
-    """Print what each story finds."""
+    """Run a range of seeds and print violations."""
     bad = 0
     for seed in range(first, last + 1):
         world, crashes, reopened = run_story(seed)

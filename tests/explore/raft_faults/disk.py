@@ -1,4 +1,4 @@
-"""A voter's real files, what is recorded of them, and what each way of dying leaves."""
+"""Instruments a voter's real files to record I/O and simulate crashes."""
 
 import sqlite3
 from collections.abc import Callable
@@ -46,7 +46,7 @@ WRITES_NOTHING = ("SELECT", "PRAGMA", "ROLLBACK")
 
 
 class Mortal:
-    """A SQLite connection with a place to die before and after every statement; on a full disk all but reads fail."""
+    """A SQLite connection with crash points around every statement. Writes fail when the disk is full."""
 
     def __init__(self, db: sqlite3.Connection, point: Callable[[], None], has_space: Callable[[], bool]) -> None:
         self._db, self._point, self._has_space = db, point, has_space
@@ -81,7 +81,7 @@ class Mortal:
 
 
 class Connection(Mortal):
-    """One that tells the disk and the history what each statement means to them."""
+    """A connection that also records commits and syncs in the disk model and history."""
 
     def __init__(
         self,
@@ -115,7 +115,7 @@ class Connection(Mortal):
 
 
 class Flush(WalFlush):
-    """The real flush of raft.db's WAL, with a place to die before and after it."""
+    """The real flush of raft.db's WAL, with a crash point before and after it."""
 
     def __init__(self, path: Path, disk: "Disk", point: Callable[[], None]) -> None:
         super().__init__(path)
@@ -162,7 +162,7 @@ class Checkpoint(CheckpointStore):
 
 
 class Disk:
-    """The folder of one voter; every death moves to a copy, as the next life finds it."""
+    """A voter's data directory. Each crash moves it to a new copy containing the surviving data."""
 
     def __init__(self, home: Path, voter: str, random: Random, history: History) -> None:
         self._home, self._random, self._lives, self._power = home, random, 0, False
@@ -170,13 +170,13 @@ class Disk:
         self.voter, self.history = voter, history
         self.folder = home / "0"
         self.disk_id = ""  # as its identity says, once there is one
-        self.changed = False  # somebody has changed bytes on it
+        self.changed = False  # corruption was injected
 
     def open(
         self, identity: Identity, machine: StateMachine, point: Callable[[], None], has_space: Callable[[], bool]
     ) -> tuple[LogStore, CheckpointStore]:
         self._look_for_other_files()
-        synced: list[str] = []  # before anybody has looked at what is there
+        synced: list[str] = []  # syncs during startup, recorded after the Started event
         WATCHED[self.folder] = lambda what, path: synced.append(path.name) if what == "file synced" else None
         path = self.folder / RAFT
         log = LogStore(path, partial(SimulatedMark, point=point, synced=self.file_synced))
@@ -190,14 +190,14 @@ class Disk:
         return log, Checkpoint(self, identity, machine, log.first_index, point, has_space)
 
     def _look_for_other_files(self) -> None:
-        """At genesis, on another disk, and where a test has changed files of the dead: what is there is there."""
+        """Reset the durability model at genesis, on a new disk, or after a test has modified the files."""
         there = Folder(self.folder, FILES)
         if there.now() != self._left or self.history.opened.get(self.voter) is not self:
             self.files = there
             self.history.tell(Swapped(self.voter))
         self.history.opened[self.voter] = self
 
-    # ---- what is known to be on disk; tests/processes holds it against the system calls of SQLite
+    # ---- durability model; tests/processes checks it against SQLite's system calls
 
     def wal_synced(self, name: str) -> None:
         """A WAL was synced, and with its first sync its own name."""
@@ -226,7 +226,7 @@ class Disk:
                 if path.name == CHECKPOINT:
                     self.history.tell(Renamed(self.voter, state_of(path)))
 
-    # ---- dying
+    # ---- crashes
 
     def die(self, *, power: bool) -> None:
         """Keep the page cache (kill -9), or only what was synced and any part of the rest (power loss)."""

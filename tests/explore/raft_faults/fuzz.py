@@ -1,4 +1,4 @@
-"""One seeded run: faults for a while, then healing, then everything must hold.
+"""One seeded Raft simulation: inject faults, heal, then check the invariants.
 
 Run one by hand: `PYTHONHASHSEED=0 .venv/bin/python -m tests.explore.raft_faults.fuzz SEED [LAST_SEED]`.
 """
@@ -33,13 +33,13 @@ VOTERS = (3, 3, 3, 5, 3, 3, 1, 3)  # by seed
 
 
 class Faults:
-    """Draws what goes wrong in each step, and when it is over."""
+    """Injects random faults at each step and schedules their repair."""
 
     def __init__(self, world: World) -> None:
         self._world, self._random = world, world.random
         self.losses = Losses(world)
         self._later: list[tuple[float, Callable[[], object]]] = []
-        self._rot = Random(repr(world.random.getstate()))  # of its own: it moves no other fault
+        self._rot = Random(repr(world.random.getstate()))  # separate stream, so other faults are unaffected
 
     def step(self) -> None:
         world, random = self._world, self._random
@@ -130,13 +130,13 @@ class Faults:
             self._world.live[name].stalled_until_s = self._world.now_s + 1.5 * self._random.random()
 
     def _break_disk(self, leader: str | None) -> None:
-        """Let an act of a disk fail: its voter must stop, having said nothing that is not there."""
+        """Inject an I/O error. The voter must stop without acknowledging unstored data."""
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         if name in self._world.live:
             self._world.live[name].flaw = self._random.randint(1, 40)
 
     def _step_clock(self, _: str | None) -> None:
-        """Set a host's wall clock, to any time within two centuries; nothing here may hang on it."""
+        """Step a host's wall clock by up to a century. Raft must not depend on it."""
         name = self._random.choice(self._world.names)
         self._world.steps_s[name] = self._random.choice((0.0, 3.0, -3.0, 1e4, -1e4, 3e9, -3e9))
 
@@ -146,7 +146,7 @@ class Faults:
             self._world.live[name].flush_s = self._random.choice((0.0, 0.03, 0.1, 0.4))
 
     def _die(self, leader: str | None) -> None:
-        """At once between two ticks, or at a random place inside the ticks that follow."""
+        """Kill a voter now, or at a random crash point in its next ticks."""
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         process = self._world.live.get(name)
         if process is None:
@@ -162,14 +162,14 @@ class Faults:
             self._world.kill(name, power=power)
 
     def _lose_disk(self, leader: str | None) -> None:
-        """Lose a voter's disk for good; what starts in its place is empty."""
+        """Replace a voter's disk with an empty one."""
         others = [name for name in self._world.names if name != leader]
         if self._world.gone_back:
             return  # one at a time
         self.losses.lose(self._random.choice(others if others and self._random.random() < 0.8 else self._world.names))
 
     def _find_old_disk(self, _: str | None) -> None:
-        if not self._world.gone_back:  # else it would be out of sight which disk it is that lacks something
+        if not self._world.gone_back:  # otherwise the rolled-back disk could not be tracked
             self.losses.old_disk()
 
     def _resign(self, leader: str | None) -> None:
@@ -177,7 +177,7 @@ class Faults:
             self._world.live[leader].replica.resign()
 
     def _fill(self, leader: str | None) -> None:
-        """Fill a disk for a while: from now on any write to it fails, which nothing survives."""
+        """Fill a disk temporarily, so that every write fails."""
         name = leader if leader and self._random.random() < 0.5 else self._random.choice(self._world.names)
         self._world.free[name] = self._random.choice((0, RESERVE_BYTES - 1))
         self._after(3.0, lambda: self._world.empty(name))
@@ -197,7 +197,7 @@ class Faults:
                 self._after(2.0, partial(self._world.connect, str(leader), other))
 
     def _silence_one(self, _: str | None) -> None:
-        """Let nothing through on one link, in one direction, until it is made anew."""
+        """Drop one direction of a link until it reconnects."""
         links = self._world.network.links()
         if links:
             one, two = self._random.choice(links)
@@ -207,7 +207,7 @@ class Faults:
             self._after(3.0, lambda: self._reconnect(one, [two]))
 
     def _go_back(self, _: str | None) -> None:
-        """Kill a voter, and let its raft.db lose what it had synced; never as many at the same time as a majority."""
+        """Kill a voter and roll back synced data in its raft.db. At most a minority is affected at once."""
         world, name = self._world, self._random.choice(self._world.names)
         too_many = len(world.gone_back | {name}) > (len(world.names) - 1) // 2
         if name not in world.live or too_many or self.losses.waiting is not None:
@@ -218,7 +218,7 @@ class Faults:
             world.losses += 1
 
     def _change(self, change: Callable[[Disk, Identity], bool]) -> None:
-        """Kill a voter, and let its disk change before it starts again; a lone one would rightly not start."""
+        """Kill a voter and corrupt its disk. Skipped for a single voter, which would refuse to start."""
         world, name = self._world, self._rot.choice(self._world.names)
         too_many = len(world.gone_back | {name}) > (len(world.names) - 1) // 2
         if name not in world.live or too_many or self.losses.waiting is not None:
@@ -240,9 +240,7 @@ class _Restart:
     def __call__(self) -> None:
         if self.name not in self._world.live:
             known = self._world.versions[self.name]
-            self._world.versions[self.name] = max(
-                known, self._world.random.choice((1, 1, 2))
-            )  # a program never goes back
+            self._world.versions[self.name] = max(known, self._world.random.choice((1, 1, 2)))  # no downgrades
             self._world.start(self.name)
             for other in self._world.names:
                 if other != self.name:
@@ -250,7 +248,7 @@ class _Restart:
 
 
 def run_seed(seed: int) -> tuple[list[str], World]:
-    """Run one seed; what it finds, and the world as it ended."""
+    """Run one seed and return its violations and final state."""
     memory = "/dev/shm" if Path("/dev/shm").is_dir() else None
     small = patch.multiple(progress, MAX_BATCH_BYTES=300, MAX_WINDOW_BYTES=1200)  # many batches from few entries
     with small, files_watched(), tempfile.TemporaryDirectory(dir=memory) as home:
@@ -278,7 +276,7 @@ def _live_through(world: World) -> None:
 
 
 def _heal(world: World, losses: Losses) -> None:
-    """Everything starts again and connects anew; then it must come to rest and go on."""
+    """Restart and reconnect all voters, then check convergence and progress."""
     world.network.slow.clear()
     for name in world.names:
         world.empty(name)
@@ -307,17 +305,17 @@ def _heal(world: World, losses: Losses) -> None:
 
 
 def replay_line(seed: int) -> str:
-    """Return the command that shows a seed again."""
+    """Return the command that replays a seed."""
     return f"PYTHONHASHSEED=0 .venv/bin/python -m tests.explore.raft_faults.fuzz {seed}"
 
 
 def quiet() -> None:
-    """Let no voter of this process write what it does: a seed has a line for each snapshot, and a run thousands of seeds."""
+    """Suppress voter logging, which is too verbose for thousands of seeds."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 
 
 def main(first: int, last: int) -> int:
-    """Print what each seed finds; the voters tell what they do."""
+    """Run a range of seeds with logging enabled and print violations."""
     bad = acknowledged = installed = losses = replaced = 0
     for seed in range(first, last + 1):
         violations, world = run_seed(seed)

@@ -1,4 +1,4 @@
-"""Ways in which a voter's raft.db goes back or changes behind its voter's back; its high-water mark stays."""
+"""Rolls back or corrupts a stopped voter's raft.db, leaving its high-water mark intact."""
 
 import shutil
 import sqlite3
@@ -26,9 +26,9 @@ def keep(disk: Disk, name: str) -> Path:
 
 
 def put_back(folder: Path, earlier: Path, *, wal: bool = True, state: bool = False) -> None:
-    """Put an earlier raft.db back, with its WAL or without, and perhaps the checkpoint.db of then.
+    """Restore an earlier raft.db, optionally with its WAL and checkpoint.db.
 
-    Once this process lets go of a dead voter's connections, SQLite copies its WAL into the file, of which no sum speaks.
+    Closing a dead voter's connections makes SQLite checkpoint the WAL, which invalidates the stored checksums.
     """
     folded = not (earlier / f"{STATE}-wal").exists()
     for name in (LOG, STATE, SUMS) if state else (LOG,):
@@ -58,10 +58,10 @@ def lose_newest(folder: Path, transactions: int, *, rotten: bool) -> bool:
 
 
 def goes_back(disk: Disk, random: Random) -> bool:
-    """Let raft.db lose something that its mark knows of, in one of these ways; return whether it has.
+    """Roll raft.db back behind its high-water mark; return whether a rollback was applied.
 
-    What the mark does not know of (a power loss may have taken its newest words) no voter could notice, and what leaves
-    no database at all each voter does: both are left alone.
+    Skips rollbacks that the mark cannot detect (it may have lost writes in a power failure), and those that destroy
+    the database, which are always detected.
     """
     tried = keep(disk, "tried")
     lives = sorted(
@@ -69,7 +69,7 @@ def goes_back(disk: Disk, random: Random) -> bool:
     )
     if random.random() < 0.5 or len(lives) < 3:
         lose_newest(tried, random.randint(1, 6), rotten=random.random() < 0.5)
-    else:  # as an earlier life left it; where the last one left it is where this one begins
+    else:  # use an earlier incarnation's files; the latest are the current ones
         put_back(tried, random.choice(lives[:-2]), wal=random.random() < 0.7, state=random.random() < 0.5)
     noticed = _noticed(tried)
     if noticed:
@@ -79,7 +79,7 @@ def goes_back(disk: Disk, random: Random) -> bool:
 
 
 def _noticed(folder: Path) -> bool:
-    """Tell whether a voter would notice; SQLite looks at a copy, since it changes what it opens."""
+    """Return whether a voter would detect the rollback. Uses a copy because opening modifies the files."""
     copy = folder.with_name("looked at")
     shutil.copytree(folder, copy)
     try:
@@ -95,9 +95,9 @@ def _noticed(folder: Path) -> bool:
 
 
 def change_a_byte(disk: Disk, identity: Identity, random: Random) -> bool:
-    """Change one byte of any file; return whether it was done.
+    """Corrupt one random byte; return whether the change was kept.
 
-    It is not where its voter would refuse to start: `explore/changed_bytes` shows that it says why.
+    Changes that prevent startup are discarded; `explore/changed_bytes` covers them.
     """
     tried = keep(disk, "tried")
     names = [path.name for path in sorted(tried.iterdir()) if path.is_file() and path.stat().st_size]

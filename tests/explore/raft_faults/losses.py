@@ -1,4 +1,4 @@
-"""Disks that are lost for good, or seem to be: a new one takes their place, and now and then the old one turns up."""
+"""Simulates disk loss, replacement and the reappearance of old disks."""
 
 from dataclasses import dataclass, field
 
@@ -21,7 +21,7 @@ class Loss:
 
 
 class Losses:
-    """At most one voter at a time has forgotten anything: the next one may once the last one counts again."""
+    """Loses one disk at a time; the replacement must regain its vote before the next loss."""
 
     def __init__(self, world: World) -> None:
         self._world, self._random = world, world.random
@@ -42,7 +42,7 @@ class Losses:
         self.waiting = name
 
     def step(self) -> None:
-        """Ask for what is needed, as a patient operator would, and look what came of it."""
+        """Retry the pending disk replacement, as an operator would, until it takes effect."""
         world, name = self._world, self.waiting
         leader = world.leader()
         if name is None or leader is None or name not in world.live:
@@ -59,7 +59,7 @@ class Losses:
             self._world.replace(asked, name, lambda: loss.accepted.add(disk_id))
 
     def old_disk(self, name: str | None = None) -> None:
-        """Let the newest old disk of a voter run again in the place of the new one, until it dies of something."""
+        """Swap one of a voter's old disks back in."""
         choices = [each for each in self._losses.values() if each.disks and each.name != self.waiting]
         if not choices:
             return
@@ -67,7 +67,7 @@ class Losses:
         self._run_from(loss, self._random.choice(sorted(loss.disks)))
 
     def _put_right(self) -> None:
-        """Let no voter run from an older disk, accepted once or never: start it from the one that was accepted last."""
+        """Restart each voter that runs on an old disk from its most recently accepted one."""
         disks = max(
             self._world.live.values(), key=lambda each: each.checkpoint.applied_index
         ).checkpoint.configuration.disk_ids()
@@ -95,7 +95,7 @@ class Losses:
         return in_force and (leader.name == name or name in leader.replica._voter.followers.counting)
 
     def settle(self, within_s: float) -> bool:
-        """Put right what runs from a wrong disk, and ask until every disk counts; the caller has healed all else."""
+        """Restore the correct disks and finish all replacements. Other faults must already be healed."""
         end_s = self._world.now_s + within_s
         while self._world.now_s < end_s and not all(map(self._counts, self._losses)):
             self._put_right()
@@ -104,7 +104,7 @@ class Losses:
         return all(map(self._counts, self._losses))
 
     def check(self) -> None:
-        """What was answered as accepted was: the disk is in force, or another one was accepted after it."""
+        """Check that every acknowledged replacement appears in the membership history."""
         leader = self._world.leader()
         assert leader is not None
         self._world.replaced = sum(len(disks) - 1 for disks in leader.checkpoint.configuration.disks.values())

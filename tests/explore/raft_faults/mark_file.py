@@ -1,4 +1,4 @@
-"""The high-water mark's file on a simulated disk: a place to die at each act; a sync is told to the disk."""
+"""The high-water mark file with crash points and recorded syncs."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -9,7 +9,7 @@ from tests.explore.raft_faults.recording import History, Sent
 
 
 class Host(Protocol):
-    """What the network needs of a process."""
+    """The process interface that the network uses."""
 
     disk_id: str
 
@@ -64,7 +64,7 @@ class Network:
         self.now_s = 0.0
         self.slow: dict[tuple[str, str], float] = {}
         self.replays = False
-        self.farewells: dict[tuple[str, str], str] = {}  # why who closed its link to whom, last
+        self.farewells: dict[tuple[str, str], str] = {}  # last close reason by (closer, peer)
 
     def connect(self, one: str, two: str, points: dict[str, Callable[[], None]]) -> bool:
         """Connect two processes, unless they are connected already or one is not there; return whether they are now."""
@@ -82,7 +82,7 @@ class Network:
         return True
 
     def disconnect(self, one: str, two: str) -> None:
-        """Cut a connection: each side may still read a prefix of what was on its way; the rest is lost."""
+        """Close a connection, delivering a random prefix of the in-flight frames."""
         ends = self._up.pop(frozenset((one, two)), ())
         for end in ends:
             if end.silent:
@@ -96,7 +96,7 @@ class Network:
                 self._hosts[end.owner].disconnected(end)
 
     def silence(self, one: str, two: str) -> None:
-        """Let nothing more through from one to the other until the connection is cut."""
+        """Drop traffic in one direction until the connection closes."""
         for end in self._up.get(frozenset((one, two)), ()):
             end.silent = end.silent or end.owner == one
 

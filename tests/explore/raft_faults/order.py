@@ -1,7 +1,7 @@
-"""The order of durability, judged from what was recorded: rules of cluster/DESIGN.md, and nothing of the code.
+"""Checks recorded events against the durability rules of cluster/DESIGN.md, independently of the implementation.
 
-What a voter's disk holds for certain is what its files held when they were last synced. Everything that the voter
-says, applies, compacts or installs is held against that, at the moment of the event.
+Only synced data counts as durable. Every send, apply, compaction and snapshot installation is checked against the
+durable state at that moment.
 """
 
 from dataclasses import dataclass, field
@@ -49,7 +49,7 @@ GENESIS: Final = LogView(0, None, 1, 1, (0,), None)
 
 @dataclass(slots=True)
 class Disk:
-    """One voter's disk: what is there for certain, and what kill -9 would leave; `readable` is up to where it has applied."""
+    """A voter's durable and written state. `readable` is its applied index."""
 
     log: LogView = GENESIS
     log_written: LogView = GENESIS
@@ -68,7 +68,7 @@ class Disk:
 
 
 class Order:
-    """Takes events in their order; `violations` says what was done too early."""
+    """Consumes events in order and collects ordering errors in `violations`."""
 
     def __init__(self, voters: list[str]) -> None:
         self.violations: list[str] = []
@@ -114,7 +114,7 @@ class Order:
         if not holds:
             self.violations.append(f"order: {voter} {otherwise}")
 
-    # ---- what is stored
+    # ---- storage
 
     def _started(self, voter: str, disk: Disk, log: LogView, *, power: bool) -> None:
         if disk.swapped:
@@ -143,7 +143,7 @@ class Order:
             (f"finds another digest at {state.applied}"),
         )
         disk.applied = state.applied
-        if disk.lost_power:  # what it left is on disk
+        if disk.lost_power:  # data that survived a power failure is durable
             disk.applied_for_certain, disk.lost_power = state.applied, False
 
     def _file_synced(self, voter: str, disk: Disk, name: str) -> None:
@@ -198,7 +198,7 @@ class Order:
             self.digests.setdefault(index, event.digest) == event.digest, voter, f"has another digest at {index}"
         )
 
-    # ---- what is said
+    # ---- messages
 
     def _sent(self, voter: str, disk: Disk, peer: str, raw: bytes) -> None:
         try:
@@ -215,7 +215,7 @@ class Order:
             self._expect(frame.last_index <= disk.log.last, voter, f"greets with {frame.last_index} entries")
             return
         self._expect(frame.applied_index <= disk.log.last, voter, f"has applied {frame.applied_index}, not on its disk")
-        if frame.term == disk.log.term:  # what an earlier term's message claims was overtaken by the one on disk
+        if frame.term == disk.log.term:  # claims from an earlier term are superseded
             self._hold_against_disk(voter, disk, peer, frame)
         self._claims(voter, disk, peer, frame)
 
@@ -240,7 +240,7 @@ class Order:
                 pass
 
     def _claims(self, voter: str, disk: Disk, peer: str, frame: Frame) -> None:
-        """Hold what holds in any term."""
+        """Check the rules that apply regardless of the frame's term."""
         match frame.message:
             case Append(commit_index=commit, prev_index=prev, prev_term=prev_term, entries=entries):
                 for index, term in enumerate([prev_term, *(term for term, _ in entries)], start=prev):

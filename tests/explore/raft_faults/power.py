@@ -1,4 +1,4 @@
-"""What a power loss leaves of a folder: per file any part of what was not synced, per name any prefix of the changes.
+"""Power-failure model: any subset of unsynced writes and any prefix of directory changes may survive.
 
 A file system may write pages of different files, and of one file, in any order; only a sync that returned says that
 they are there. So what is lost is drawn for each file on its own: nothing, all, a tail cut at any byte, or any set of
@@ -25,7 +25,7 @@ class Inode:
 
 
 class Folder:
-    """The files of one voter that matter, as the disk has them for certain and as the processes see them."""
+    """Tracks the durable and cached contents of a voter's files."""
 
     def __init__(self, path: Path, names: tuple[str, ...]) -> None:
         """Begin with everything that is there durable."""
@@ -55,12 +55,12 @@ class Folder:
             self._states = [{**state, name: self._live[name]} for state in self._states]
 
     def begun_anew(self, name: str) -> None:
-        """A WAL was begun anew if its header is another one, which SQLite syncs before it writes what follows."""
+        """Record a WAL restart. SQLite syncs a changed header before writing further frames."""
         if name not in self._live:
             self._look()
         header = self._read(name, WAL_HEADER)
         if self._live[name].synced[:WAL_HEADER] != header:
-            self._live[name].synced = header  # what is behind it has the old salt and is read by nobody
+            self._live[name].synced = header  # the remaining frames have the old salt and are ignored
 
     def folder_synced(self) -> None:
         """All names are durable as they are now."""
@@ -71,7 +71,7 @@ class Folder:
         """Names have changed; a power loss may leave them as they were before, or as they are now."""
         self._look()
 
-    # ---- what is left
+    # ---- crash images
 
     def now(self) -> Content:
         """Return what a process that starts now would see: the page cache survives kill -9."""
@@ -79,11 +79,11 @@ class Folder:
         return {name: self._read(name) for name in self._live}
 
     def certain(self) -> Content:
-        """Return what the least fortunate power loss leaves."""
+        """Return the contents after a worst-case power failure."""
         return {name: inode.synced for name, inode in self._states[0].items()}
 
     def lost(self, random: Random) -> Content:
-        """Return what one power loss may leave."""
+        """Return the contents after a random power failure."""
         self._look()
         now = {self._live[name].number: self._read(name) for name in self._live}
         names = random.choice(self._states)
@@ -92,7 +92,7 @@ class Folder:
         }
 
     def moved_to(self, path: Path, *, survived: bool) -> None:
-        """The next life finds its files at another place; `survived` = what was unsynced still is, in the page cache."""
+        """Track the files at a new path. With `survived`, unsynced data remains in the page cache."""
         was, states = self._live, self._states
         self._places = self._at(path)
         self._numbers, self._live, self._states = {}, {}, []
@@ -141,7 +141,7 @@ def write_out(content: Mapping[str, bytes], folder: Path) -> None:
 
 
 def partly(random: Random, before: bytes, after: bytes) -> bytes:
-    """Return what may be there of a file while the change from `before` to `after` is on its way to the disk."""
+    """Return a random partially written state between `before` and `after`."""
     if not after or before == after:
         return random.choice((before, after))  # a file is emptied as a whole, or not at all
     match random.randrange(5):
@@ -158,7 +158,7 @@ def partly(random: Random, before: bytes, after: bytes) -> bytes:
 
 
 def up_to(place: int, before: bytes, after: bytes) -> bytes:
-    """Return the file with everything written up to a place, and nothing behind it."""
+    """Return the file with only the writes before offset `place` applied."""
     return after[:place] + before[place:]
 
 

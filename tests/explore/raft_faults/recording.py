@@ -1,4 +1,4 @@
-"""Everything that a voter stores, syncs and says, in one total order: what the order of durability is judged by."""
+"""Records voters' writes, syncs and messages in one total order, for the durability checker."""
 
 import sqlite3
 from collections import deque
@@ -43,7 +43,7 @@ class LogView:
 
 @dataclass(frozen=True, slots=True)
 class StateView:
-    """What checkpoint.db says of itself."""
+    """The applied position stored in checkpoint.db."""
 
     applied: int
     term: int
@@ -52,7 +52,7 @@ class StateView:
 
 @dataclass(frozen=True, slots=True)
 class Swapped:
-    """Another process has made or changed the files that a voter is about to open: what its disk held is void."""
+    """The voter's files were created or changed externally, invalidating the durability model."""
 
     voter: str
 
@@ -68,7 +68,7 @@ class Started:
 
 @dataclass(frozen=True, slots=True)
 class StateFound:
-    """What a voter that starts, or opens it anew, finds in its checkpoint.db."""
+    """A voter opened its checkpoint.db and found `state`."""
 
     voter: str
     state: StateView
@@ -84,7 +84,7 @@ class LogWritten:
 
 @dataclass(frozen=True, slots=True)
 class StateWritten:
-    """The same of checkpoint.db."""
+    """A checkpoint.db transaction committed; it may not survive a power failure."""
 
     voter: str
     state: StateView
@@ -92,7 +92,7 @@ class StateWritten:
 
 @dataclass(frozen=True, slots=True)
 class FileSynced:
-    """Whatever was written to a file is on disk; `what` is a database for its WAL too."""
+    """A file's writes are durable. A database name also covers its WAL."""
 
     voter: str
     name: str
@@ -100,14 +100,14 @@ class FileSynced:
 
 @dataclass(frozen=True, slots=True)
 class FolderSynced:
-    """Whatever names were made, changed or removed is on disk."""
+    """All directory changes are durable."""
 
     voter: str
 
 
 @dataclass(frozen=True, slots=True)
 class Removed:
-    """A name is gone."""
+    """A file was unlinked."""
 
     voter: str
     name: str
@@ -115,7 +115,7 @@ class Removed:
 
 @dataclass(frozen=True, slots=True)
 class Renamed:
-    """A received copy has taken the name of checkpoint.db; `state` is what stands in it."""
+    """A received snapshot containing `state` was renamed to checkpoint.db."""
 
     voter: str
     state: StateView
@@ -123,7 +123,7 @@ class Renamed:
 
 @dataclass(frozen=True, slots=True)
 class EntryApplied:
-    """The machine has made something of an entry; `digest` is of everything up to it."""
+    """The state machine applied an entry; `digest` covers all entries up to it."""
 
     voter: str
     index: int
@@ -133,7 +133,7 @@ class EntryApplied:
 
 @dataclass(frozen=True, slots=True)
 class Sent:
-    """Bytes have left: from here on others act on them."""
+    """A frame was sent, so peers may act on it."""
 
     voter: str
     peer: str
@@ -142,7 +142,7 @@ class Sent:
 
 @dataclass(frozen=True, slots=True)
 class Answered:
-    """A caller has been told that its command is applied."""
+    """A proposal was acknowledged as applied."""
 
     voter: str
     outcome: Applied
@@ -166,7 +166,7 @@ Listener = Callable[[Event], None]
 
 
 class History:
-    """The total order; keeps the newest events and tells every one of them at once."""
+    """Keeps the latest events and passes each to the listeners synchronously."""
 
     def __init__(self, keep: int | None = 30) -> None:
         self.events: deque[Event] = deque(maxlen=keep)
@@ -206,15 +206,14 @@ def state_of(path: Path) -> StateView:
 
 FileAct = Callable[[str, Path], None]  # what was done, to what
 WATCHED: dict[Path, FileAct] = {}
-"""Who wants to hear of acts in a folder."""
+"""File operation callbacks by folder."""
 
 
 @contextmanager
 def files_watched() -> Iterator[None]:
-    """Report every sync, removal and renaming of files to the watcher of their folder, just after it was done.
+    """Report each completed sync, unlink and rename to the folder's watcher.
 
-    Of a WAL that is copied off the loop it is told before, too: it is synced first of all. Inside of another one, it
-    is told once.
+    A background WAL checkpoint is also reported beforehand, since it syncs the WAL first. Nested use has no effect.
     """
     if hasattr(Path.replace, "told"):
         yield

@@ -29,7 +29,7 @@ IO_ERROR = "disk I/O error"
 
 
 class Killed(BaseException):
-    """The process is gone at this very instant; `power` says whether its host is, None lets chance decide."""
+    """A simulated crash. `power` selects a power failure or SIGKILL; None picks at random."""
 
     power: bool | None = None
 
@@ -48,19 +48,19 @@ class VirtualClock:
 
 
 class Process:
-    """One life of one voter."""
+    """One incarnation of a voter."""
 
     def __init__(self, world: "World", name: str) -> None:
         self.name, self._world = name, world
-        self.fuse: int | None = None  # how many more places to die it passes
-        self.flaw: int | None = None  # how many more acts of its disk succeed
+        self.fuse: int | None = None  # crash points left before it is killed
+        self.flaw: int | None = None  # disk operations left before an I/O error
         self.stalled_until_s = 0.0
         self.flush_s = 0.0  # how long the disk takes for a flush: the voter's loop goes on meanwhile, its ticks do not
         self._step: Iterator[Callable[[], None]] | None = None
         self._flush: Callable[[], None] = lambda: None
         self._flushed_s = 0.0
         self.checked = 1
-        self.readers: list[set[str]] = []  # what each must see that waits behind its barrier
+        self.readers: list[set[str]] = []  # commands that each pending barrier read must see
         self.executor = LaterExecutor()
         self._starts = True  # it may finish an installation out of the reserve
         disk = world.disks[name]
@@ -93,7 +93,7 @@ class Process:
 
     @contextmanager
     def spared(self) -> Iterator[None]:
-        """Nothing fails while a judge looks."""
+        """Suspend fault injection while a checker runs."""
         meant, self.fuse, self.flaw = (self.fuse, self.flaw), None, None
         try:
             yield
@@ -101,7 +101,7 @@ class Process:
             self.fuse, self.flaw = meant
 
     def _at_disk(self) -> None:
-        """Before and after each act of the disk: a place to die, or for the act to fail."""
+        """Inject a crash or I/O error if due. Called before and after each disk operation."""
         self.point()
         if self.flaw is not None:
             self.flaw -= 1
@@ -123,7 +123,7 @@ class Process:
         return self.flushing or self.replica.due_mono_s <= self.clock.mono_s()
 
     def tick(self) -> None:
-        """Tick, or go on with a tick whose flush takes its time."""
+        """Start a tick, or resume one that is waiting for a flush."""
         now_s = self._world.now_s
         try:
             if self._step is None:
@@ -136,7 +136,7 @@ class Process:
             self._step = None
 
     def work(self) -> None:
-        """Do what was given to the executor; whatever it does, the voter learns of it in its next tick."""
+        """Run one executor job; the voter sees the result in its next tick."""
         self.executor.run_next()
         self.worked = True
 
@@ -151,7 +151,7 @@ class Process:
 
 
 def tables(home: Path) -> Tables:
-    """Return what a genesis has that is no empty one; nothing was applied to it yet."""
+    """Return initial tables for a restored cluster, with no commands applied."""
     path = home / "tables.db"
     if not path.exists():
         with closing(sqlite3.connect(path)) as db:
@@ -160,10 +160,10 @@ def tables(home: Path) -> Tables:
 
 
 class World:
-    """Voters, network, clients and what must hold of them.
+    """Voters, network, clients and invariant checks.
 
-    A voter ticks when it is due, as in a real process. In a restless world it does in each step besides, and that must
-    change nothing: else there is an instant that it did not name, and would oversleep.
+    Voters tick when due, as in production. With `restless` they also tick at every step. Those extra ticks must have
+    no effect; otherwise the voter failed to schedule a wake-up.
     """
 
     def __init__(
@@ -178,7 +178,7 @@ class World:
     ) -> None:
         self.random, self.bounds, self.restless = Random(seed), bounds, restless
         self.installed = self.compacted = self.losses = self.replaced = self.rotten = 0
-        self.gone_back: set[str] = set()  # voters that have lost something, until it is made good
+        self.gone_back: set[str] = set()  # voters with unrepaired data loss
         self.now_s = 1000.0
         self.timing = Timing()
         self.names = [f"node{rank}" for rank in range(1, voters + 1)]
@@ -209,7 +209,7 @@ class World:
         self.answered = 0
         self.asked_of: dict[str, Process] = {}
         self.acknowledged: set[str] = set()
-        self.refusals: list[tuple[float, Process, str]] = []  # when who learns that whose address refuses
+        self.refusals: list[tuple[float, Process, str]] = []  # (time, process, peer) of pending refused connections
 
     # ---- processes
 
@@ -260,7 +260,7 @@ class World:
         return lost
 
     def replace(self, asked: str, name: str, accepted: Callable[[], object] = lambda: None) -> list[Outcome]:
-        """Ask a voter to have the disk that runs for another one accepted; return where its answer comes."""
+        """Ask voter `asked` to accept the current disk of `name`; return the list that receives the outcome."""
         answers: list[Outcome] = []
 
         def answer(outcome: Outcome) -> None:
@@ -340,10 +340,10 @@ class World:
             self.compacted += process.log.first_index > first
 
     def _tick_in_vain(self, process: Process) -> None:
-        """Tick a voter that is not due.
+        """Tick a voter that is not due, and check that it had no work waiting.
 
-        It may find what came about without it: a thread that is done, a disk that is full or no longer. It may do what
-        any tick does in passing: introduce itself, send pieces, raise the cluster version.
+        It may react to a finished thread or a change in disk space, and do opportunistic work: send its status or
+        snapshot chunks, or raise the cluster version.
         """
         heard: list[Event] = []
         replica, answered = process.replica, self.answered
@@ -408,14 +408,14 @@ class World:
         except NotApplied:
             return
 
-    # ---- what must hold
+    # ---- invariants
 
     def check(self, process: Process) -> None:
         """After each tick: one entry per index, equal digests at equal index, one leader per term."""
         name, applied = process.name, process.checkpoint.applied_index
         if process.log.entitled and process.log.doubt is None:
             self.gone_back.discard(name)
-        if process.checkpoint.void:  # it says so, and nobody goes by its tables
+        if process.checkpoint.void:  # the voter has marked its tables invalid
             if not self.disks[name].changed:
                 self.violations.append(f"{name} does not believe its tables, and nobody has changed them")
             return
@@ -426,7 +426,7 @@ class World:
                 self.violations.append(f"{name} applied {mine} at {index}, others {self.entries[index]}")
         process.checked = applied
         self.violations += promises.of_voters(self.digests, name, applied, process.checkpoint.digest)
-        if not process.checkpoint.tried:  # else nobody can read
+        if not process.checkpoint.tried:  # a trial batch blocks reads
             with process.spared():
                 self._read(process)
         leadership = process.replica.leadership

@@ -20,7 +20,7 @@ from tests.explore.search.walks import FULL, LARGE, SHORT
 
 
 def show(found: Found) -> None:
-    """Print what one walk saw."""
+    """Print one search's statistics and counterexamples."""
     whole = "" if found.whole else ", cut off at the limit"
     clean = "" if found.traces else ", nothing wrong"
     print(
@@ -70,7 +70,7 @@ def _walked(chosen: list[Bounds], *, first: bool, limit: int, jobs: int) -> Iter
 
 
 def _hush() -> None:
-    """Let the product's log lines, one for each of a million lost attempts, go nowhere."""
+    """Suppress product logging, which would print a line for every lost attempt."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
 
 

@@ -1,8 +1,7 @@
-"""The product's own checkpoint, walked: every operation is applied by `fencepost.runner.checkpoint.apply.machine`, once per state.
+"""The real checkpoint state machine, memoized for exhaustive search.
 
-A state is the rows of its tables in canonical form. Revisions, words and instants that lead nowhere are left out; an
-instant that closes a run is either far ahead or past, and every pause is over. The results are remembered, so a walk
-pays for each pair of rows and operation once, however many states of the world share it.
+A state is the tables' rows in canonical form: irrelevant revisions, text and timestamps are dropped, deadlines are
+either past or far ahead, and all backoffs have elapsed. Each (state, operation) pair is computed once.
 """
 
 from collections.abc import Mapping
@@ -52,7 +51,7 @@ Rows = tuple[tuple[tuple[object, ...], ...], ...]
 
 @dataclass(frozen=True)
 class Change:
-    """What an operation did; `wrong` if it moved what must never move, or if the walk does not follow it."""
+    """An operation's result. `wrong` is set on a violation or when the state exceeds the bounds."""
 
     book: int
     result: OpResult
@@ -120,14 +119,14 @@ class Book:
         return found
 
     def look(self, book: int) -> Look:
-        """Return what the checkpoint says."""
+        """Return the decoded view of a state."""
         found = self._looks.get(book)
         if found is None:
             found = self._looks[book] = self._look(book)
         return found
 
     def listing(self, book: int, who: Life) -> Listing:
-        """Return what a poll of this life is told."""
+        """Return the listing that this incarnation's poll receives."""
         key = (book, who.worker, who.incarnation, who.ledger)
         found = self._listings.get(key)
         if found is None:
@@ -136,12 +135,12 @@ class Book:
         return found
 
     def resumed(self, book: int, who: Life, held: Mapping[AttemptKey, Held]) -> tuple[AttemptKey, ...]:
-        """Return what the owner learns from a poll to be watched."""
+        """Return the attempts that a poll reports as reattached."""
         self._load(book)
         return listing_of(self._db, self._machine, who.worker, who.incarnation, who.ledger, held).resumed
 
     def past_closing(self, book: int, run_id: str) -> int:
-        """Return the state once a run's closing instant in force has passed, before anybody acts on it."""
+        """Return the state in which a run's current deadline has passed but has not been processed."""
         look = self.look(book)
         history = write_run.history_of(look.runs[run_id], look.attempts[run_id])
         passes = "closes_ms" if history.closes_ms > NOW_MS else "deadline_ms"
@@ -208,7 +207,7 @@ class Book:
         )
 
     def _load(self, book: int) -> None:
-        """Put a state's rows into the tables, those tables aside that hold them already."""
+        """Load a state's rows, skipping unchanged tables."""
         if self._loaded == book:
             return
         have, want = self.states[self._loaded] or ((),) * len(TABLES), self.states[book]
@@ -261,7 +260,7 @@ def _spec(bounds: Bounds) -> schedule_spec.ScheduleSpec:
 
 
 def _moved_what_must_stay(before: Look, after: Look, op: ops.Op | None) -> str:
-    """Say what is wrong with a change: a definite state stays what it is, and nothing disappears."""
+    """Describe an illegal change, such as leaving a terminal state or deleting a record."""
     instants = [run.scheduled_for_ms for run in after.runs.values()]
     if len(instants) != len(set(instants)):
         return "invariant 5: an instant is on record twice"

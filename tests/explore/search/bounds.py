@@ -1,4 +1,4 @@
-"""What one walk may contain."""
+"""Limits of one exhaustive search."""
 
 from dataclasses import dataclass, field
 

@@ -1,4 +1,4 @@
-"""What of a checkpoint row leads on: revisions, words and most instants do not, so rows that differ in them are one."""
+"""Canonicalizes checkpoint rows, so that states differing only in revisions, text or most timestamps are equal."""
 
 from collections.abc import Callable
 
@@ -42,7 +42,7 @@ def _reason(value: object) -> object:
 
 
 def rules_of(names: list[str]) -> list[Rule]:
-    """Return what is to be done with the columns of a table, by place; a column of an unknown kind stays as it is."""
+    """Return (column index, normalizer) pairs. Unrecognized columns are left unchanged."""
     found: list[Rule] = []
     for at, name in enumerate(names):
         if name in CLOSING:
@@ -67,7 +67,7 @@ def rules_of(names: list[str]) -> list[Rule]:
 
 
 def kept(row: tuple[object, ...], rules: list[Rule]) -> tuple[object, ...]:
-    """Return a row without what leads nowhere."""
+    """Return a row in canonical form."""
     values = list(row)
     for at, rule in rules:
         values[at] = rule(values[at])

@@ -1,4 +1,4 @@
-"""What an owner has heard, put into the product's own records, and what its deadlines make of that."""
+"""Builds the owner's worker registry from a search state and runs the real failure detector on it."""
 
 from collections.abc import Callable, Mapping
 
@@ -39,7 +39,7 @@ def given_up(
 
 
 def listed(world: World, s: State, i: int) -> Listed:
-    """Return what the ledger of a life lists now, and whether this very life has it in hand."""
+    """Return the attempts in an incarnation's ledger, and whether it is handling each."""
     key = ("listed", s.lives[i], tuple((task.row, task.hand) for task in s.tasks))
     return world.once(key, lambda: _listed(world, s, s.lives[i]))
 
@@ -56,7 +56,7 @@ def _listed(world: World, s: State, who: Life) -> Listed:
 
 
 def with_room(world: World, s: State) -> tuple[int, ...]:
-    """Return the lives that `assignment.worker_capacities` offers work to, as they have just polled."""
+    """Return the incarnations with free capacity, assuming that each has just polled."""
     polled = tuple((i, listed(world, s, i)) for i in s.heard if i != NOBODY and s.lives[i].alive)
     return world.once(("room", s.book, s.lives, polled), lambda: _with_room(world, s, polled))
 
@@ -74,7 +74,7 @@ def _with_room(world: World, s: State, polled: tuple[tuple[int, Listed], ...]) -
 
 
 def contacts(s: State, heard_s: float) -> ContactOf:
-    """Return the contacts of an owner whose workers last polled at one instant; what they list is not looked at."""
+    """Return contacts for workers that all last polled at `heard_s`, ignoring their held attempts."""
 
     def contact_of(worker: str) -> Contact | None:
         for i in s.heard:
@@ -86,7 +86,7 @@ def contacts(s: State, heard_s: float) -> ContactOf:
 
 
 def last_word(world: World, s: State, run_id: str, n: int | None) -> str | None:
-    """Return what the owner holds against a statement that an attempt (None: all of a run) is quiet."""
+    """Return the sign of life that would contradict attesting attempt `n` (None: the whole run)."""
     known, attempts = WorkerRegistry(), world.look(s).attempts[run_id]
     for i in s.heard:
         if i != NOBODY and s.lives[i].alive:
@@ -97,7 +97,7 @@ def last_word(world: World, s: State, run_id: str, n: int | None) -> str | None:
 
 
 def last_contact(s: State, who: Life) -> str | None:
-    """Return what the owner holds against a statement that a life of a worker is lost."""
+    """Return the recent contact that would contradict attesting an incarnation."""
     known = WorkerRegistry()
     for i in s.heard:
         if i != NOBODY and s.lives[i].alive:
@@ -106,7 +106,7 @@ def last_contact(s: State, who: Life) -> str | None:
 
 
 def hear(known: WorkerRegistry, s: State, i: int, held: list[Held], served_s: float = 0.0) -> None:
-    """Let a registry take in a poll of a life; raises IncarnationRefused as the owner does."""
+    """Record an incarnation's poll in a registry. May raise IncarnationRefused."""
     who = s.lives[i]
     poll = Poll(VERSION, who.incarnation, who.ledger, who.number, number=1, epoch=1, slots=1, held=held)
     known.record_poll(who.worker, None, None, poll, served_s=served_s, mono_s=0.0, contact_s=TIMING.contact_s)
@@ -122,7 +122,7 @@ def contact(
     epoch: int = 1,
     slots: int = SLOTS,
 ) -> Contact:
-    """Return the owner's memory of one poll of a life."""
+    """Return the owner's record of one poll."""
     who = s.lives[i]
     return Contact(
         worker=who.worker,

@@ -1,6 +1,6 @@
-"""What workers note and say, by the product's own tables: `fencepost.worker.ledger.row`, `fencepost.worker.admission.reports`, `fencepost.worker.ledger.recovery`.
+"""Worker ledger rows and reports, computed by the real row, report and recovery functions.
 
-Rows and words are interned; what a command makes of a row is worked out once.
+Rows and messages are interned, and transitions are memoized.
 """
 
 from collections.abc import Iterator
@@ -32,7 +32,7 @@ Said = OpenReport | PermitRequest
 
 
 class Letter(NamedTuple):
-    """A word on its way: what it is called, whose it is, and the number of the operation that it becomes."""
+    """An in-flight message: its name, sender and interned operation."""
 
     name: str
     worker: str
@@ -41,7 +41,7 @@ class Letter(NamedTuple):
 
 
 class Notes:
-    """Ledger rows, and the words that were said of them."""
+    """Ledger rows and the messages sent for them."""
 
     def __init__(self, ops: Interned, *, addressable: bool, keeps: bool = False) -> None:
         self._engines = {state: _Engine(state, addressable=addressable, keeps=keeps) for state in "-iLaSFRX"}
@@ -70,13 +70,13 @@ class Notes:
         return self.with_row(task, found[0]), found[1]
 
     def with_row(self, task: Task, row: int) -> Task:
-        """Return the task with another row: whatever that one has to say may have been sent from now on."""
+        """Replace a task's row and add the row's pending messages to the sent set."""
         if row == task.row:
             return task
         return task._replace(row=row, said=self.add(task.said, self.says(row)))
 
     def says(self, row: int) -> tuple[int, ...]:
-        """Return the words that a row has to say now: asking for its permit, or reporting."""
+        """Return a row's pending permit request or reports."""
         found = self._says.get(row)
         if found is None:
             value: LedgerRow | None = self.rows[row]
@@ -87,7 +87,7 @@ class Notes:
         return found
 
     def settled(self, task: Task, incarnation: str) -> Task:
-        """Return the task as a new life of its ledger finds it and leaves it at the start."""
+        """Return the task after startup recovery by a new incarnation."""
         key = (task.row, incarnation, task.engine if self._keeps else "")
         if key not in self._settled:
             row: LedgerRow = self.rows[task.row]
@@ -102,11 +102,11 @@ class Notes:
         return self.with_row(task, number)._replace(hand=hand)
 
     def host(self, incarnation: str) -> Host | None:
-        """Return where a life runs: alone in a cgroup of its own, if that is looked at."""
+        """Return an incarnation's host and cgroup, if the search models keepers."""
         return Host("m", "b", incarnation) if self._keeps else None
 
     def news(self, task: Task, incarnation: str) -> Task | None:
-        """Return the task once its worker has looked again at what it had given up; None if nothing has changed."""
+        """Recheck a lost attempt and return the updated task, or None if unchanged."""
         row: LedgerRow | None = self.rows[task.row]
         if not self._keeps or row is None or row.state is not RowState.LOST or row.answer is None:
             return None
@@ -114,23 +114,23 @@ class Notes:
         return None if found is None else self.step(task, found)[0]
 
     def hands_over(self, task: Task, by: str) -> Task:
-        """Return the task once a life has said that it leaves it to the next one."""
+        """Return the task after incarnation `by` has sent a handover report."""
         of = self.rows[task.row].binding
         word = HandOver(run_id=of.run_id, attempt=of.attempt, incarnation=of.incarnation, ledger=of.ledger, by=by)
         return task._replace(said=self.add(task.said, (self.words.number(word),)))
 
     def add(self, said: int, more: tuple[int, ...]) -> int:
-        """Return a set of words with more in it."""
+        """Add messages to an interned set."""
         have: tuple[int, ...] = self._sets[said] or ()
         both = tuple(sorted({*have, *more}))
         return NONE if not both else self._sets.number(both)
 
     def each(self, task: Task) -> Iterator[int]:
-        """Yield every word that was ever said of a task."""
+        """Yield every message ever sent for a task."""
         yield from self._sets[task.said] or ()
 
     def letter(self, word: int) -> Letter:
-        """Return what the listener makes of a word, and who says it."""
+        """Convert a message to its sender and checkpoint operation."""
         found = self._letters.get(word)
         if found is None:
             said: Said = self.words[word]
@@ -154,7 +154,7 @@ class Notes:
         return answers([result], refused="evidence" if is_report else "denied").items[0]
 
     def hears(self, task: Task, word: int, answer: Answer) -> Task:
-        """Return the task once the worker has heard the answer to a word that it is still saying."""
+        """Return the task after the worker receives the response to a pending report."""
         said: Said = self.words[word]
         assert not isinstance(said, PermitRequest)
         command = command_for_answer(said, answer)
@@ -168,31 +168,31 @@ class Notes:
         return held(row, incarnation, resumed=bool(task.hand) and row.binding.incarnation != incarnation)
 
     def rowless(self, run_id: str, n: int, incarnation: str, ledger: str) -> int:
-        """Return what a life says of an attempt that its ledger does not know."""
+        """Return the report for an attempt that is missing from the ledger."""
         return self.words.number(CannotTell(run_id=run_id, attempt=n, incarnation=incarnation, ledger=ledger))
 
 
 def refused(decision: Decision) -> bool:
-    """Return whether the ledger's table said no."""
+    """Return whether the ledger denied the transition."""
     return isinstance(decision, Denied)
 
 
 def _bare(row: LedgerRow) -> LedgerRow:
-    """Return a row without what leads nowhere: its words, and which final answer it got."""
+    """Canonicalize a row by dropping its evidence and the kind of its final response."""
     return replace(row, evidence="", answer=None if row.answer is None else "final")
 
 
 class _Began(NamedTuple):
-    """Work as a later life takes it up."""
+    """A reattached job."""
 
     receipt: Receipt | None
 
 
 class _Engine:
-    """An engine as it stands with one attempt, asked by a later life.
+    """A stub engine holding one attempt's state, for recovery by a later incarnation.
 
-    It can be asked on about work that it accepted if `addressable`; `keeps` it, it knows more than the ledger, and its host
-    proves that nothing of it is left.
+    With `addressable`, accepted jobs can be reattached. With `keeps`, it also knows outcomes missing from the ledger
+    and can prove that a job has stopped.
     """
 
     def __init__(self, state: str, *, addressable: bool, keeps: bool) -> None:

@@ -1,4 +1,4 @@
-"""What the owner proposes by itself: the calendar, claims, closing instants and deadlines, in any order and late."""
+"""Owner steps: planning, claims, expiry and timeouts, in any order and with any delay."""
 
 from collections.abc import Iterator
 
@@ -21,7 +21,7 @@ SILENT = "worker_out_of_contact"
 
 
 def steps(world: World, s: State) -> Iterator[Step]:
-    """Yield what the owner may commit now, and what time and polls do."""
+    """Yield the owner's possible commits and the passing of deadlines."""
     for said, kind, book, heard, wrong in world.once(
         (s.book, s.heard, s.lives, s.frozen, with_room(world, s)), lambda: _effects(world, s)
     ):
@@ -38,7 +38,7 @@ def _effects(world: World, s: State) -> list[Effect]:
 
 
 def _heard(s: State, op: ops.Op) -> tuple[int, ...]:
-    """Return whom the owner hears after an operation: not a worker that it has just lost for its silence."""
+    """Return the workers in contact after an operation; a contact timeout clears them."""
     if not isinstance(op, ops.LoseOp) or op.why != SILENT:
         return s.heard
     return tuple(NOBODY for _ in s.heard)
@@ -88,7 +88,7 @@ def _claims(world: World, s: State) -> Iterator[Proposal]:
 
 
 def _claimers(world: World, s: State, attempts: dict[str, list[Attempt]]) -> list[int]:
-    """Return the lives that claims may go to; of workers that have done nothing yet, one stands for all."""
+    """Return eligible incarnations, keeping only one unused worker since they are symmetric."""
     used = {attempt.worker for each in attempts.values() for attempt in each}
     found, fresh = [], False
     for i in with_room(world, s):
@@ -100,7 +100,7 @@ def _claimers(world: World, s: State, attempts: dict[str, list[Attempt]]) -> lis
 
 
 def _tries(world: World, s: State, attempts: list[Attempt]) -> Iterator[Proposal]:
-    """Yield the tries of deliveries whose time is over: nothing of them is alive then, nor can begin."""
+    """Yield timeouts for delivery attempts that are not running and can no longer start."""
     for attempt in attempts:
         at = world.places[attempt.run_id, attempt.n]
         task = s.tasks[at]

@@ -1,4 +1,4 @@
-"""What operators and recovery staff do, and what fails: each of it as often as the budget says."""
+"""Operator actions, attestations and faults, each limited by its budget."""
 
 from collections.abc import Iterator
 
@@ -39,7 +39,7 @@ def _cancels(world: World, s: State) -> Iterator[Step]:
 
 
 def _reruns(world: World, s: State) -> Iterator[Step]:
-    """Somebody runs an occurrence once more, whatever became of it."""
+    """Yield an operator's rerun of each run, regardless of its outcome."""
     left = s.spend("rerun")
     for n, run_id in enumerate(world.look(s).runs if left else (), 1):
         op = ops.Rerun(OPERATOR, run_id, succeeded=True, heard=last_word(world, s, run_id, None))
@@ -80,11 +80,11 @@ def _attests(world: World, s: State) -> Iterator[Step]:
 
 
 def _against(world: World, s: State, stated: list[int], *, whole: bool) -> str:
-    """Return what is wrong with a statement that was taken: whoever the owner hears has the work before its eyes.
+    """Return a violation if an attestation was accepted while a connected worker was running the job.
 
     Args:
-        stated: the places of what is said to be quiet.
-        whole: the life that did it is declared lost, too.
+        stated: task indexes of the attested attempts.
+        whole: the entire incarnation was attested.
     """
     for at in stated:
         attempt, task = world.attempt(s, at), s.tasks[at]
@@ -128,7 +128,7 @@ def _lives(world: World, s: State) -> Iterator[Step]:
 
 
 def _hands_over(world: World, s: State, i: int) -> Iterator[Step]:
-    """It ends as planned, and leaves what runs to its next life; that it said so may be heard late, or never."""
+    """Yield a graceful exit with handover. The handover report may arrive late or never."""
     mine = [at for at, task in enumerate(s.tasks) if in_hand_of(world.notes, task, s.lives[i])]
     if mine and all(s.tasks[at].hand == "watching" for at in mine):
         who = s.lives[i].incarnation
@@ -165,14 +165,14 @@ def _ledger(world: World, task: Task) -> str:
 
 
 def _dead(world: World, s: State, i: int) -> State:
-    """A process dies: what only its memory held is gone; the work it started may live on."""
+    """Kill an incarnation, discarding its in-memory state. Its jobs may survive."""
     who = s.lives[i]
     tasks = tuple(_left(world, task) if in_hand_of(world.notes, task, who) else task for task in s.tasks)
     return s.with_life(i, who._replace(alive=False))._replace(tasks=tasks)
 
 
 def _left(world: World, task: Task) -> Task:
-    """Return a task without the process that had it in hand; what it was sending is cut off."""
+    """Detach a task from its dead worker, aborting any webhook in flight."""
     is_cut_off = world.bounds.webhook and task.engine in "ia"
     return task._replace(hand="", engine="X" if is_cut_off else task.engine)
 

@@ -1,4 +1,4 @@
-"""Polls: who is heard, and what the owner makes of what a poll lists, at once or when it arrives late."""
+"""Poll steps: worker contact and the owner's reaction to prompt or delayed polls."""
 
 from collections.abc import Iterator
 
@@ -37,7 +37,7 @@ def _arrives(world: World, s: State, flight: Flight, words: str, kind: str) -> I
     generation = world.look(s).head.generation
     if who.alive and generation > who.generation:
         polled = _adopts(world, polled, i, generation)
-    # What it has in hand now tells whether it is wrong to give it up: not what it had when the poll was sent.
+    # Judge a loss by the attempts it handles now, not those at the time of the poll.
     in_hand = tuple(at for at, _, mine in listed(world, s, i) if mine)
     key = ("polled", s.book, heard, s.lives, flight, in_hand)
     found = world.once(key, lambda: _given_up(world, s, flight, in_hand))
@@ -48,7 +48,7 @@ def _arrives(world: World, s: State, flight: Flight, words: str, kind: str) -> I
 
 
 def _adopts(world: World, s: State, i: int, generation: int) -> State:
-    """A reply names a later generation: it is kept, and what was reserved before is fenced, in one commit."""
+    """Store a newer generation and fence older reservations, in one commit."""
     tasks = list(s.tasks)
     for at, _, _ in listed(world, s, i):
         row = world.notes.row(tasks[at])
@@ -58,7 +58,7 @@ def _adopts(world: World, s: State, i: int, generation: int) -> State:
 
 
 def _given_up(world: World, s: State, flight: Flight, in_hand: tuple[int, ...]) -> list[tuple[tuple, int, str]]:
-    """Return what the owner gives up once it has heard a poll."""
+    """Return the attempts that the owner resumes, fences or marks lost after a poll."""
     look = world.look(s)
     asks = {world.key(at): PermitRequestSeen(s.lives[flight.life].incarnation, LATER, 0.0) for at in flight.asked}
     found = []
@@ -78,7 +78,7 @@ def _given_up(world: World, s: State, flight: Flight, in_hand: tuple[int, ...]) 
 
 
 def _contacts(world: World, s: State, flight: Flight) -> ContactOf:
-    """Return the contacts of an owner that has just heard this poll, and nobody else lately."""
+    """Return the owner's contacts immediately after this poll."""
     held = {world.key(at): each for at, each, _ in flight.listed}
     this = contact(s, flight.life, held, complete=True, heard_s=0.0, epoch=flight.epoch)
     others = contacts(s, 0.0)
@@ -86,7 +86,7 @@ def _contacts(world: World, s: State, flight: Flight) -> ContactOf:
 
 
 def _hear(s: State, i: int) -> tuple[int, ...] | None:
-    """Return who is heard once this life's poll was taken in, or None if it is refused."""
+    """Return the incarnations in contact after a poll, or None if it is refused."""
     who = s.lives[i]
     slot = sorted({each.worker for each in s.lives}).index(who.worker)
     before = s.heard[slot]
@@ -95,7 +95,7 @@ def _hear(s: State, i: int) -> tuple[int, ...] | None:
     known = WorkerRegistry()
     if before != NOBODY:
         hear(known, s, before, [])
-    # A life that is still in contact is heard again before long; one that is dead falls silent.
+    # A live incarnation stays in contact; a dead one times out.
     served_s = 0.0 if before != NOBODY and s.lives[before].alive else TIMING.contact_s
     try:
         hear(known, s, i, [], served_s)

@@ -1,7 +1,7 @@
-"""The state of the whole: checkpoint, what the owner remembers, workers' lives and ledgers, engines, messages.
+"""The search state: checkpoint, owner memory, worker incarnations, ledgers, engines and messages.
 
-Everything is hashable, and only what leads on is in it: instants, words and evidence are left out, so that two
-histories that lead to the same future are one state. Large parts are interned and stand here as numbers.
+States are hashable and omit timestamps, text and evidence, so histories with the same future compare equal. Large
+parts are interned as integers.
 """
 
 from typing import Any, NamedTuple
@@ -29,7 +29,7 @@ BUDGETS = (
 
 
 class Life(NamedTuple):
-    """One process life of a worker.
+    """One worker incarnation.
 
     Attributes:
         ledger: which ledger file of its worker it has open.
@@ -50,7 +50,7 @@ class Life(NamedTuple):
 
 
 class Task(NamedTuple):
-    """What became of one attempt outside the checkpoint.
+    """An attempt's state outside the checkpoint.
 
     Attributes:
         row: the ledger row.
@@ -77,7 +77,7 @@ Listed = tuple[tuple[int, Held, bool], ...]
 
 
 class Flight(NamedTuple):
-    """A poll on its way.
+    """An in-flight poll.
 
     Attributes:
         epoch: of the owner whose reply the life had last heard.
@@ -91,7 +91,7 @@ class Flight(NamedTuple):
 
 
 class State(NamedTuple):
-    """All of it.
+    """The complete system state.
 
     Attributes:
         book: the checkpoint's rows.

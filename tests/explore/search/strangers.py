@@ -1,4 +1,4 @@
-"""What no worker and no human of ours would say, but the checkpoint must refuse in every state all the same."""
+"""Invalid requests that the checkpoint must reject in every state."""
 
 from collections.abc import Iterator
 
@@ -16,7 +16,7 @@ ATTESTABLE = (AttemptState.UNKNOWN, AttemptState.CANCELLING)
 
 
 def let_in(book: Book, number: int) -> Iterator[str]:
-    """Yield what the checkpoint grants or records in a state although nobody may have it."""
+    """Yield a violation for each invalid request that a state accepts."""
     look = book.look(number)
     for run_id, attempts in look.attempts.items():
         for attempt in attempts:

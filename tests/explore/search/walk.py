@@ -1,4 +1,4 @@
-"""The walk: breadth first, so that every trace is a shortest one; then liveness, backwards from every good end."""
+"""Breadth-first search for shortest counterexamples, then a backward liveness check from the goal states."""
 
 import time
 from array import array
@@ -17,7 +17,7 @@ STUCK = "invariant 11: without new faults no end can be reached from here"
 
 @dataclass
 class Found:
-    """What one walk saw; `traces` has the shortest way to each kind of wrong."""
+    """Search statistics, and the shortest trace to each violation."""
 
     name: str
     states: int = 0
@@ -37,7 +37,7 @@ def successors(world: World, s: State) -> Iterator[Step]:
 
 
 def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> Found:
-    """Visit every state within the bounds; with `first`, stop at the first thing that is wrong."""
+    """Visit every state within the bounds; with `first`, stop at the first violation."""
     began = time.process_time()
     world = World(bounds)
     tree = _Tree(world)
@@ -66,7 +66,7 @@ def walk(bounds: Bounds, *, first: bool = False, limit: int = 3_000_000) -> Foun
 
 
 class _Tree:
-    """All states seen, how each was first reached, and the steps that lead on without faults."""
+    """Visited states, their parents and the fault-free edges between them."""
 
     def __init__(self, world: World) -> None:
         self.world = world
@@ -88,7 +88,7 @@ class _Tree:
             self.targets.append(to)
 
     def trace(self, at: int) -> list[str]:
-        """Return the words of the steps from the start to a state."""
+        """Describe the steps from the initial state to a state."""
         words: list[str] = []
         while at:
             before = self.parents[at]
@@ -98,7 +98,7 @@ class _Tree:
         return words[::-1]
 
     def stuck(self) -> int | None:
-        """Return the first state from which steps without faults lead to no good end, or None."""
+        """Return the first state that cannot reach a goal state without faults, or None."""
         into: list[list[int]] = [[] for _ in self.states]
         for source, target in zip(self.sources, self.targets, strict=True):
             into[target].append(source)

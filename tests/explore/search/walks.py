@@ -1,4 +1,4 @@
-"""The walks: each about another part of the protocol, in bounds that let it be walked to its end.
+"""Search configurations, each covering one part of the protocol within bounds small enough to exhaust.
 
 The short ones run with every `make test`; the number of states of each is written down, since a walk that silently
 lost some of its steps would find nothing wrong either.

@@ -1,4 +1,4 @@
-"""What workers and engines do, one durable write, one call or one message at a time; a process may die between any two.
+"""Worker and engine steps: one durable write, call or message each, with a possible crash between any two.
 
 The ledger's table says what may become of a row and `fencepost.worker.admission.reports` what is said of it; here stands
 only the order of calls in `fencepost.worker.invocation`, `fencepost.worker.worker` and
@@ -47,7 +47,7 @@ Move = tuple[str, str, Task]
 
 
 def _reserves(world: World, s: State) -> Iterator[Step]:
-    """A reply lists an open claim: it is noted durably before anything is asked."""
+    """Yield the durable reservation of each listed claim, which precedes the permit request."""
     for i, who in enumerate(s.lives):
         if not who.alive or who.closing:
             continue
@@ -63,7 +63,7 @@ def _reserves(world: World, s: State) -> Iterator[Step]:
 
 
 def _stops(world: World, s: State) -> Iterator[Step]:
-    """A reply lists a stop: it is noted, and the work is asked to end; never between consume and receipt."""
+    """Yield the handling of each listed stop request, except between consume and receipt."""
     for i, who in enumerate(s.lives):
         if not who.alive or i not in s.heard:
             continue
@@ -91,7 +91,7 @@ def _stopped(world: World, task: Task, incarnation: str, ledger: str, at: int) -
 
 
 def _with_permit(world: World, s: State, at: int) -> Iterator[Move]:
-    """It waits for its permit: consumes the grant, or gives up."""
+    """Yield the moves of an attempt awaiting its permit: consume or fence."""
     task = s.tasks[at]
     row: LedgerRow = world.notes.row(task)
     incarnation = row.binding.incarnation
@@ -114,7 +114,7 @@ def _consumed(world: World, task: Task, incarnation: str, *, waited_s: float) ->
 
 
 def _launches(world: World, task: Task) -> Iterator[Move]:
-    """It holds its lock: submit, then keep the receipt."""
+    """Yield the moves made under the launch lock: submit, then store the receipt."""
     notes = world.notes
     if task.submissions == 0 or task.engine == "-":
         count = task.submissions + 1
@@ -151,7 +151,7 @@ def _watches(world: World, s: State, task: Task) -> Iterator[Move]:
 
 
 def _looks_on(world: World, s: State, task: Task) -> Iterator[Move]:
-    """A living worker looks at what was given up."""
+    """Yield a live worker's recheck of a lost attempt."""
     row: LedgerRow | None = world.notes.row(task)
     i = NOBODY if row is None else host_of(s, row.binding.worker, row.binding.ledger)
     news = None if i == NOBODY else world.notes.news(task, s.lives[i].incarnation)
@@ -175,14 +175,14 @@ def _engine(task: Task, ends: str) -> Iterator[Move]:
 
 
 def _words_arrive(world: World, s: State, at: int) -> Iterator[Step]:
-    """Any word that was ever said arrives at the owner; the answer is heard, or lost."""
+    """Yield the arrival of any previously sent message, with its response delivered or lost."""
     notes, task = world.notes, s.tasks[at]
     current = notes.says(task.row)
     for word in notes.each(task):
         letter = notes.letter(word)
         living = host_of(s, letter.worker, letter.ledger) != NOBODY
         is_current = word in current
-        is_last = letter.name == "HandOver"  # of a life that was about to end
+        is_last = letter.name == "HandOver"  # sent just before exit
         if not (is_current or world.bounds.late_words or task.row == NONE or is_last):
             continue
         after, change, wrong = world.commit(s, letter.op)
@@ -202,7 +202,7 @@ def _words_arrive(world: World, s: State, at: int) -> Iterator[Step]:
 
 
 def _noted(s: State, after: State, at: int) -> State:
-    """The owner notes the number of an ask: a row that the poll on its way does not list was reserved after it."""
+    """Record that a permit request is newer than the in-flight poll that omits its attempt."""
     flight = s.flight
     if at in flight.asked or any(place == at for place, _, _ in flight.listed):
         return after

@@ -1,7 +1,7 @@
-"""All the steps that may come next: what stands between the product's pure tables, and nothing that they decide.
+"""Shared context for generating steps. All decisions are made by the product's transition functions.
 
-A message needs no queue: whatever was once said may arrive at any later time, any number of times, or never. A step
-that is not a fault nor a person's choice is `ONWARD`: the walk asks whether such steps alone lead to a good end.
+There is no message queue: a sent message may arrive at any later time, repeatedly or never. Steps other than faults
+and operator choices are `ONWARD`; the liveness check requires a goal state to be reachable without faults.
 """
 
 from collections.abc import Callable, Iterator
@@ -22,7 +22,7 @@ NOBODY = -1
 
 
 class Step(NamedTuple):
-    """One step: in words (a text and what it is about), of which kind, to where; `wrong` if it must never be."""
+    """A transition: description (format and arguments), kind, next state and any violation."""
 
     said: tuple[object, ...]
     kind: str
@@ -32,7 +32,7 @@ class Step(NamedTuple):
 
 @dataclass
 class World:
-    """What is the same in all states of one walk."""
+    """Context shared by all states of one search."""
 
     bounds: Bounds
     remembered: dict[object, object] = field(default_factory=dict)
@@ -49,7 +49,7 @@ class World:
         }
 
     def once(self, key: object, make: Callable[[], T]) -> T:
-        """Return what was made for this key, or make it."""
+        """Memoize `make()` under `key`."""
         found = self.remembered.get(key)
         if found is None:
             found = self.remembered[key] = make()
@@ -67,11 +67,11 @@ class World:
         )
 
     def look(self, s: State) -> Look:
-        """Return what the checkpoint says in a state."""
+        """Return the decoded checkpoint of a state."""
         return self.book.look(s.book)
 
     def attempts(self, s: State) -> Iterator[tuple[int, Attempt]]:
-        """Yield every attempt of the checkpoint with the place of its task."""
+        """Yield (task index, attempt) for every attempt in the checkpoint."""
         for run_id, attempts in self.look(s).attempts.items():
             for attempt in attempts:
                 yield self.places[run_id, attempt.n], attempt
@@ -83,17 +83,17 @@ class World:
         return attempts[n - 1] if n <= len(attempts) else None
 
     def key(self, at: int) -> tuple[str, int]:
-        """Return run id and number of the attempt at a place."""
+        """Return the run ID and attempt number for a task index."""
         run, n = divmod(at, self.bounds.attempts)
         return self.run_ids[run], n + 1
 
     def name(self, at: int) -> str:
-        """Return how traces call the attempt at a place."""
+        """Return the trace label for a task index."""
         run, n = divmod(at, self.bounds.attempts)
         return f"{run + 1}.{n + 1}"
 
     def commit(self, s: State, op: int) -> tuple[State, Change, str]:
-        """Return the state once the owner's command with this operation is committed, and what is wrong with that."""
+        """Commit an operation; return the new state, the change and any violation."""
         change = self.book.apply(s.book, op)
         after = s if change.book == s.book else s._replace(book=change.book)
         kind, wrong = change.result.kind, change.wrong
@@ -131,7 +131,7 @@ def _given(s: State, incarnation: str, what: str) -> str:
 
 
 def life(worker: str, ledger: str, number: int, lives: tuple[Life, ...]) -> Life:
-    """Return a fresh process life of a worker."""
+    """Return a new incarnation of a worker."""
     nth = sum(each.worker == worker for each in lives)
     heard = (each.generation for each in lives if (each.worker, each.ledger) == (worker, ledger))
     return Life(worker, ledger, f"{worker}{'abcdef'[nth]}", number, generation=max(heard, default=1))
@@ -146,7 +146,7 @@ def host_of(s: State, worker: str, ledger: str) -> int:
 
 
 def in_hand_of(notes: Notes, task: Task, who: Life) -> bool:
-    """Return whether this life is working on a task: of one ledger only one process at a time is."""
+    """Return whether this incarnation is handling a task. Only one process uses a ledger at a time."""
     if not (task.hand and who.alive):
         return False
     row = notes.row(task)
@@ -154,5 +154,5 @@ def in_hand_of(notes: Notes, task: Task, who: Life) -> bool:
 
 
 def life_of(s: State, incarnation: str) -> int:
-    """Return the life of this name, or `NOBODY`."""
+    """Return an incarnation's index, or `NOBODY`."""
     return next((i for i, each in enumerate(s.lives) if each.incarnation == incarnation), NOBODY)

@@ -1,6 +1,6 @@
-"""What must hold in every state (docs/design/guarantees.md, Invariants), judged by what engines saw and who was told what.
+"""Checks the invariants of docs/design/guarantees.md in every state.
 
-The checkpoint's own rows are read for what it claims; whether a claim is true is never asked of it.
+Checkpoint rows are treated as claims and verified against engine state and the permits that workers received.
 """
 
 from collections.abc import Iterator
@@ -35,7 +35,7 @@ Judged = tuple[str, list[tuple[Run, list[tuple[int, promises.Attempt]]]]]
 
 
 def wrong(world: World, s: State) -> str:
-    """Return the first thing that is wrong in a state, or an empty text."""
+    """Return a state's first violation, or an empty string."""
     found, runs = world.once(("judged", s.book), lambda: _judged(world, s))
     if found:
         return found
@@ -50,7 +50,7 @@ def wrong(world: World, s: State) -> str:
 
 
 def _judged(world: World, s: State) -> Judged:
-    """Return what can be said of the checkpoint's rows alone, and what is asked about the rest of the state."""
+    """Return the first violation in the checkpoint alone, and the attempts to check against the engines."""
     look = world.look(s)
     claimed = {run_id: [_claimed(attempt) for attempt in look.attempts[run_id]] for run_id in look.runs}
     runs = (promises.of_run(_as_run(run, world.bounds), claimed[run_id]) for run_id, run in look.runs.items())
@@ -76,7 +76,7 @@ def _claimed(attempt: Attempt) -> promises.Attempt:
 
 
 def _seen(notes: Notes, one: promises.Attempt, task: Task) -> promises.Attempt:
-    """Return an attempt with what engine, ledger and listeners know of it."""
+    """Add the observed permits, submissions and job state to an attempt."""
     work = "alive" if _may_start(notes, task) else WORK[task.engine]
     permits, n_submissions = len(set(task.permits)), task.submissions
     vouched = one.state == "Quiesced"  # each statement was judged when it was taken (`people`)
@@ -84,7 +84,7 @@ def _seen(notes: Notes, one: promises.Attempt, task: Task) -> promises.Attempt:
 
 
 def _held(look: Look) -> Iterator[str]:
-    """Yield what is wrong with the slot of the schedule and with the capacity that is counted as held."""
+    """Yield violations in schedule slot and pool accounting."""
     waiting = [run.run_id for run in look.runs.values() if run.state is R.PENDING and not run.beside]
     let_go = {run_id for run_id, attempts in look.attempts.items() if attempts and attempts[-1].released}
     busy = [
@@ -119,7 +119,7 @@ def _capacity(alive: dict[str, int], bounds: Bounds) -> Iterator[str]:
 
 
 def good(world: World, s: State) -> bool:
-    """Return whether nothing is left to be done: liveness asks that such a state can always be reached."""
+    """Return whether this is a goal state, with no work left. Liveness requires one to be reachable."""
     workers = any(each.alive and not each.closing for each in s.lives)
     done = world.once(("done", s.book, workers), lambda: (_done(world, world.look(s), workers),))[0]
     return done and all(_answered(world, s, task) for task in s.tasks)

@@ -1,4 +1,4 @@
-"""Clients that use the cells of a storm, and note what they asked and what they were told."""
+"""Clients that generate load during a storm and record their history."""
 
 import asyncio
 import random
@@ -43,7 +43,7 @@ class Clients:
                 group.create_task(self._reader())
 
     def end(self) -> None:
-        """Let each client finish what it has begun, and ask no more."""
+        """Stop each client after its current request."""
         self._over = True
 
     def counts(self) -> Counter[str]:
@@ -65,7 +65,7 @@ class Clients:
             connection.close()
 
     async def _reader(self) -> None:
-        """Read, and mostly stay with a voter that answers: it may be the last to know that it leads no more."""
+        """Read mostly from one voter, to catch stale reads from a deposed leader."""
         while not self._over:
             connection = await self._some_voter()
             while connection is not None and not self._over:
@@ -96,7 +96,7 @@ class Clients:
         return key, Write(next(self._values))
 
     async def call(self, connection: Connection, key: str, call: Call, patience_s: float = 2.0) -> bool:
-        """Ask once and note what came of it; returns whether the same voter is worth asking again."""
+        """Send one request and record its outcome; return whether to keep using this voter."""
         within_s = self._dice.choice((0.05, 10.0))
         called = time.monotonic()
         answer: list[Any] | None = None

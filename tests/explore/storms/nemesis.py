@@ -1,4 +1,4 @@
-"""Draws what goes wrong: processes die or stand still, networks part, each for a while, at a pace of its own."""
+"""Randomly kills and suspends processes and partitions the network."""
 
 import asyncio
 import random
@@ -25,7 +25,7 @@ class Nemesis:
         self._of_processes, self._of_networks = random.Random(f"{seed} processes"), random.Random(f"{seed} networks")
 
     async def rage(self, seconds: float) -> None:
-        """Bring about faults for a while; the last ones are repaired by `heal`."""
+        """Inject faults for `seconds`. Call `heal` afterwards."""
         try:
             async with asyncio.timeout(seconds), asyncio.TaskGroup() as group:
                 group.create_task(self._processes(self._of_processes))
@@ -35,7 +35,7 @@ class Nemesis:
             return
 
     async def heal(self) -> None:
-        """Everybody lives, runs and reaches everybody."""
+        """Heal the network, and resume or restart every voter."""
         self._rig.network.mend()
         for voter in self._rig.voters.values():
             voter.go_on()
@@ -66,14 +66,14 @@ class Nemesis:
         voters = [self._rig.voters[name] for name in names]
         await asyncio.gather(*(voter.kill() for voter in voters))
         if dice.random() < 0.4:
-            await asyncio.sleep(dice.uniform(0, 2 * TIMING.raft_max_s))  # how long they are away
+            await asyncio.sleep(dice.uniform(0, 2 * TIMING.raft_max_s))  # downtime
         for voter in dice.sample(voters, len(voters)):
             await voter.start()
 
     async def _stop(self, dice: random.Random, names: list[str]) -> None:
         for name in names:
             self._rig.voters[name].stop()
-        await asyncio.sleep(dice.uniform(1.2, 3.5) * TIMING.raft_max_s)  # how long they stand still
+        await asyncio.sleep(dice.uniform(1.2, 3.5) * TIMING.raft_max_s)  # suspension time
         for name in dice.sample(names, len(names)):
             self._rig.voters[name].go_on()
 

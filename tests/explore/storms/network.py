@@ -1,4 +1,4 @@
-"""Three ways in which the voters of a storm reach each other, two of which can be cut, one way too."""
+"""Three storm networks; two support partitions, including one-way partitions."""
 
 import asyncio
 import os
@@ -19,11 +19,11 @@ NOBODY = "02:00:00:00:00:ff"
 
 
 class Unavailable(Exception):
-    """This machine or this user cannot have such a network; the text says what is missing."""
+    """The network's prerequisites are missing."""
 
 
 class Network(Protocol):
-    """What is between the voters.
+    """The network between the voters.
 
     Attributes:
         can_part: whether anything can be cut.
@@ -40,11 +40,11 @@ class Network(Protocol):
         ...
 
     def silence(self, one: str, other: str) -> None:
-        """Let nothing from one voter through to another until mended; connections stay."""
+        """Block one direction until healed, keeping connections open."""
         ...
 
     def sever(self, one: str, other: str) -> None:
-        """Part two voters until mended; break their connections, where that is possible."""
+        """Partition two voters until healed, resetting their connections if possible."""
         ...
 
     def mend(self) -> None:
@@ -75,7 +75,7 @@ class Loopback:
 
 
 class Proxied(Loopback):
-    """Over loopback through one proxy for each voter and peer; who looks for a dead voter finds the proxy alive."""
+    """Loopback with a proxy per voter pair. A dead voter's proxy still accepts connections."""
 
     can_part = True
 
@@ -135,7 +135,7 @@ class Namespaces:
             ip("-n", space, "link", "set", "eth0", "up")
 
     def destroy(self) -> None:
-        """Take them away again, as far as they were made."""
+        """Delete any namespaces that were created."""
         for space in (self._hub, *self._spaces.values()):
             subprocess.run(["ip", "netns", "delete", space], capture_output=True, check=False)
 
@@ -170,7 +170,7 @@ def ip(*words: str) -> None:
 
 
 def free_ports(count: int) -> list[int]:
-    """Return ports that can be bound now, below those that a kernel gives to clients: a killed voter's stays free."""
+    """Return free ports below the ephemeral range, so that a killed voter's port stays free."""
     while True:
         ports = [10_000 + secrets.randbelow(20_000) for _ in range(count)]
         try:

@@ -1,4 +1,4 @@
-"""What the processes of one storm agree on, as a file in their common folder."""
+"""The configuration file shared by a storm's processes."""
 
 import json
 import secrets
@@ -65,5 +65,5 @@ def read(path: Path) -> Plan:
 
 
 def front(folder: Path, name: str) -> str:
-    """Return the path of the socket where a voter's clients ask; no partition of networks cuts it."""
+    """Return a voter's client socket path, which network partitions do not affect."""
     return str(folder / f"{name}.sock")

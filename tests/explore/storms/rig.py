@@ -1,4 +1,4 @@
-"""Three real voters, from outside: started, killed, stopped, asked."""
+"""Starts, kills, suspends and queries three real voters."""
 
 import asyncio
 import json
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 ROOT = Path(__file__).parents[3]
 HANG_S = 30.0
-"""Nothing takes nearly as long; past it something hangs."""
+"""A step that takes this long is assumed to hang."""
 
 
 class Away(Exception):
@@ -24,7 +24,7 @@ class Away(Exception):
 
 
 class Voter:
-    """One voter, and the process that forks it anew after each end."""
+    """A handle on one voter, which the fork server restarts on request."""
 
     def __init__(self, name: str, ask_for: Callable[[str], None]) -> None:
         self.name = name
@@ -35,7 +35,7 @@ class Voter:
         self._asked_for = self._to_be_killed = False
 
     def told(self, what: str, number: str) -> None:
-        """Take what the forking process tells; whoever ends without being killed is complained about."""
+        """Handle a start or exit event from the fork server, recording unexpected exits."""
         if what == "started":
             self.pid = int(number)
         else:
@@ -59,12 +59,12 @@ class Voter:
             await self._until(lambda: self.pid is None)
 
     def stop(self) -> None:
-        """Let it stand still, if it runs."""
+        """Suspend the voter (SIGSTOP)."""
         if self.pid is not None:
             os.kill(self.pid, signal.SIGSTOP)
 
     def go_on(self) -> None:
-        """Let it run again."""
+        """Resume the voter (SIGCONT)."""
         if self.pid is not None:
             os.kill(self.pid, signal.SIGCONT)
 
@@ -151,7 +151,7 @@ class Rig:
         return Connection(name, reader, writer)
 
     async def status(self, name: str) -> dict[str, Any] | None:
-        """Return what a voter says of itself, or None if it does not within a second."""
+        """Return a voter's status, or None if it does not respond within a second."""
         try:
             connection = await self.connect(name)
         except Away:
@@ -175,8 +175,8 @@ class Rig:
         while not (found := await look()):
             if asyncio.get_running_loop().time() > deadline_s:
                 views = {name: await self.status(name) for name in plan.NAMES}
-                raise AssertionError(f"waited {HANG_S:.0f} s in vain for {what}: {views}")
-            await asyncio.sleep(0.02)  # the pace of looking
+                raise AssertionError(f"timed out after {HANG_S:.0f} s waiting for {what}: {views}")
+            await asyncio.sleep(0.02)  # poll interval
         return found
 
     async def settled(self) -> str | None:
@@ -206,5 +206,5 @@ class Connection:
         return json.loads(line) if line.endswith(b"\n") else None
 
     def close(self) -> None:
-        """End it."""
+        """Abort the connection."""
         self._writer.transport.abort()

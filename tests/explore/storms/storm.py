@@ -1,4 +1,4 @@
-"""One storm: faults for a while, then healing, then everything must hold."""
+"""One storm: inject faults into real processes, heal, then check the invariants."""
 
 import asyncio
 import random
@@ -26,7 +26,7 @@ LEAST_FAULTS, LEAST_DONE = 5, 50
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What a storm was, and what it found.
+    """A storm's statistics and violations.
 
     Attributes:
         outcomes: how many calls ended `Done`, `NotDone` and `Unknown`.
@@ -82,7 +82,7 @@ async def _running(rig: Rig) -> AsyncIterator[Rig]:
 
 
 async def _asked(rig: Rig, clients: Clients, key: str, call: Add | Read) -> bool:
-    """Ask the likely leader, else whoever comes next; return whether it was done."""
+    """Try the likely leader, then the other voters; return whether the call succeeded."""
     connection: Connection
     for name in (rig.latest, *rig.voters):
         try:
@@ -103,14 +103,14 @@ async def _goes_on(rig: Rig, clients: Clients) -> bool:
 
 
 async def _read_all(rig: Rig, clients: Clients) -> None:
-    """Read every cell: what was acknowledged last has had no reader yet."""
+    """Read every cell, so that the final writes are checked too."""
     for key in (*REGISTERS, *COUNTERS):
         await rig.wait_for(f"a read of {key}", lambda key=key: _asked(rig, clients, key, Read()))
 
 
 @contextmanager
 def _folder() -> Iterator[Path]:
-    """Have a folder in memory where there is enough: kill -9 takes nothing from a page cache, an fsync only time."""
+    """Use tmpfs if it has space: the page cache survives SIGKILL, so fsync would only add delay."""
     roomy = MEMORY.is_dir() and disk_usage(MEMORY).free > MEMORY_BYTES
     with tempfile.TemporaryDirectory(prefix="storm", dir=MEMORY if roomy else None) as folder:
         yield Path(folder)

@@ -39,7 +39,7 @@ FAULTS = ("", "read without barrier", "acknowledge before commit", "deny what is
 
 
 class Cells:
-    """Cells by name, as replicated state; what the calls mean is the checker's own model."""
+    """A replicated map of cells, with the semantics of the checker's model."""
 
     version = 1
 
@@ -56,13 +56,13 @@ class Cells:
         return [key, value, result]
 
     def flush(self, db: sqlite3.Connection) -> None:
-        """Write nothing: `apply` has."""
+        """No-op: `apply` writes immediately."""
 
     def committed(self) -> None:
-        """Tell nobody."""
+        """No-op: there are no observers."""
 
     def forget(self) -> None:
-        """Forget nothing: all is in the tables."""
+        """No-op: there is no cache."""
 
 
 def value_of(db: sqlite3.Connection, key: str) -> int:
@@ -119,7 +119,7 @@ async def _ignored(proposal: Awaitable[object]) -> None:
 
 
 async def serve(folder: Path, plan: plans.Plan, name: str) -> None:
-    """Serve until killed, or until nobody holds the other end of standard input any more."""
+    """Serve until killed or until standard input closes."""
     asyncio.get_running_loop().add_reader(0, os._exit, 0)
     async with AsyncExitStack() as stack:
         host, port = plan.listen[name]
@@ -162,7 +162,7 @@ async def serve(folder: Path, plan: plans.Plan, name: str) -> None:
 
 
 def in_a_fork(name: str, run: Callable[[], None]) -> None:
-    """Run a function in a child, and tell of its start and end on standard output."""
+    """Run a function in a child process, printing its start and exit."""
     if (child := os.fork()) == 0:
         try:
             os.dup2(2, 1)
@@ -190,7 +190,7 @@ def nurse(folder: Path, plan: plans.Plan, name: str) -> None:
         in_network(plan.spaces[name])
     log_to_stderr(node=name)
     while os.read(0, 1):
-        Path(plans.front(folder, name)).unlink(missing_ok=True)  # of an earlier life
+        Path(plans.front(folder, name)).unlink(missing_ok=True)  # left by the previous process
         in_a_fork(name, lambda: asyncio.run(serve(folder, plan, name)))
 
 
@@ -202,14 +202,14 @@ def main(path: str) -> None:
         reader, nurseries[name] = os.pipe()
         if os.fork() == 0:
             for writer in nurseries.values():
-                os.close(writer)  # or nobody would see the end of standard input
+                os.close(writer)  # otherwise the children never see EOF
             os.dup2(reader, 0)
             nurse(folder, plan, name)
             os._exit(0)
         os.close(reader)
     for line in sys.stdin:
         os.write(nurseries[line.strip()], b"\n")
-    os.killpg(0, signal.SIGKILL)  # nobody asks any more; one that stands still would not notice
+    os.killpg(0, signal.SIGKILL)  # a suspended voter would not notice EOF
 
 
 if __name__ == "__main__":

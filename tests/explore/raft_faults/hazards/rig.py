@@ -1,7 +1,7 @@
-"""Our voters under a script: the simulator's real replicas and real files, on a network that moves nothing by itself.
+"""Scripted Raft scenarios on real replicas and files, with manual message delivery.
 
-A script lets time pass, ticks one voter, and carries single messages from one to another, so that it can hold the very
-message whose order decides. `heal` ends the script: everything flows until it rests.
+A script advances time, ticks voters and delivers single messages to force an exact ordering. `heal` then runs the
+cluster until it converges.
 """
 
 import shutil
@@ -43,7 +43,7 @@ NEVER_ANSWERED: Final = "a caller is never answered"
 TWO_LEADERS: Final = "two leaders in one term"
 UNEQUAL: Final = "states differ"
 
-APPLIED, REFUSED, UNKNOWN = "applied", "refused", "unknown"  # what a caller is told
+APPLIED, REFUSED, UNKNOWN = "applied", "refused", "unknown"  # proposal outcomes
 FAR_S: Final = 1000.0
 
 COUNTED = (Append, Matched, Conflict, Alive, PreVote, WouldVote, RequestVote, Vote, Piece, PieceKept)
@@ -53,7 +53,7 @@ MEANS = {Applied: APPLIED, NotApplied: REFUSED, OutcomeUnknown: UNKNOWN}
 
 
 class Least(Random):
-    """A disk that loses all it may at power loss: of whatever may be left, the first is the least."""
+    """Always picks the first choice, so that a power failure loses as much data as possible."""
 
     def choice(self, seq: Any) -> Any:
         return seq[0]
@@ -63,7 +63,7 @@ class Least(Random):
 
 
 class Hand(Network):
-    """A network whose frames the script carries.
+    """A network that delivers frames only on request.
 
     Attributes:
         heard: whether what is on its way from a voter that dies still arrives.
@@ -124,7 +124,7 @@ class Rig:
         self.names = [f"node{rank}" for rank in range(1, voters + 1)]
         self.found: set[str] = set()
         self._leaders: dict[int, str] = {}
-        self._asked_of: dict[str, object] = {}  # op -> the life that took it
+        self._asked_of: dict[str, object] = {}  # op -> the process that accepted it
         if batch_bytes is not None:
             patch.setattr("fencepost.cluster.raft.progress.MAX_BATCH_BYTES", batch_bytes)
         self.world = World(home, 7, voters, bounds)
@@ -147,7 +147,7 @@ class Rig:
         return watched
 
     def left(self, name: str, *, power: bool) -> Path:
-        """Return a copy of what a voter's death at this instant would leave on its disk."""
+        """Return a copy of the files that would survive if the voter crashed now."""
         disk = self.world.disks[name]
         self._photos += 1
         left = disk.folder.with_name(f"left-{self._photos}")
@@ -155,7 +155,7 @@ class Rig:
         return left
 
     def begin_again_from(self, name: str, left: Path) -> None:
-        """Let a voter start anew on what a death left."""
+        """Restart a voter from a crash image."""
         self.kill(name)
         folder = self.world.disks[name].folder
         shutil.rmtree(folder)
@@ -236,7 +236,7 @@ class Rig:
         self.found.update(self.world.violations)
 
     def work(self, name: str) -> None:
-        """Do what the voter has given to its executor."""
+        """Run the voter's pending executor jobs."""
         process = self.process(name)
         while process.executor.waiting:
             process.work()
@@ -266,7 +266,7 @@ class Rig:
     def _voter(self, name: str) -> Any:
         return self.process(name).replica._voter
 
-    # ---- what there is to see
+    # ---- inspection
 
     def leads(self, name: str) -> bool:
         return self.process(name).replica.leadership.role == "leader"
@@ -282,7 +282,7 @@ class Rig:
         return [op.partition(" ")[0] for op in self.process(name).replica.read(appended)]
 
     def state(self, name: str) -> list[str]:
-        """Return what a reader sees; nothing while a batch is on trial, since he waits then."""
+        """Return the commands visible to readers; empty while a trial batch blocks reads."""
         process = self.process(name)
         index = process.replica.catch_up()
         while process.replica.lacks(index) and not process.checkpoint.tried:
@@ -307,7 +307,7 @@ class Rig:
     # ---- clients
 
     def propose(self, name: str, size: int = 20) -> str:
-        """Hand a command to a voter; nothing happens before its next tick."""
+        """Propose a command, which the voter processes in its next tick."""
         op = f"op{len(self._asked_of) + 1}"
         self._asked_of[op] = self.life(name)
         self._submit(name, op, size)
@@ -320,10 +320,10 @@ class Rig:
             self._told[op].append(refused)
 
     def told(self, what: str) -> list[str]:
-        """Return the commands whose callers were told so."""
+        """Return the commands that received a given outcome."""
         return [op for op in self._asked_of if what in self.answers(op)]
 
-    # ---- what scripts are made of
+    # ---- script steps
 
     def others(self, *names: str) -> list[str]:
         return [name for name in self.names if name not in names]
@@ -349,7 +349,7 @@ class Rig:
         self.tick(name)
 
     def settle(self) -> None:
-        """Carry everything until nothing is on its way; no time passes."""
+        """Deliver all in-flight messages without advancing time."""
         for _ in range(100):
             if not sum(self.deliver(one, two) for one in self.names for two in self.others(one)):
                 return
@@ -365,7 +365,7 @@ class Rig:
                 if not self.leads(each):
                     self.postpone(each)
             self.stand(name)
-            for voter in (*voters, *voters):  # the first round asks beforehand, where that is done
+            for voter in (*voters, *voters):  # the first round is the pre-vote
                 self.deliver(name, voter)
                 self.deliver(voter, name)
                 if self.leads(name):
@@ -400,10 +400,10 @@ class Rig:
         return len(lives) == len(self.names) and len(ends) == len(states) == 1 and any(map(self.leads, lives))
 
     def heal(self, seconds: float = 20.0) -> bool:
-        """Start whoever is down, connect everybody anew, let everything flow, and look at what is left of it.
+        """Restart and reconnect all voters, run the cluster and check its state.
 
         Returns:
-            Whether it came to rest.
+            Whether it converged.
         """
         for name in self.names:
             if self.life(name) is None:
@@ -421,7 +421,7 @@ class Rig:
         return self.rested
 
     def look(self) -> None:
-        """Compare what callers were told with what the voters hold."""
+        """Compare proposal outcomes with the voters' states."""
         lives = [name for name in self.names if self.life(name) is not None]
         states = [self.state(name) for name in lives]
         longest = max(states, key=len)
