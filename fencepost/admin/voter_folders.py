@@ -17,6 +17,8 @@ def load_voters(folder: Path) -> dict[str, NodeConfig]:
     Raises:
         Mistake: there is none, or they are of several clusters.
     """
+    if folder.is_file():
+        raise Mistake(f"{folder}: expected the folder that contains the voter configuration, not a file")
     files = [file for file in sorted(folder.glob("*.toml")) if "voters" in TomlFile.read(file).table]
     nodes = {node.name: node for node in map(load_node, files)}
     if not nodes:

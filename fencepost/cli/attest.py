@@ -15,7 +15,7 @@ from fencepost.client import api
 from fencepost.client.calls import Change
 from fencepost.client.records import is_attestable
 from fencepost.config.nearest import quoted
-from fencepost.errors import Exit, Failure, Mistake, Uncertain
+from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
 from fencepost.models.changes import Decided
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.models.requests import MAX_ATTEMPT, AttestBody, AttestedBody, AttestIncarnationBody
@@ -109,6 +109,9 @@ def _attest(arguments: Namespace, shell: Shell) -> Exit:
         shell.write("\n".join(f"attesting {output.cell(line)}" for line in attested.summary), None)
     try:
         return shell.change(arguments, attested.call)
+    except Forbidden as error:
+        config = shell.recovery() or "DIR/recovery.toml"
+        raise Forbidden(f"{error}; attest with a recovery credential, such as --config {config}") from error
     except Uncertain as lost:
         # If it was done, the rows have other revisions now, and the same key with another body would be refused.
         raise Uncertain(lost.key, str(lost), also=attested.repeat_with) from lost

@@ -22,6 +22,10 @@ from fencepost.schedules.file_text import file_text
 PAGE: Final = 1_000
 MAX_OCCURRENCES: Final = 10_000
 _CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude")
+_RESTORED: Final = (
+    "this cluster was restored from a backup; jobs started between the backup and the restore are not listed,"
+    " even if they are still running (see docs/how-to/disaster-recovery.md)"
+)
 
 
 def add_reads(commands: Commands) -> None:
@@ -158,7 +162,12 @@ def _query_time(text: str | None, now_ms: int, option: str) -> str | None:
 
 def _unknown(arguments: Namespace, shell: Shell) -> Exit:
     result = shell.client.read_all(api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, limit=PAGE))
-    return shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery()))
+    shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery()))
+    if not arguments.json and not result.value:
+        with suppress(Failure):  # the list itself was read
+            if shell.client.read(api.status()).value.generation > 1:
+                shell.warn(_RESTORED)
+    return Exit.DONE
 
 
 def _why(arguments: Namespace, shell: Shell) -> Exit:

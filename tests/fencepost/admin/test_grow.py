@@ -216,6 +216,7 @@ def test_each_refusal_is_one_line_and_changes_nothing(tmp_path: Path, capsys: py
     before = names_in(folder)
     assert "3 voters already" in told(capsys, str(tmp_path / "three"))[1]
     assert "no voter configuration" in told(capsys, str(tmp_path))[1]
+    assert "not a file" in told(capsys, str(folder / "node1.toml"))[1]
     assert "name each of node1, node2, node3" in told(capsys, str(folder), HOSTS[0])[1]
     assert "name each of node1, node2, node3" in told(capsys, str(folder), *HOSTS, HOSTS[0])[1]
     lock = FolderLock.take(folder / "data" / "node1")

@@ -12,6 +12,7 @@ from fencepost.cli import run_text
 from fencepost.cli.output import plain
 from fencepost.main import main
 from fencepost.models.changes import IncarnationAttested
+from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import ShowForm, UnknownForm
 from tests.rigs.responses import build, complete
 from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, responds
@@ -216,14 +217,36 @@ def test_unknown_has_one_command_for_all_that_a_lost_process_life_left() -> None
 
 
 def test_unknown_lists_whose_since_when_and_why(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    with ScriptedVoter(answers(200, LISTED), answers(200, []), answers(200, LISTED)) as voter:
+    with ScriptedVoter(answers(200, LISTED), answers(200, LISTED)) as voter:
         config = operator(tmp_path, voter.url)
         assert main(["unknown", "--worker", "w1", "--config", config]) == 0
         out = capsys.readouterr().out
         assert "demo/close  r1   1  Unknown     2026-01-01T00:00:00Z  w1      a4           12" in out
         assert "its worker was out of contact" in out
-        assert main(["unknown", "--config", config]) == 0
-        assert "No unconfirmed attempts." in capsys.readouterr().out
         assert main(["unknown", "--json", "--config", config]) == 0
         assert json.loads(capsys.readouterr().out) == LISTED
     assert voter.heard[0].line == "GET /v1/unknown?worker=w1&limit=1000 HTTP/1.1"
+
+
+@pytest.mark.parametrize(
+    ("status", "warns"),
+    [
+        (responds(StatusForm, {"generation": 1}), False),
+        (responds(StatusForm, {"generation": 2}), True),
+        (hangs_up, False),
+    ],
+)
+def test_empty_unknown_list_warns_after_a_restore(tmp_path, capsys, status, warns):
+    with ScriptedVoter(answers(200, []), status) as voter:
+        assert main(["unknown", "--config", operator(tmp_path, voter.url)]) == 0
+    printed = capsys.readouterr()
+    assert "No unconfirmed attempts." in printed.out
+    assert ("restored from a backup" in printed.err) == warns
+
+
+def test_attesting_as_operator_names_the_recovery_config(tmp_path, capsys):
+    with ScriptedVoter(answers(403, {"detail": "Wrong role.", "certainty": "not_done"})) as voter:
+        assert main([*WHOLE, "--row", "r1:1:12", "--config", operator(tmp_path, voter.url)]) == 1
+    error = capsys.readouterr().err
+    assert "Wrong role." in error
+    assert error.endswith("/recovery.toml\n")
