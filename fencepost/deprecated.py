@@ -1,4 +1,4 @@
-"""Every deprecated alias: interfaces of release 052dd86 that were later renamed or removed.
+"""Every deprecated alias: interfaces of earlier releases that were later renamed or removed.
 
 docs/reference/deprecations.md lists them for users. The functions here are pure. They translate old input to its current
 form and add old fields to current output.
@@ -15,6 +15,19 @@ SUPERSEDED: Final = False
 
 TIMING_KEYS: Final = MappingProxyType({"tick_s": "commit_delay_s"})
 """Old and current names of `[timing]` keys."""
+
+ABBREVIATIONS: Final = MappingProxyType(
+    {
+        ("apply", "--f"): "--file",
+        ("backfill", "--f"): "--from",
+        ("events", "--l"): "--limit",
+        ("import", "--i"): "--into",
+        ("import", "--in"): "--into",
+        ("runs", "--l"): "--limit",
+        ("worker", "--h"): "--help",
+    }
+)
+"""Option prefixes, by command, that were unique in a release and now also match a newer option."""
 
 _STDIN_COMMANDS: Final = frozenset(
     {

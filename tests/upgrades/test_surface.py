@@ -1,7 +1,13 @@
 """Nothing that a release offered may disappear. Keep it as an alias in fencepost/deprecated.py; never edit a snapshot."""
 
+import re
+from collections import defaultdict
+from functools import reduce
+
 import pytest
 
+from fencepost.cli.commands import parser
+from fencepost.cli.parser import Parser
 from tests.rigs.processes import ROOT
 from tests.upgrades.declared_surface import declared
 from tests.upgrades.surface import RELEASES, documented, observed
@@ -26,6 +32,29 @@ def assert_complete(kind, current):
 
 def test_every_declared_interface_of_every_release_exists():
     assert_complete("declared", {*declared(), *documented(ROOT)})
+
+
+@pytest.mark.parametrize("release", sorted(folder.name for folder in RELEASES.iterdir() if folder.is_dir()))
+def test_option_abbreviations_keep_their_meaning(release):
+    released, root = defaultdict(set), parser()
+    for line in snapshot(release, "declared"):
+        if match := re.match(r"cli([a-z -]*?) (--[a-z-]+)", line):
+            released[match[1]].add(match[2])
+    assert released
+    for name, options in released.items():
+        command = reduce(Parser.command, name.split(), root)
+        for prefix in {option[:end] for option in options for end in range(3, len(option))}:
+            before = [option for option in options if option.startswith(prefix)]
+            if len(before) == 1:
+                now = (
+                    [prefix] if prefix in command.options else [each[1] for each in command._get_option_tuples(prefix)]
+                )
+                assert now == before, f"{name} {prefix}: add it to ABBREVIATIONS"
+
+
+@pytest.mark.parametrize("words", [["--in", "out"], ["--in=out"]])
+def test_a_released_abbreviation_takes_its_value(words):
+    assert str(parser().parse_words(["import", "-", *words]).into) == "out"
 
 
 @pytest.mark.processes
