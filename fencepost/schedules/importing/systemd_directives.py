@@ -41,6 +41,7 @@ _BOOT_TARGET: Final = re.compile(
 )
 """Milestones of a running host, which start no work on a job's behalf."""
 _MAY_HOLD_SECRETS: Final = re.compile(r"(?i)SetCredential|StandardInput|Env")
+_TEMPORARY_PATH: Final = re.compile(r"(?<![\w.])(/var)?/tmp(?![\w.-])|%[TV]")
 _ADVICE: Final = {
     "SuccessExitStatus": "make the command exit with 0 for these statuses",
     "RequiresMountsFor": "test for the mount in the command",
@@ -74,14 +75,26 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
                 review.block(
                     f"{shown}: other units are not started or checked; extend the command or chain with `after`"
                 )
-        elif key.startswith(("Condition", "Assert")):
-            review.block(f"{shown} is not checked; test for it in the command")
+        elif problem := _lost_safeguard(unit, key, values[-1]):
+            review.block(f"{shown} {problem}")
         elif label := next((label for label, pattern in _NOTED.items() if pattern.fullmatch(name)), None):
             noted.setdefault(label, []).append(shown)
         else:
             review.block(f"[{section}] {shown} is not translated; {_ADVICE.get(key, 'handle it in the command')}")
     for label, directives in noted.items():
         review.note(f"{label}: {', '.join(directives)}")
+
+
+def _lost_safeguard(unit: Unit, key: str, value: str) -> str | None:
+    if key.startswith(("Condition", "Assert")):
+        return "is not checked; test for it in the command"
+    if key == "PrivateTmp" and value.lower() not in FALSE and _uses_temporary_path(unit):
+        return "is not applied, so the job would use the host's shared /tmp and /var/tmp"
+    return None
+
+
+def _uses_temporary_path(unit: Unit) -> bool:
+    return any(section == "Service" and _TEMPORARY_PATH.search(value) for section, _, value in unit.settings)
 
 
 def _effective_directives(unit: Unit) -> dict[tuple[str, str], list[str]]:

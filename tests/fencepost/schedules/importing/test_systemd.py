@@ -221,6 +221,15 @@ def test_defaults_are_accepted_and_minor_directives_noted(tmp_path):
     assert all(each in found.job_comments() for each in noted)
 
 
+@pytest.mark.parametrize(
+    ("private", "path", "blocked"),
+    [("yes", "/tmp", True), ("yes", "/var/tmp/a", True), ("yes", "/srv/tmp", False), ("no", "/tmp", False)],
+)
+def test_a_job_that_uses_its_private_tmp_is_commented_out(tmp_path, private, path, blocked):
+    text = f"[Timer]\nOnCalendar=daily\n[Service]\nPrivateTmp={private}\nExecStart=/bin/find {path} -delete\n"
+    assert ("Needs review: PrivateTmp" in imported(tmp_path, text).job_comments()) == blocked
+
+
 def test_catch_up_window_does_not_cap_the_random_delay(tmp_path):
     schedule = timer(tmp_path, "OnCalendar=daily\nRandomizedDelaySec=12h").only()
     assert schedule.catch_up.window_s * 1000 > schedule.jitter_ms == 12 * 3_600_000
