@@ -15,7 +15,9 @@ from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import suppress
 from functools import cache, partial, wraps
 from importlib import import_module
+from multiprocessing.pool import TERMINATE, ApplyResult, IMapIterator
 from multiprocessing.process import BaseProcess
+from pathlib import Path
 from typing import Any, Final
 
 from fencepost.worker.engine import forks
@@ -45,6 +47,11 @@ def install() -> None:
     _wrap(threading.Thread, "start", _start_thread)
     _wrap(subprocess.Popen, "__init__", _start_process)
     _wrap(BaseProcess, "start", _start_process)
+    _wrap(subprocess.Popen, "send_signal", _signal_process)
+    _wrap(BaseProcess, "terminate", _signal_process)
+    _wrap(BaseProcess, "kill", _signal_process)
+    _wrap(ApplyResult, "__init__", _submit_to_pool)
+    _wrap(IMapIterator, "__init__", _submit_to_pool)
     _wrap(asyncio.subprocess.Process, "__init__", _start_asyncio_process)  # uvloop does not use Popen
     with suppress(ImportError):  # imported now, because a task may import anyio only when it runs
         backend = import_module("anyio._backends._asyncio")
@@ -95,6 +102,21 @@ def _submit_to_process(tracker: Tracker, submit: Original, /, *args: Any, **kwar
     return future
 
 
+def _submit_to_pool(tracker: Tracker, init: Original, result: Any, pool: Any, /, *args: Any, **kwargs: Any) -> None:
+    """Track a job of a `multiprocessing` pool. Terminating a `ThreadPool` does not stop its threads."""
+    init(result, pool, *args, **kwargs)
+    tracker.add_pool_job(partial(_pool_job_is_running, pool, result._job, list(pool._pool)))  # noqa: SLF001
+
+
+def _pool_job_is_running(pool: Any, job: int, first_workers: list[Any]) -> bool:
+    """Read the pool's private state, because the result of a terminated or crashed job never becomes ready."""
+    if job not in pool._cache:  # noqa: SLF001
+        return False
+    if pool._state == TERMINATE:  # noqa: SLF001
+        return any(each.exitcode is None for each in pool._pool)  # noqa: SLF001
+    return not any(each.exitcode for each in first_workers)
+
+
 async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /, *args: Any, **kwargs: Any) -> Any:
     future = Future[None]()
     tracker.add_future(future, "anyio thread job")
@@ -137,6 +159,12 @@ def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: An
         tracker.add_process(process.pid, background=True)
 
 
+def _signal_process(tracker: Tracker, send: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
+    """Track a process's descendants before a signal orphans them, as `subprocess.run(timeout=...)` does."""
+    tracker.add_descendants(process.pid)
+    send(process, *args, **kwargs)
+
+
 def _start_asyncio_process(tracker: Tracker, init: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
     init(process, *args, **kwargs)
     # anyio keeps its pool workers for reuse, and itself kills and awaits one whose job is cancelled.
@@ -176,8 +204,22 @@ def _called_by_application(tracker: Tracker) -> bool:
             break
         if not module.startswith(_FORWARDERS) and module != "subprocess":
             package = module.partition(".")[0]
-            is_library = package in sys.stdlib_module_names or any(each in file for each in _INSTALLED)
+            is_library = package in sys.stdlib_module_names or _is_installed(package, file)
             return package == tracker.package or not is_library
+    return False
+
+
+@cache
+def _is_installed(package: str, file: str) -> bool:
+    """Return whether a file belongs to an installed distribution, including one from `pip install --target`."""
+    if any(each in file for each in _INSTALLED):
+        return True
+    path = Path(file)
+    with suppress(OSError):
+        for root in (each.parent for each in (path, *path.parents) if each.stem == package):
+            entry = b"\n%s," % bytes(path.relative_to(root))
+            if any(entry in b"\n" + record.read_bytes() for record in root.glob("*.dist-info/RECORD")):
+                return True
     return False
 
 

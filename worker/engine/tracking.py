@@ -59,17 +59,21 @@ class Tracker:
         """Track a started thread as background work."""
         self._add(id(thread), _Item(f"thread {thread.name}", thread.is_alive, background=True))
 
+    def add_pool_job(self, is_running: Callable[[], bool]) -> None:
+        """Track a job of a `multiprocessing` pool as background work."""
+        self._add(is_running, _Item("multiprocessing pool job", is_running, background=True))
+
     def add_process(self, pid: int, *, background: bool) -> None:
         """Track a process through /proc, which leaves its exit status to whoever started it."""
         found = host.process(pid)
         key = (pid, _UNKNOWN_START) if found is None else found.key
         self._add(key, _Item(f"process {pid}", partial(_may_be_alive, key), background))
 
-    def add_descendants(self) -> None:
-        """Track the descendants of tracked processes, before the task's cleanup kills a shell and orphans them."""
+    def add_descendants(self, pid: int | None = None) -> None:
+        """Track the descendants of one tracked process, or of all, before the task kills a shell and orphans them."""
         with self._lock:
             self._prune()
-            roots = [key for key in self._items.copy() if isinstance(key, tuple)]
+            roots = [key for key in self._items.copy() if isinstance(key, tuple) and pid in {None, key[0]}]
         for root in roots:
             for each in host.descendants(root):
                 self.add_process(each.pid, background=True)

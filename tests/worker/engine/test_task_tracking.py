@@ -3,11 +3,13 @@
 
 import asyncio
 import multiprocessing
+import os
 import socket
 import subprocess
 import threading
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from importlib import import_module
+from multiprocessing.pool import ThreadPool
 
 import anyio.to_process
 import pytest
@@ -79,6 +81,30 @@ async def thread(job):
     threading.Thread(target=job.block).start()
 
 
+async def shell_killed_earlier(job):
+    with subprocess.Popen(["sh", "-c", f"({job.script}); true"]) as shell:
+        wait_for_start(job)
+        shell.kill()
+
+
+async def terminated_thread_pool(job):
+    with ThreadPool(1) as pool:
+        pool.apply_async(job.block)
+        wait_for_start(job)
+
+
+async def open_multiprocessing_pool(job):
+    pool = multiprocessing.get_context("spawn").Pool(1)
+    job.cleanups.append(pool.terminate)
+    pool.imap(os.system, [job.script])
+
+
+def wait_for_start(job):
+    """Block the loop, so that the cancellation cannot come first."""
+    while not job.started.exists():
+        threading.Event().wait(0.002)
+
+
 HANDOFFS = [
     pytest.param(lambda job: asyncio.to_thread(job.block), id="to_thread"),
     pytest.param(lambda job: asyncio.get_running_loop().run_in_executor(job.pool, job.block), id="executor"),
@@ -90,6 +116,9 @@ HANDOFFS = [
     nested_executor,
     asyncio_subprocess,
     killed_shell,
+    shell_killed_earlier,
+    terminated_thread_pool,
+    pytest.param(open_multiprocessing_pool, marks=pytest.mark.slow),
     popen,
     thread,
 ]
@@ -173,9 +202,25 @@ async def test_success_names_background_work_without_waiting(tmp_path, job):
     assert (outcome.succeeded, outcome.evidence) == (True, "left running: thread mailer")
 
 
-async def test_a_timed_out_socket_read_fails_despite_detached_and_library_work(tmp_path, job):
+@pytest.mark.slow
+@pytest.mark.parametrize("terminated", [False, True])
+async def test_a_job_whose_pool_process_died_is_not_awaited(tmp_path, terminated):
+    def work(_):
+        pool.apply_async(os._exit, (1,))
+        if terminated:
+            pool.terminate()
+        raise ValueError
+
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        assert (await outcome_of(tmp_path, work)).reason == "raised"
+
+
+@pytest.mark.parametrize("file", ["site-packages/dbpool.py", "dbpool/core.py"])
+async def test_a_timed_out_socket_read_fails_despite_detached_and_library_work(tmp_path, job, file):
+    (tmp_path / "dbpool-1.dist-info").mkdir()
+    (tmp_path / "dbpool-1.dist-info/RECORD").write_text("dbpool/core.py,,\n")
     library = {"__name__": "dbpool", "asyncio": asyncio}
-    exec(compile("def open(job): return asyncio.ensure_future(job.wait())", "/site-packages/db.py", "exec"), library)
+    exec(compile("def open(job): return asyncio.ensure_future(job.wait())", tmp_path / file, "exec"), library)
     background = []
 
     async def work(_):
