@@ -114,7 +114,7 @@ def test_program_and_document_agree_on_what_is_a_body(path: str) -> None:
     refused = 0
     for body in [BODIES[path], *altered(BODIES[path])]:
         told = refusal("POST", path, {}, json.dumps(body).encode()) or ""
-        is_taken = not told.startswith("The body is not as it should be: ")
+        is_taken = not told.startswith("Invalid request body: ")
         found = next(faults(asked, body, DOCUMENT), None)
         assert is_taken == (not found), (body, told, found)
         refused += not is_taken

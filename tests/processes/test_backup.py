@@ -61,7 +61,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         assert sorted(folder.iterdir()) == [*older[-13:], made]
         assert cluster.json("status")["backup"] is not None
         (line,) = [each for each in cluster.json("events") if each["op"] == "backup"]
-        assert re.fullmatch(r"node\d's tables up to entry \d+", line["why"])
+        assert re.fullmatch(r"from node\d, up to log entry \d+", line["why"])
 
         wait_for("what a follower applies later", lambda: has_tables(cluster.dir / "data" / "node2"))
         cluster.kill(*cluster.voters[1:])

@@ -181,7 +181,7 @@ def _due_ms(run: Run, history: runs_of.RunHistory, endpoint: Endpoint | None) ->
 def _has_its_turn(commit: Commit, run: Run) -> bool:
     """Return whether the overlap slot is free or held by this run, and the concurrency limit allows a start."""
     schedule = commit.cache.schedule(run.schedule_id)
-    assert schedule is not None, "a run's schedule stays, as a tombstone at least"
+    assert schedule is not None, "a schedule's row outlives its runs"
     has_slot = schedule.slot_run_id in {None, run.run_id}
     return has_slot and commit.cache.line(run.schedule_id).beside < beside_limit(schedule.spec)
 

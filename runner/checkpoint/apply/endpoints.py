@@ -1,4 +1,4 @@
-"""Endpoints of webhooks: what operators change of them, and how their tries move them."""
+"""Applies changes to webhook endpoints, and updates their circuit breakers."""
 
 from collections.abc import Container, Iterator, Sequence
 from typing import Final
@@ -38,7 +38,7 @@ Name = tuple[str, str]
 
 
 def fault_in_names(specs: Sequence[EndpointSpec]) -> OpResult | None:
-    """Return why endpoints cannot be written as they are named, or None."""
+    """Return the refusal for an invalid or duplicate endpoint name, or None."""
     names: set[Name] = set()
     for spec in specs:
         name = (spec.namespace, spec.name)
@@ -50,7 +50,7 @@ def fault_in_names(specs: Sequence[EndpointSpec]) -> OpResult | None:
 
 
 def is_unknown(commit: Commit, spec: ScheduleSpec, named: Container[Name]) -> bool:
-    """Return whether a schedule's webhook or remote job goes to an endpoint that neither the apply nor the checkpoint has."""
+    """Return whether a schedule's target names an endpoint that is neither in this apply nor stored."""
     if not isinstance(spec.target, WebhookTarget | RemoteTarget):
         return False
     name = (spec.namespace, spec.target.endpoint)
@@ -58,13 +58,13 @@ def is_unknown(commit: Commit, spec: ScheduleSpec, named: Container[Name]) -> bo
 
 
 def growths(commit: Commit, op: Apply) -> Iterator[quota.Growth]:
-    """Yield what each endpoint of an apply adds to its namespace."""
+    """Yield the quota usage that each endpoint of an apply adds."""
     for spec in op.endpoints:
         yield quota.of_endpoint(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
 
 
 def put(commit: Commit, op: Apply) -> list[str]:
-    """Write the endpoints that differ from what is on record, and return their names. Tries under way end as they began."""
+    """Store new and changed endpoints and return their names. Attempts in flight keep the old settings."""
     changed = []
     for spec in op.endpoints:
         stored = queries.endpoint(commit.tables, spec.namespace, spec.name)
@@ -81,7 +81,7 @@ def put(commit: Commit, op: Apply) -> list[str]:
 
 
 def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
-    """Delete an endpoint that nothing uses; refused while a schedule or an open delivery names it."""
+    """Delete an endpoint, unless a schedule or an unfinished delivery uses it."""
     name = (op.namespace, op.name)
     if queries.endpoint(commit.tables, *name) is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)
@@ -98,7 +98,7 @@ def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
 
 
 def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
-    """Let an endpoint take deliveries again, whatever it answered before; all that wait for it are due at once."""
+    """Enable an endpoint and reset its circuit breaker. Waiting deliveries become due immediately."""
     endpoint = commit.cache.endpoint(op.namespace, op.name)
     if endpoint is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)
@@ -112,8 +112,8 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
 
 
 def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
-    """Count a try that its worker reported as ended, and put on record if its endpoint is switched off or back by it."""
-    assert run.endpoint is not None, "only a delivery has tries"
+    """Update the endpoint's circuit breaker after a delivery attempt, and audit any change of state."""
+    assert run.endpoint is not None, "only a delivery has an endpoint"
     before = commit.cache.endpoint(run.namespace, run.endpoint)
     if before is None:
         return

@@ -130,7 +130,7 @@ class Checkpoint:
     def _cache_on(self, db: sqlite3.Connection) -> Cache:
         if self._cache is None:
             self._cache = Cache(db, self._open_attempts, self._run_counts)
-        assert self._cache.db is db, "another file took the place of one that was not forgotten"
+        assert self._cache.db is db, "the database was replaced without clearing the cache"
         return self._cache
 
 

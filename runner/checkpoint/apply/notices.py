@@ -1,7 +1,7 @@
-"""Notices: the commit in which something happens puts it on record for each rule that asked to be told.
+"""Queues notifications in the same commit as the event that causes them.
 
-A rule is a schedule whose trigger is news. Its notices are runs, so they are delivered, retried and forgotten as such.
-News gathers in the notice that waits; the first claim of it freezes what it says.
+A rule is a schedule triggered by events, and its notifications are ordinary runs. A Pending notification collects
+events until its first claim fixes its text.
 """
 
 from collections.abc import Sequence
@@ -40,7 +40,7 @@ from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
 
 QUIET_MS: Final = 30_000
-"""A rule tells at once what comes after a calm, then at most so often: what happens meanwhile is one notice."""
+"""Minimum interval between a rule's notifications. Events in between are batched."""
 
 MAX_LISTED: Final = 20
 """How many events one notification lists; it only counts the rest."""
@@ -53,7 +53,7 @@ _KINDS: Final[dict[RunState, tuple[NewsKind, str | None]]] = {
     RunState.CANCELLING: ("unknown", runs_of.UNRESOLVED),
     RunState.SKIPPED: ("missed", runs_of.MISSED_WINDOW),
 }
-"""What kind of news a run's state is; the second part is the one reason for which it is, None for any."""
+"""The event kind of each run state, and the reason that it requires, if any."""
 
 _WRITE: Final = (
     "INSERT OR REPLACE INTO notices (schedule_id, run_id, count, news, quiet_until_ms) VALUES (?, ?, ?, ?, ?)"
@@ -63,23 +63,22 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 class Expected(TypedDict):
-    """What a schedule's row keeps of the success that is expected."""
+    """The columns that track a schedule's `expect` deadline."""
 
     well_ms: int | None
     overdue_ms: int | None
 
 
 def of_run(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
-    """Put on record what a run's new state means to those who wait for news of its schedule.
+    """Update a schedule's health after a run changes state, and notify matching rules.
 
-    A schedule that fails is told once, until one of its runs succeeds. What nobody can tell, and what did not run, is
-    told each time.
+    A failure is notified once until the next success. Unknown and missed runs are notified every time.
     """
     kind = _kind_of(run)
     if kind is None:
         return
     schedule = commit.cache.schedule(run.schedule_id)
-    assert schedule is not None, "a run's schedule stays, as a tombstone at least"
+    assert schedule is not None, "a schedule's row outlives its runs"
     if kind != "succeeded":
         _trouble(commit, schedule, _of(commit, run, attempts, kind))
         return
@@ -94,9 +93,9 @@ def of_run(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
 
 
 def expected(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expected:
-    """Return from when a schedule's next success is overdue, reckoned from when it was last known to be well.
+    """Return the `expect` deadline, counted from `well_ms`.
 
-    None is expected of one that is disabled or in shadow.
+    Disabled and shadow schedules have none.
     """
     if spec.expect_s is None:
         return {"well_ms": None, "overdue_ms": None}
@@ -104,15 +103,15 @@ def expected(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expected:
 
 
 def of_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, count: int) -> None:
-    """Put on record that planned instants of a schedule did not run, since they were too late."""
+    """Report occurrences that were skipped because they were too late."""
     whose, until_ms = (schedule.spec.namespace, schedule.spec.name), None if count == 1 else last_ms
-    is_heard = bool(commit.cache.rules(schedule.spec.namespace))  # to read the trail costs each schedule a flush
+    is_heard = bool(commit.cache.rules(schedule.spec.namespace))  # reading the audit log forces a flush
     reason = FROZEN if is_heard and fell_into_freeze(commit.tables, first_ms, last_ms) else None
     _trouble(commit, schedule, News("missed", *whose, commit.now_ms, None, first_ms, until_ms, count, reason))
 
 
 def overdue(commit: Commit, op: Overdue) -> OpResult:
-    """Put on record, once, that a schedule has not succeeded for longer than it is expected to."""
+    """Report once that a schedule has passed its `expect` deadline."""
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
@@ -125,7 +124,7 @@ def overdue(commit: Commit, op: Overdue) -> OpResult:
 
 
 def of_cluster(commit: Commit, op: ClusterTrouble) -> OpResult:
-    """Put a trouble of the cluster itself on record, or its end; each is told once, whoever owns."""
+    """Record and notify the start or end of a cluster problem, once even across failovers."""
     whose = (op.kind, op.of)
     if (whose in queries.troubles(commit.tables)) is not op.is_over:
         return OpResult("done", detail={"unchanged": True})
@@ -213,7 +212,7 @@ def _move(commit: Commit, schedule: Schedule, **moves: Unpack[ScheduleMoves]) ->
 
 
 def _kind_of(run: Run) -> NewsKind | None:
-    """Return what kind of news a run's state is; None if it is none."""
+    """Return the event kind of a run's state, if it has one."""
     kind, only_for = _KINDS.get(run.state, (None, None))
     return kind if only_for in {None, run.reason} else None
 
@@ -227,7 +226,7 @@ def _of(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -
 
 
 def _trouble(commit: Commit, schedule: Schedule, news: News) -> None:
-    """Keep on the schedule's row that its next success is a recovery; tell a failure unless it was told before."""
+    """Mark a schedule unhealthy and notify rules, except about a repeated failure."""
     before = schedule.troubled_by
     if before is None or (news.kind == FAILED and before != FAILED):
         _move(commit, schedule, troubled_by=news.kind)
@@ -243,7 +242,7 @@ def _happened(commit: Commit, schedule: Schedule, news: News) -> None:
 
 
 def _tell(commit: Commit, schedule: Schedule, news: News) -> None:
-    if not isinstance(schedule.spec.trigger, OnNews):  # a notice that fails makes no notice
+    if not isinstance(schedule.spec.trigger, OnNews):  # failed notifications cause no notifications
         _tell_rules(commit, schedule.spec.namespace, news)
 
 
@@ -275,7 +274,7 @@ def _queue_alert(commit: Commit, rule: Schedule, news: News) -> str:
 
 
 def _gather(commit: Commit, rule: Schedule, news: News) -> str:
-    """Add news to the notice of a rule that waits, or make one; return its run."""
+    """Add an event to a rule's Pending notification, creating one if needed; return its run id."""
     if isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "pagerduty":
         return _queue_alert(commit, rule, news)
     found = batch_of(commit.tables, rule.schedule_id)
@@ -295,10 +294,10 @@ def _gather(commit: Commit, rule: Schedule, news: News) -> str:
 def _notice(
     commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "", *, as_alert: bool = False
 ) -> Run:
-    """Return the run of a new notice, whose first event it puts on record."""
+    """Build a notification run and write its audit event."""
     fact = Fact("notification", news.kind, news.namespace or None, news.of)
     line = commit.event(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
-    # The id of its first event, which no other generation has, so that its key is of this notice alone.
+    # The generation keeps the id, and so the idempotency key, unique after a restore.
     notice_id = f"{commit.head.generation}.{commit.revision}.{line}{suffix}"
     if as_alert:
         notice_id = alert_id(news, commit.head.generation, commit.revision, line)

@@ -208,7 +208,7 @@ def make_way(commit: Commit, schedule: Schedule, actor: str, fact: Fact) -> Disp
 def _displace(commit: Commit, run_id: str, cause: Cause) -> bool:
     """Skip a Pending run. Return False if it is not Pending or has an unconfirmed attempt."""
     found = run_with_history(commit, run_id)
-    assert found is not None, "who holds the slot or waits for it has a row"
+    assert found is not None, "a queued run has a row"
     run, history = found
     after, status = runs_of.step(history, runs_of.Displace(), now_ms=commit.now_ms)
     if run.state is not RunState.PENDING or status is None or status.state not in runs_of.TERMINAL:
@@ -220,7 +220,7 @@ def _displace(commit: Commit, run_id: str, cause: Cause) -> bool:
 def _cancel(commit: Commit, run_id: str, cause: Cause) -> bool:
     """Cancel a run; False if that was done before."""
     found = run_with_history(commit, run_id)
-    assert found is not None, "who holds the slot has a row"
+    assert found is not None, "the slot holder has a row"
     run, history = found
     after, status = runs_of.step(history, runs_of.Cancel(), now_ms=commit.now_ms)
     if status is None:

@@ -30,7 +30,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
         return OpResult("refused", "no_such_run")
     run, history = found
     schedule = commit.cache.schedule(run.schedule_id)
-    assert schedule is not None, "a run's schedule stays, as a tombstone at least"
+    assert schedule is not None, "a schedule's row outlives its runs"
     attempts = history.attempts
     alive = [attempt for attempt in attempts if attempt.last_word == ALIVE]
     succeeded = any(each.state is AttemptState.SUCCEEDED or each.last_word == SUCCEEDED for each in attempts)
@@ -68,7 +68,7 @@ def reopened(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs
     delivers = run.endpoint is not None
     reopened = replace(run, reopened_after=after.reopened_after, beside=delivers, apart=delivers)
     schedule = commit.cache.schedule(run.schedule_id)
-    assert schedule is not None, "a run's schedule stays, as a tombstone at least"
+    assert schedule is not None, "a schedule's row outlives its runs"
     if schedule.slot_run_id is None and not delivers:
         commit.take_slot(run.schedule_id, run.run_id)
         reopened = replace(reopened, holds_slot=True)

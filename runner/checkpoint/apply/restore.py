@@ -51,7 +51,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     """
     cache = Cache(db, OpenAttempts(), RunCounts())
     before = cache.head()
-    assert declared.generation > before.generation, "a generation that was there before"
+    assert declared.generation > before.generation, "generations must increase"
     now_ms = max(before.now_ms, declared.now_ms)
     head = replace(
         before, generation=declared.generation, restored_ms=now_ms, revision=before.revision + 1, now_ms=now_ms
@@ -66,7 +66,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         assert found is not None, "it was listed a moment ago"
         run, history = found
         schedule = commit.cache.schedule(run.schedule_id)
-        assert schedule is not None, "a run's schedule stays, as a tombstone at least"
+        assert schedule is not None, "a schedule's row outlives its runs"
         if commit.version >= OCCURRENCE_RULES and run.scheduled_for_ms is not None:
             count_for_dependants(commit, schedule, 1)
         command = runs_of.Restore(

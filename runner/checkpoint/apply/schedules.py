@@ -60,12 +60,12 @@ _INSERT_SCHEDULE: Final = (
     " beside_limit, listens, well_ms, overdue_ms, definition_revision, watermark_ms, anchor_ms, defined_ms, revision,"
     " enabled) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, 1)"
 )
-# What fails already is told again: a rule that is new has not heard of it.
+# Notify ongoing failures again, because a new rule has not seen them.
 _TELL_AGAIN: Final = "UPDATE schedules SET troubled_by = 'untold' WHERE namespace = ? AND troubled_by = 'failed'"
 _UPDATE_SCHEDULE: Final = (
     "UPDATE schedules SET spec = ?, digest = ?, beside_limit = ?, listens = ?, well_ms = ?, overdue_ms = ?, definition_revision = ?,"
     " watermark_ms = ?, anchor_ms = ?, defined_ms = ?, revision = ?, tail_skip_ms = NULL,"
-    # What was deleted comes back as a new one would: enabled, and with all its runs ahead. Any other keeps both.
+    # A revived schedule is enabled and restarts its `max_runs` count.
     " planned_runs = CASE WHEN deleted_ms IS NULL THEN planned_runs ELSE 0 END,"
     " troubled_by = CASE WHEN deleted_ms IS NULL THEN troubled_by END,"
     " enabled = enabled OR deleted_ms IS NOT NULL, deleted_ms = NULL WHERE schedule_id = ?"
@@ -73,10 +73,9 @@ _UPDATE_SCHEDULE: Final = (
 
 
 def delete(commit: Commit, op: Delete) -> OpResult:
-    """End the planning of a schedule for good. Its open runs go on with the targets that they froze; the answer counts them.
+    """Delete a schedule. Unfinished runs continue with their stored targets, and the result counts them.
 
-    The row stays, for as long as `prune` says: an apply of the same name revives the same id behind the same watermark, so
-    that no instant is ever planned twice. Deleting what is deleted changes nothing.
+    A tombstone keeps the id and watermark, so that reapplying the name plans no occurrence twice. Idempotent.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
@@ -103,7 +102,7 @@ def delete(commit: Commit, op: Delete) -> OpResult:
 
 @dataclass(frozen=True, slots=True)
 class _Edit:
-    """A schedule to be applied, the row that it finds, and its target in bytes."""
+    """A definition with its stored row and its encoded target."""
 
     spec: ScheduleSpec
     stored: Schedule | None
@@ -141,7 +140,7 @@ def apply(commit: Commit, op: Apply) -> OpResult:
 def trigger(commit: Commit, op: Trigger) -> OpResult:
     """Create a manual run now; its trigger id is the operation key. Overlap applies to it unless the operation says `beside`.
 
-    Of a rule that is a notice which says that it is a test.
+    Triggering a notification rule sends a test notification.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
@@ -173,7 +172,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
 
 
 def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
-    """Return where a manual run stands, and which earlier runs were cancelled or displaced for it."""
+    """Return a manual run's placement, and the earlier runs cancelled or displaced for it."""
     slot, told = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
     if slot.stops_others:
         displaced = make_way(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
@@ -193,7 +192,7 @@ def _fault_in_pools(pools: Sequence[PoolSpec]) -> OpResult | None:
 
 
 def _looked_at(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | list[_Edit]:
-    """Check every schedule against its row, each read once; what is found here is what gets written."""
+    """Validate every schedule against its stored row; return the edits or the first refusal."""
     edits: list[_Edit] = []
     names: set[tuple[str, str]] = set()
     ids: set[str] = set()

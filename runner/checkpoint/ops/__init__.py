@@ -185,9 +185,9 @@ def decode(raw: bytes) -> Command:
     try:
         command = _decoder.decode(raw)
     except msgspec.MsgspecError as fault:
-        raise FailStop(f"a committed command cannot be read by this program: {fault}") from fault
+        raise FailStop(f"this release cannot read a committed command: {fault}") from fault
     if command.version > VERSION:
         raise FailStop(
-            f"a committed command has version {command.version}, and this program knows {VERSION}: start a later one"
+            f"a committed command has version {command.version}, but this release supports only {VERSION}: upgrade it"
         )
     return command

@@ -1,4 +1,4 @@
-"""What later versions brought to the log. An owner proposes it only once every voter knows it (cluster/DESIGN.md, Versions)."""
+"""The cluster version that each operation and field requires (cluster/DESIGN.md, Versions)."""
 
 from collections.abc import Mapping
 from typing import Final, get_args
@@ -49,7 +49,7 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     (OnNews, "service"): 2,
     (OnNews, "all_namespaces"): 2,
 }
-"""Which version brought an operation, or a field of what stands in one; a field counts where it is set."""
+"""The version that introduced a struct or field. A field counts only when it is set."""
 
 
 def downgrade(op: Op, version: int) -> Op:
@@ -66,7 +66,7 @@ def downgrade(op: Op, version: int) -> Op:
 
 
 def version_of(value: object) -> int:
-    """Return the first version whose programs know all that stands in an operation."""
+    """Return the lowest cluster version that supports an operation and all its contents."""
     if isinstance(value, Struct):
         kind = type(value)
         held = {name: getattr(value, name) for name in kind.__struct_fields__}

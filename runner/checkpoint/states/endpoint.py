@@ -1,7 +1,4 @@
-"""Whether an endpoint takes deliveries: it rests while every try fails, and is off once it said that it is gone.
-
-Each function is one of row and news; the commit that records the end of a try writes what it returns.
-"""
+"""The circuit breaker of a webhook endpoint. It opens on repeated failures, and 410 Gone disables the endpoint."""
 
 from typing import Final, Literal
 
@@ -27,7 +24,7 @@ def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
 
 
 def against(endpoint: Endpoint, now_ms: int) -> Reason | None:
-    """Return why an endpoint takes no further try now, or None."""
+    """Return why an endpoint accepts no further attempt now, or None."""
     if endpoint.off:
         return Reason.ENDPOINT_OFF
     if endpoint.rests_until_ms is not None and now_ms < endpoint.rests_until_ms:
@@ -36,22 +33,20 @@ def against(endpoint: Endpoint, now_ms: int) -> Reason | None:
 
 
 def due_ms(run: Run, endpoint: Endpoint, *, was_tried: bool) -> int:
-    """Return from when a waiting run may be tried; at once if the endpoint has come back since its last try."""
+    """Return when a delivery is next due; 0 if the endpoint has recovered since its last attempt."""
     return 0 if was_tried and run.revision < endpoint.back_revision else run.not_before_ms
 
 
 def claimed(endpoint: Endpoint, now_ms: int) -> Endpoint:
-    """Return the endpoint once a try of it was claimed: while it fails that is a probe, and the next one waits."""
+    """Return the endpoint after a claim. With an open breaker the claim is a probe, which delays the next one."""
     return endpoint if endpoint.rests_until_ms is None else replace(endpoint, rests_until_ms=now_ms + PROBE_EVERY_MS)
 
 
 def ended(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int) -> Endpoint:
-    """Return the endpoint once its worker reported how a try ended; a lost try says nothing of it.
+    """Return the endpoint after a reported success or failure. Lost attempts do not count.
 
     Args:
-        attempt: the try as it is now, Succeeded or Failed.
-        now_ms: the command's now.
-        revision: the command's; what waits since an earlier one is due once the endpoint has come back.
+        revision: the command's revision, stored if the endpoint recovers.
     """
     if attempt.state is AttemptState.SUCCEEDED:
         back_revision = endpoint.back_revision if endpoint.rests_until_ms is None else revision
@@ -75,6 +70,6 @@ def ended(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int) -> E
 
 
 def enabled(endpoint: Endpoint, revision: int) -> Endpoint:
-    """Return the endpoint as somebody who mended it wants it: it takes deliveries, and all that wait are due."""
+    """Return the endpoint enabled and reset, with all waiting deliveries due."""
     well = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
     return replace(well, off=False, back_revision=revision)

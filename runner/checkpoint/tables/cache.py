@@ -355,5 +355,5 @@ class Cache:
 
     def _schedule(self, schedule_id: str) -> Schedule:
         found = self.schedule(schedule_id)
-        assert found is not None, "a run's schedule stays, as a tombstone at least"
+        assert found is not None, "a schedule's row outlives its runs"
         return found

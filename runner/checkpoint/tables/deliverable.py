@@ -1,6 +1,6 @@
-"""Deliveries that wait for a worker, read by endpoint: one with very many of them, or a dead one, hides no other.
+"""Finds due webhook deliveries by endpoint, so that a busy or dead endpoint cannot starve the others.
 
-A look takes some steps for each endpoint that something waits for, whatever the number of what waits.
+A scan's cost depends on the number of endpoints, not on their backlog.
 """
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.tables.schema import NEXT_ATTEMPT, TO_SEND
 from fencepost.runner.ids import NOTICE
 
 MAX_ENDPOINTS: Final = 200
-"""Endpoints looked at in one look, over all pools."""
+"""Endpoints examined per scan."""
 MAX_PASSED_OVER: Final = 1_000
 """Deliveries of one endpoint that a scan passes over because no available worker supports their target."""
 
@@ -29,7 +29,7 @@ Place = tuple[str, str, str]
 """Pool, namespace and name of an endpoint."""
 
 _NEVER: Final = 1 << 62
-# The last value leads past all that waits for one endpoint: SQLite seeks to what equals a row value, and walks on.
+# The last value makes SQLite seek past the endpoint's whole backlog instead of scanning it.
 _NEXT: Final = (
     f"SELECT pool, namespace, endpoint FROM runs INDEXED BY runs_to_send WHERE {TO_SEND}"
     f" AND (pool, namespace, endpoint, not_before_ms) > (?, ?, ?, {_NEVER})"
@@ -41,7 +41,7 @@ _WAITING: Final = (
     f" AND (NOT ? OR occurrence GLOB '{NOTICE}*') AND {IN_ORDER}"
 )
 _DUE: Final = f"{_WAITING.format('runs_to_send')} AND not_before_ms <= ? ORDER BY not_before_ms LIMIT ?"
-# A row's revision is that of its last try's end, or of its own making.
+# A Pending run's revision is that of its last attempt or its creation.
 _TRIED_BEFORE: Final = f"{_WAITING.format('runs_tried')} AND revision < ? ORDER BY revision LIMIT ?"
 
 
@@ -55,11 +55,11 @@ def deliverable(
     is_taken: Callable[[Claimable], bool] = lambda _: True,
     only_notices: bool = False,
 ) -> tuple[list[Claimable], Place | None]:
-    """Return deliveries that a claim would be granted for now, and where the next look goes on; None for from the start.
+    """Return claimable deliveries and the cursor for the next scan, or None to start over.
 
     Args:
-        served: pools with room, of which workers in contact send webhooks.
-        after: the last endpoint of the look before, if that could not see all.
+        served: pools with capacity and a worker that sends webhooks.
+        after: the cursor from the previous scan.
         room: by pool, how many deliveries its workers can take.
         is_taken: whether an available worker supports a delivery.
         only_notices: the cluster is frozen, and no other delivery would be granted a claim.
@@ -80,9 +80,9 @@ def deliverable(
 
 
 def _share(endpoint: Endpoint, room: int) -> int:
-    """Return how many places of the workers one endpoint may have: half of those that no other has.
+    """Return the worker slots that one endpoint may use: half of those that other endpoints do not hold.
 
-    A dead one that nobody knows as such yet, with tries that last long, leaves room for the others.
+    This leaves capacity for others while a dead endpoint's requests time out.
     """
     return max(1, (room + endpoint.held) // 2)
 
@@ -97,7 +97,7 @@ def _next_of(
 ) -> Sequence[Claimable]:
     """Return what may be sent to one endpoint.
 
-    While every try fails that is one alone: the one whose last try is oldest.
+    With an open circuit breaker, that is only the least recently attempted delivery.
     """
     pool, namespace, name, _ = among
 
@@ -116,7 +116,7 @@ def _next_of(
 
 
 def _places(db: sqlite3.Connection, served: Served, after: Place | None) -> Iterator[Place]:
-    """Yield the endpoints that something waits for, in order; where nothing waits that is one step."""
+    """Yield the served endpoints that have Pending deliveries, in order."""
     latest, pools = after or ("", "", ""), sorted(served)
     while pools and (found := db.execute(_NEXT, latest).fetchone()) is not None:
         pool, namespace, _ = latest = found

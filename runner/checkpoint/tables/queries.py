@@ -63,10 +63,10 @@ _ENDS: Final = " UNION ALL ".join(
 )
 
 MAX_CHAIN: Final = 16
-"""How many schedules may run after each other."""
+"""Maximum length of a dependency chain."""
 
 Condition = tuple[object, ...]
-"""Of a statement: its text, and the values in it."""
+"""An SQL fragment followed by its parameters."""
 
 _target_decoder = msgspec.json.Decoder(Target)
 _target = lru_cache(maxsize=4_096)(_target_decoder.decode)  # most runs of a schedule have the same
@@ -74,7 +74,6 @@ _result_decoder = msgspec.msgpack.Decoder(OpResult)
 
 
 def head(db: sqlite3.Connection) -> Head:
-    """Return the register's own row."""
     cluster_id, generation, epoch, owner, revision, now_ms, token_counter, *rest = db.execute(_HEAD).fetchone()
     frozen, restored_ms, forgotten_ms = rest
     register = (cluster_id, generation, epoch, owner, revision, now_ms, token_counter)
@@ -99,13 +98,12 @@ def schedule_named(db: sqlite3.Connection, namespace: str, name: str) -> Schedul
 
 
 def schedule(db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
-    """Return one schedule, or None."""
     row = db.execute(f"{_SCHEDULES} WHERE schedule_id = ?", (schedule_id,)).fetchone()
     return None if row is None else schedule_of(row)
 
 
 def schedules_after(db: sqlite3.Connection, schedule_id: str, limit: int) -> Iterator[Schedule]:
-    """Read some schedules now, deleted ones too, those whose ids come after one; decode each only as it is taken."""
+    """Fetch schedules after an id, including tombstones, and decode them lazily."""
     return map(
         schedule_of,
         db.execute(f"{_SCHEDULES} WHERE schedule_id > ? ORDER BY schedule_id LIMIT ?", (schedule_id, limit)).fetchall(),
@@ -113,17 +111,17 @@ def schedules_after(db: sqlite3.Connection, schedule_id: str, limit: int) -> Ite
 
 
 def rules(db: sqlite3.Connection, namespace: str | None) -> tuple[Schedule, ...]:
-    """Return the enabled rules that are told of the schedules of a namespace; None: of the cluster itself. By name."""
+    """Return a namespace's enabled notification rules, or the cluster's for None, ordered by name."""
     among, values = (
         ("listens >= 2", ()) if namespace is None else ("(listens = 3 OR listens = 1 AND namespace = ?)", (namespace,))
     )
-    living = "listens > 0 AND enabled = 1 AND deleted_ms IS NULL ORDER BY namespace, name"  # the partial index wants it
+    living = "listens > 0 AND enabled = 1 AND deleted_ms IS NULL ORDER BY namespace, name"  # matches the partial index
     return tuple(map(schedule_of, db.execute(f"{_SCHEDULES} WHERE {among} AND {living}", values)))
 
 
 def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, str]]:
-    """Return the schedules of a namespace that run after another one: their names and ids, by the name of that one."""
-    # Without the name, SQLite spares the sorting of a few and walks through all schedules of the namespace.
+    """Return a namespace's dependencies as `{upstream name: {name: schedule id}}`."""
+    # Without the index hint, SQLite scans all schedules of the namespace to avoid a sort.
     among = f"schedules INDEXED BY schedules_after WHERE namespace = ? AND {RUNS_AFTER} IS NOT NULL"
     living = f"SELECT {RUNS_AFTER}, name, schedule_id FROM {among} AND deleted_ms IS NULL ORDER BY name"
     found: dict[str, dict[str, str]] = {}
@@ -133,7 +131,7 @@ def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, st
 
 
 def troubles(db: sqlite3.Connection) -> frozenset[tuple[str, str]]:
-    """Return what is wrong with the cluster itself, as far as it is on record: each kind with the pool or voter."""
+    """Return the recorded cluster problems as pairs of kind and pool or voter."""
     return frozenset(db.execute("SELECT kind, of FROM troubles").fetchall())
 
 
@@ -144,7 +142,7 @@ def waiting_pools(db: sqlite3.Connection) -> frozenset[str]:
 
 
 def waiting_notices(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]:
-    """Return how many notices of a rule wait for a try, and how many of them were tried before."""
+    """Count a rule's Pending notifications, and those among them that were already attempted."""
     tried = "EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id)"
     query = f"SELECT COUNT(*), IFNULL(SUM({tried}), 0) FROM runs WHERE schedule_id = ? AND state = 'Pending'"
     waiting, again = db.execute(query, (schedule_id,)).fetchone()
@@ -152,7 +150,7 @@ def waiting_notices(db: sqlite3.Connection, schedule_id: str) -> tuple[int, int]
 
 
 def overdue(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
-    """Return the schedules of which a success is overdue and nobody was told, the longest overdue first."""
+    """Return schedules with an unreported missed `expect` deadline, most overdue first."""
     late = "SELECT schedule_id FROM schedules WHERE overdue_ms <= ? ORDER BY overdue_ms, schedule_id LIMIT ?"
     return [row[0] for row in db.execute(late, (now_ms, limit))]
 
@@ -176,7 +174,6 @@ def slot_of(db: sqlite3.Connection, schedule_id: str) -> str | None:
 
 
 def run(db: sqlite3.Connection, run_id: str) -> Run | None:
-    """Return one run, or None."""
     row = db.execute(f"{_RUNS} WHERE runs.run_id = ?", (run_id,)).fetchone()
     return None if row is None else run_of(row)
 
@@ -197,7 +194,7 @@ def newest_ends(db: sqlite3.Connection, schedule_id: str) -> list[RunEnd]:
 
 
 def latest_run(db: sqlite3.Connection, schedule_id: str) -> str | None:
-    """Return the run of a schedule's latest instant that was not skipped, or None."""
+    """Return the id of a schedule's latest run that was not skipped, or None."""
     newest = "SELECT run_id FROM runs WHERE schedule_id = ? AND state = ? ORDER BY run_id DESC LIMIT 1"
     rows = (
         db.execute(newest, (schedule_id, state.value)).fetchone() for state in RunState if state is not RunState.SKIPPED
@@ -206,7 +203,7 @@ def latest_run(db: sqlite3.Connection, schedule_id: str) -> str | None:
 
 
 def run_ids(db: sqlite3.Connection, state: RunState, *, before: str | None = None, limit: int = -1) -> list[str]:
-    """Return the ids of runs in a state, the latest instant first, from before one on."""
+    """Return the ids of runs in a state, newest first."""
     found = "SELECT run_id FROM runs WHERE state = ? AND run_id < ? ORDER BY run_id DESC LIMIT ?"
     return [row[0] for row in db.execute(found, (state.value, "~" if before is None else before, limit))]
 
@@ -255,14 +252,14 @@ def pool_limits(db: sqlite3.Connection) -> dict[str, int]:
 
 
 def pool(db: sqlite3.Connection, name: str) -> Pool | None:
-    """Return one pool with what is held of it, or None."""
+    """Return a pool with its occupied slots, or None."""
     held = f"SELECT COUNT(*) FROM attempts WHERE authority = ?1 AND {HOLDING}"
     row = db.execute(f"SELECT name, capacity, ({held}) FROM pools WHERE name = ?1", (name,)).fetchone()
     return None if row is None else Pool(*row)
 
 
 def endpoint(db: sqlite3.Connection, namespace: str, name: str) -> Endpoint | None:
-    """Return one endpoint with how many tries of it are under way, or None."""
+    """Return an endpoint with its number of attempts in flight, or None."""
     row = db.execute(f"{_ENDPOINTS} WHERE namespace = ? AND name = ?", (namespace, name)).fetchone()
     return None if row is None else endpoint_of(row)
 
@@ -275,7 +272,7 @@ def endpoints(
     limit: int = -1,
     troubled: bool = False,
 ) -> list[Endpoint]:
-    """Return endpoints by namespace and name, as `schedule_lists.each` does schedules; `troubled` ones are off or fail."""
+    """Return a page of endpoints ordered by namespace and name; `troubled` selects disabled and failing ones."""
     among = "" if namespaces is None else f" AND namespace IN ({', '.join('?' * len(namespaces))})"
     among += f" AND (off = 1 OR rests_until_ms IS NOT NULL OR failures >= {FAILING})" if troubled else ""
     values = (*after, *sorted(namespaces or ()), limit)
@@ -284,26 +281,26 @@ def endpoints(
 
 
 def waiting_for(db: sqlite3.Connection, endpoint: Endpoint) -> int:
-    """Return how many deliveries wait for their next try at an endpoint."""
+    """Count an endpoint's Pending deliveries."""
     waiting = "SELECT COUNT(*) FROM runs WHERE namespace = ? AND endpoint = ? AND state = 'Pending'"
     count: int = db.execute(waiting, (endpoint.namespace, endpoint.name)).fetchone()[0]
     return count
 
 
 def has_deliveries(db: sqlite3.Connection, endpoint: Endpoint) -> bool:
-    """Return whether a delivery to an endpoint is on record, however it ended."""
+    """Return whether any delivery to an endpoint is retained."""
     found = "SELECT EXISTS (SELECT 1 FROM runs WHERE namespace = ? AND endpoint = ?)"
     return bool(db.execute(found, (endpoint.namespace, endpoint.name)).fetchone()[0])
 
 
 def is_retired(db: sqlite3.Connection, worker: str, incarnation: str) -> bool:
-    """Return whether a human attested this process life quiescent; it gets no claim and no permit any more."""
+    """Return whether this incarnation was attested as stopped, which bars it from claims and permits."""
     found = db.execute("SELECT 1 FROM retired WHERE worker = ? AND incarnation = ?", (worker, incarnation))
     return found.fetchone() is not None
 
 
 def takes_no_more(db: sqlite3.Connection, worker: str, incarnation: str) -> bool:
-    """Return whether a process life is given no more claims: it is retired, or its worker drained."""
+    """Return whether an incarnation is retired or its worker is drained."""
     query = (
         "SELECT EXISTS (SELECT 1 FROM drained WHERE worker IN (?1, ?3))"
         " OR EXISTS (SELECT 1 FROM retired WHERE worker = ?1 AND incarnation = ?2)"
@@ -312,7 +309,7 @@ def takes_no_more(db: sqlite3.Connection, worker: str, incarnation: str) -> bool
 
 
 def drained(db: sqlite3.Connection) -> dict[str, int]:
-    """Return since when each drained worker is, in milliseconds since the epoch, UTC."""
+    """Return the time at which each drained worker was drained."""
     return dict(db.execute("SELECT worker, since_ms FROM drained ORDER BY worker").fetchall())
 
 
@@ -323,20 +320,20 @@ def busy_workers(db: sqlite3.Connection) -> frozenset[str]:
 
 def open_attempts(db: sqlite3.Connection) -> list[Attempt]:
     """Return the attempts that have a deadline: Claimed, Admitted, Accepted, Cancelling; by run and attempt."""
-    # Without the name, SQLite spares the sorting of a few and walks through every attempt that is kept.
+    # Without the index hint, SQLite scans all retained attempts to avoid a sort.
     rows = db.execute(f"{_ATTEMPTS} INDEXED BY attempts_open WHERE {OPEN} ORDER BY run_id, n")
     return [attempt_of(row) for row in rows]
 
 
 def attempts_where(db: sqlite3.Connection, condition: str, values: Sequence[object] = ()) -> Iterator[Attempt]:
-    """Yield attempts by a condition of this package, its order included; read as they are taken."""
+    """Lazily yield attempts matching a trusted SQL condition, which may include an ORDER BY."""
     return map(attempt_of, db.execute(f"{_ATTEMPTS} WHERE {condition}", values))
 
 
 def closing(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
-    """Return the Pending runs whose closing instant has passed, the longest past first."""
+    """Return the Pending runs past their start deadline, oldest deadline first."""
     rows = db.execute(
-        "SELECT run_id FROM runs INDEXED BY runs_closing"  # SQLite would walk through all that is Pending
+        "SELECT run_id FROM runs INDEXED BY runs_closing"  # otherwise SQLite scans all Pending runs
         " WHERE state = 'Pending' AND closing_ms IS NOT NULL AND closing_ms <= ?"
         " ORDER BY closing_ms, run_id LIMIT ?",
         (now_ms, limit),
@@ -356,12 +353,11 @@ def runs(
     until_ms: int | None = None,
     without: Collection[str] = (),
 ) -> list[Run | SkipRange]:
-    """Return runs and skipped ranges, newest instant first, from after a mark on; of some namespaces or of all.
+    """Return a page of runs and skip ranges, newest first.
 
-    `since_ms` leaves older instants out, `until_ms` later ones, `without` names schedules that are.
+    `since_ms` and `until_ms` are inclusive, and `without` lists schedule ids to exclude.
 
-    Within namespaces and schedules each state is read apart: that is one seek, where looking for a rare state is a long
-    walk. So however many runs are kept, a few are read for each that is returned.
+    With a namespace or schedule filter, each state gets its own index seek, so the cost depends only on the page size.
     """
     among = (None,) if namespaces is None else tuple(sorted(namespaces))
     apart = namespaces is not None or schedule_id is not None
@@ -405,8 +401,8 @@ def _skips(
 
 
 def planned_and_open(db: sqlite3.Connection, schedule_id: str, after_ms: int, limit: int) -> list[Run]:
-    """Return the runs of planned instants after one that have not come to an end, released ones too, oldest first."""
-    # Without the name, SQLite spares the sorting of a few and walks through every run that is kept.
+    """Return unfinished scheduled runs after `after_ms`, including released ones, oldest first."""
+    # Without the index hint, SQLite scans all retained runs to avoid a sort.
     among = "runs INDEXED BY runs_of_schedule WHERE schedule_id = ? AND scheduled_for_ms > ?"
     ids = f"SELECT run_id FROM {among} AND state IN ({_OPEN_STATES}) ORDER BY run_id LIMIT ?"
     found = [run(db, run_id) for (run_id,) in db.execute(ids, (schedule_id, after_ms, limit)).fetchall()]
@@ -414,7 +410,7 @@ def planned_and_open(db: sqlite3.Connection, schedule_id: str, after_ms: int, li
 
 
 def on_record(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> Run | SkipRange | None:
-    """Return the run of a planned instant, or the skipped range that it lies in, or None."""
+    """Return the run scheduled for this time, or else the skip range that spans it, or None."""
     row = db.execute(f"{_RUNS} WHERE schedule_id = ? AND scheduled_for_ms = ?", (schedule_id, at_ms)).fetchone()
     if row is not None:
         return run_of(row)
@@ -425,7 +421,7 @@ def on_record(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> Run | Ski
 
 
 def skip_at(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> SkipRange | None:
-    """Return the skipped range that begins at an instant, or None."""
+    """Return the skip range that starts at this time, or None."""
     row = db.execute(f"{_SKIPS} WHERE schedule_id = ? AND first_ms = ?", (schedule_id, first_ms)).fetchone()
     return None if row is None else SkipRange(*row)
 
@@ -433,7 +429,7 @@ def skip_at(db: sqlite3.Connection, schedule_id: str, first_ms: int) -> SkipRang
 def recorded_instants(
     db: sqlite3.Connection, schedule_id: str, span_ms: tuple[int, int], limit: int, *, newest: bool
 ) -> set[int]:
-    """Return planned instants of a span, ends included, that are on record by themselves: runs, and the ends of ranges.
+    """Return the scheduled times of runs and the ends of skip ranges within an inclusive span.
 
     Args:
         limit: of each kind, the newest or the oldest.
@@ -445,14 +441,14 @@ def recorded_instants(
 
 
 def counts(db: sqlite3.Connection) -> dict[str, int]:
-    """Return how many instants are in each run state; a skipped range counts as many as it holds."""
+    """Count occurrences per run state, including each occurrence of a skip range."""
     found = {state.value: 0 for state in RunState}
     found.update(db.execute("SELECT state, count FROM tallies ORDER BY state").fetchall())
     return found
 
 
 def stored(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:
-    """Return how many definitions a namespace holds, and their bytes together with what is kept of deleted ones."""
+    """Return a namespace's quota usage: its number of definitions, and their bytes including tombstones."""
     found: tuple[int, int] | None = db.execute(
         "SELECT definitions, bytes FROM stored WHERE namespace = ?", (namespace,)
     ).fetchone()
@@ -462,10 +458,10 @@ def stored(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:
 def events(
     db: sqlite3.Connection, *, run_id: str | None, limit: int, before: EventMark | None = None, changes: bool = False
 ) -> list[Event]:
-    """Return the trail, newest first, from after a mark on.
+    """Return a page of audit events, newest first.
 
     Args:
-        changes: only what somebody asked for; what one change has left stays together, so that there may be more than `limit`.
+        changes: only requested changes. A revision's events stay together, so the page may exceed `limit`.
     """
     older = () if before is None else (("(revision, ordinal) < (?, ?)", before.revision, before.ordinal),)
     where, values = _where({"run_id": run_id}, (*older, *(((CHANGES,),) if changes else ())))
@@ -479,13 +475,13 @@ def events(
 
 
 def kept_operation(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | None:
-    """Return the body digest and the result that an operation key stands for, or None."""
+    """Return the request digest and result stored under an idempotency key, or None."""
     row = db.execute("SELECT digest, result FROM operations WHERE key = ?", (key,)).fetchone()
     return None if row is None else (row[0], _result_decoder.decode(row[1]))
 
 
 def _where(wanted: Mapping[str, str | None], further: Iterable[Condition] = ()) -> tuple[str, tuple[object, ...]]:
-    """Return the clause and its values: columns that equal what is wanted of them, and conditions with their values."""
+    """Build a WHERE clause and its parameters from column values (None matches all) and further conditions."""
     equal = ((f"{column} = ?", value) for column, value in wanted.items() if value is not None)
     conditions: list[tuple[object, ...]] = [*equal, *further]
     clause = " AND ".join(str(condition) for condition, *_ in conditions)

@@ -1,4 +1,4 @@
-"""What monitors ask of each schedule, by seeks alone: no step grows with the runs that are kept."""
+"""Per-schedule values for metrics, read with index seeks only."""
 
 # ruff: noqa: S608 -- every statement is put together from constants of this module; values are always bound
 
@@ -29,14 +29,14 @@ _IN_TROUBLE: Final = "troubled_by IS NOT NULL AND enabled"
 
 
 class Watched(Struct, frozen=True, gc=False):
-    """How a schedule fares; instants in milliseconds since the epoch, UTC.
+    """A schedule's health.
 
     Attributes:
-        is_rule: it is a rule of notices.
-        troubled_by: what kind of news no success has followed yet; None while it is well or disabled.
-        expected_ms: until when its next success is expected (`expect`); None if none is.
-        succeeded_ms: when its newest run that succeeded ended; None if none is on record.
-        due_ms: from when its oldest waiting run may start; None if none waits.
+        is_rule: it is a notification rule.
+        troubled_by: the kind of problem since the last success; None if healthy or disabled.
+        expected_ms: its `expect` deadline, if any.
+        succeeded_ms: when its latest retained successful run finished.
+        due_ms: the earliest start of its oldest Pending run.
         duration_ms: duration of the last attempt of its newest succeeded or failed run.
     """
 
@@ -54,20 +54,20 @@ class Watched(Struct, frozen=True, gc=False):
 def by_name(
     db: sqlite3.Connection, namespaces: Collection[str] | None, after: tuple[str, str], limit: int
 ) -> list[Watched]:
-    """Return schedules that are not deleted, by namespace and name, from after one on; of some namespaces or of all."""
+    """Return a page of schedules, ordered by namespace and name."""
     among, values = _among(namespaces)
     where = f"deleted_ms IS NULL AND listens = 0 AND (namespace, name) > (?, ?){among}"
     return _found(db, where, (*after, *values, limit))
 
 
 def in_trouble(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
-    """Return the enabled schedules, and rules of notices, that no success has followed some trouble of; by name."""
+    """Return enabled schedules and rules with a problem since their last success, ordered by name."""
     among, values = _among(namespaces)
     return _found(db, f"{_IN_TROUBLE} AND deleted_ms IS NULL{among}", (*values, limit))
 
 
 def schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
-    """Return how many schedules there are, rules left aside."""
+    """Count schedules, excluding notification rules."""
     among, values = _among(namespaces)
     stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{among}"
     rules = f"SELECT COUNT(*) FROM schedules WHERE listens > 0 AND deleted_ms IS NULL{among}"

@@ -1,4 +1,4 @@
-"""From the body of an apply to the op that the checkpoint decides, and to what it would change."""
+"""Validates an apply request, and builds its operation or its dry-run result."""
 
 import dataclasses
 import sqlite3
@@ -47,16 +47,15 @@ from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
 
 class Unusable(Exception):
-    """A part of the body is not valid: which thing, and the fault."""
+    """An invalid item in the request body."""
 
     def __init__(self, thing: str, why: str) -> None:
-        """Keep both as one line for a person."""
         super().__init__(f"{thing}: {why}.")
 
 
 @dataclass(frozen=True, slots=True)
 class Wanted:
-    """The schedules, pools and endpoints that a body names, checked without the checkpoint; schedules have no id yet.
+    """The validated definitions of an apply. Schedules have no id yet.
 
     Attributes:
         bounded: as in `Apply`, and so is `force`.
@@ -69,16 +68,16 @@ class Wanted:
     force: bool | UnsetType = UNSET
 
     def op(self, operation: Operation, draw_id: DrawId) -> Apply:
-        """Return the op, each schedule with a fresh id in case its name was never seen."""
+        """Build the operation. Each schedule gets a fresh id, used only if its name is new."""
         schedules = tuple(replace(each, schedule_id=draw_id()) for each in self.schedules)
         return Apply(operation, self.pools, schedules, self.endpoints, self.bounded, force=self.force)
 
 
 def check(body: ApplyBody, principal: Principal) -> None:
-    """Return if a body is the principal's to apply, and fits together.
+    """Check an apply's permissions, duplicate names and pool limits.
 
     Raises:
-        Problem: 422 or 403, naming the first part that is not.
+        Problem: 403 or 422, naming the first invalid item.
     """
     schedules, endpoints = (
         [(each.namespace, each.name) for each in group] for group in (body.schedules, body.endpoints)
@@ -101,38 +100,36 @@ def check(body: ApplyBody, principal: Principal) -> None:
 
 
 def preview(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
-    """Return the steps to what an apply of a checked body would do to this checkpoint, `PreviewForm`.
+    """Compute the `PreviewForm` of a dry run, in steps.
 
     Raises:
-        Problem: 422: a part of it is not valid, a schedule names a pool that neither the body nor the checkpoint
-            has, or nothing of it would have run when the checkpoint last changed (an apply reads a clock, and may find
-            more). 409: a namespace has no room for it.
+        Problem: 422 for an invalid definition, an unknown pool or a schedule with no future run; 409 over quota. The
+            real apply may refuse more, because it uses a later time.
     """
     what = yield from _wanted(body, bounded=bounded, force=force)
     return Read(partial(_preview, what=what), of_calls=True, of_clock=True)
 
 
 def ahead(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
-    """Return the steps to the change that a checked body asks for: something of each schedule must be left to run.
+    """Validate each definition and build the `Change`, in steps.
 
     Args:
-        body: checked.
         bounded: as in `Apply`.
 
     Raises:
-        Problem: 422: a schedule is not valid, or has nothing left to run; it names the first one.
+        Problem: 422 for the first schedule that is invalid or has no future run.
     """
     what = yield from _wanted(body, bounded=bounded, force=force)
     return Read(partial(_ahead, what=what), of_calls=True, of_clock=True)
 
 
 def nothing(operation: Operation, _: DrawId) -> Apply:
-    """Return an op for a key whose result is on record, which is what will be answered."""
+    """Return an empty operation for a retry, which gets the stored result of its key."""
     return Apply(operation, (), ())
 
 
 def _wanted(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Wanted]:
-    """Check every part of a body by itself, a calendar or a schedule at a time."""
+    """Validate and convert each definition, yielding between them."""
     calendars = Calendars()
     found: list[ScheduleSpec] = []
     for i, calendar in enumerate(body.calendars):
@@ -213,16 +210,16 @@ def _check_past(
 
 
 def _warnings(what: Wanted, rows: Sequence[Schedule | None], calls: Calls) -> list[str]:
-    """Return what stands against calls and may pass: a program that is to come, or one that is being replaced.
+    """Return warnings about tasks that workers cannot run now, but may after a deployment.
 
     Raises:
-        Problem: 422: all workers that have a task would refuse its arguments, and the schedule is not stored as it is.
+        Problem: 422 if every worker with the task rejects the arguments of a new or changed schedule.
     """
     heard = ((spec, calls(spec.target, spec.pool, spec.namespace)) for spec in what.schedules)
     found = [(spec, row, trouble) for row, (spec, trouble) in zip(rows, heard, strict=True) if trouble is not None]
     for spec, row, trouble in found:
         if trouble.refused and _outcome(spec, row) != "unchanged":
-            words = f"call: {trouble.words}; deploy the program that takes them first"
+            words = f"call: {trouble.words}; first deploy a worker that accepts these arguments"
             raise _problem(Unusable(_title(spec), words))
     return [
         f"{spec.namespace}/{spec.name}: {uncalled(trouble) if trouble.waits else trouble.words}"
@@ -277,7 +274,7 @@ def _differs(spec: EndpointSpec, sent_to: Mapping[tuple[str, str], Endpoint]) ->
 
 
 def _demand_endpoint(spec: ScheduleSpec, known: Collection[tuple[str, str]]) -> None:
-    """Return if a schedule sends nothing, or the endpoint that it names is known."""
+    """Raise a 422 if a schedule's target names an unknown endpoint."""
     if isinstance(spec.target, WebhookTarget | RemoteTarget) and (spec.namespace, spec.target.endpoint) not in known:
         right = ", ".join(sorted(name for namespace, name in known if namespace == spec.namespace)) or "none yet"
         words = (
@@ -294,10 +291,10 @@ def _looked_ahead(what: Wanted, head: Head, rows: Sequence[Schedule | None], war
 
 
 def _demand_something_left(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:
-    """Return if something of a definition that is new is left to run; what stands already may have come to its end."""
+    """Raise a 422 if a new or changed schedule has no occurrence left to run."""
     if _outcome(spec, row) == "unchanged" or isinstance(spec.trigger, After | OnNews):
         return
-    # Of named instants those still run that are late within their window; the checkpoint refuses what is later.
+    # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     after_ms = head.now_ms - (window_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)
     try:
@@ -328,23 +325,23 @@ def _problem(unusable: Unusable) -> Problem:
 
 def _something(body: ApplyBody) -> None:
     if not (body.pools or body.schedules or body.endpoints or body.notify):
-        raise Unusable("the body", "names nothing to apply; write at least one schedule, notify, endpoint or pool")
+        raise Unusable("the body", "is empty; add at least one schedule, notify, endpoint or pool")
 
 
 def _once(kind: str, names: Sequence[str]) -> None:
     seen: set[str] = set()
     for name in names:
         if name in seen:
-            raise Unusable(f"{kind} {name}", "stands twice in one apply; remove or rename one")
+            raise Unusable(f"{kind} {name}", "is defined twice in one apply; remove or rename one")
         seen.add(name)
 
 
 def _within(thing: str, key: str, value: int) -> None:
     if value > MOST:
-        raise Unusable(thing, f"{key} {value} is too large; {MOST} is the most")
+        raise Unusable(thing, f"{key} {value} is too large; the maximum is {MOST}")
 
 
 def _at(keys: Sequence[str | int], words: str) -> str:
-    """Return what is wrong with the path of its key in front, unless the words begin with that."""
+    """Prefix a message with its key path, unless it already starts with it."""
     path = "".join(f"[{key}]" if isinstance(key, int) else f".{key}" for key in keys).removeprefix(".")
     return words if not path or words.startswith(f"{path} ") else f"{path}: {words}"

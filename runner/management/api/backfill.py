@@ -189,13 +189,13 @@ def _schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
 
 def _until(schedule: Schedule, reached_ms: int) -> str:
     until = f"end at or before {instant_text(reached_ms)}"
-    return until if schedule.enabled else f"{until}, or enable the schedule first, which is disabled"
+    return until if schedule.enabled else f"{until}, or enable the schedule first"
 
 
 def too_many(span: Span, at_ms: int, what: str = "one backfill") -> Problem:
     """Return the 422 for a range with over `MAX_WAITING` occurrences, suggesting a split at `at_ms`."""
     before, at, last = (instant_text(each) for each in (at_ms - 1, at_ms, span.last_ms))
-    words = f"{what} takes at most {MAX_WAITING} instants, and there are more; split it"
+    words = f"{what} takes at most {MAX_WAITING} occurrences; split the range"
     return refused(f"{words}: first to {before}, then from {at} to {last}")
 
 

@@ -26,12 +26,12 @@ async def tables_copy(node: Member, request: Request) -> Reply:
     behind = max((each.applied_index for each in status.voters), default=0) - status.applied_index
     if status.leader is not None and behind > MOST_BEHIND:
         raise unavailable(
-            f"{status.name} lacks the last {behind} changes, and is catching up; ask another voter, or wait a moment"
+            f"{status.name} lacks the last {behind} changes and is catching up; wait, or use another voter"
         )
     try:
         copy = await node.copy()
     except NotApplied as fault:
-        raise unavailable(f"{status.name} gives no copy of its tables: {fault.detail or fault}") from fault
+        raise unavailable(f"{status.name} cannot provide a backup: {fault.detail or fault}") from fault
     headers = {"Fencepost-Voter": status.name, "Repr-Digest": f"sha-256=:{b64encode(copy.digest).decode()}:"}
     if status.leader is None:
         headers[STALE] = str(status.applied_index)

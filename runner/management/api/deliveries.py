@@ -149,7 +149,7 @@ def _told(steps: Steps[Found]) -> Steps[RedeliveryForm]:
 def _change(steps: Steps[Found], asked: Again) -> Steps[Change]:
     found = yield from steps
     if not found.run_ids and not found.missed:
-        words = f"nothing of {'/'.join(asked.endpoint)} failed or was missed since {instant_text(asked.since_ms)}"
+        words = f"no delivery to {'/'.join(asked.endpoint)} failed or was missed since {instant_text(asked.since_ms)}"
         raise Problem(409, "Conflict", f"Refused: {words}.", "not_done")
     more = {} if found.more_from_ms is None else {"more_from": instant_text(found.more_from_ms)}
     return Change(lambda operation, _: Redeliver(operation, found.run_ids, found.missed, asked.delivered), more)
@@ -166,7 +166,7 @@ def _demand_on(endpoint: Endpoint | None) -> None:
     """Raise a 409 for a disabled endpoint, whose deliveries would only expire."""
     if endpoint is not None and endpoint.off:
         name = f"{endpoint.namespace}/{endpoint.name}"
-        words = f"endpoint {name} is off, and nothing is sent to it; `fencepost endpoint enable {name}` first, then ask again"
+        words = f"endpoint {name} is disabled; run `fencepost endpoint enable {name}` first"
         raise Problem(409, "Conflict", f"Refused: {words}.", "not_done")
 
 

@@ -28,12 +28,12 @@ def operation_of(request: Request) -> Operation:
     """
     key = request.headers.get("idempotency-key")
     if key is None:
-        raise _refused("A changing request needs the header Idempotency-Key with a fresh UUIDv7.")
+        raise _refused("A change requires an Idempotency-Key header with a new UUIDv7.")
     if uuid7_ms(key) is None:
-        raise _refused("Idempotency-Key is not a UUIDv7 in lower-case hex with hyphens; mint a fresh one.")
+        raise _refused("Idempotency-Key is not a UUIDv7 in lower-case hex with hyphens; generate a new one.")
     because = request.query.get(BECAUSE)
     if because is not None and not (because.strip() and len(because) <= MOST_CHARS and is_one_plain_line(because)):
-        raise _refused(f"because is not one plain line of 1 to {MOST_CHARS} characters.")
+        raise _refused(f"because must be one plain line of 1 to {MOST_CHARS} characters.")
     covered = "\n".join([request.method, request.path, *(f"{k}={v}" for k, v in sorted(request.query.items())), ""])
     digest = hashlib.sha256(covered.encode() + request.body).hexdigest()
     return Operation(principal=request.principal.name, key=key, digest=digest, because=because)
@@ -47,7 +47,9 @@ def is_ahead(operation: Operation, now_ms: int) -> bool:
 def demand_near(db: sqlite3.Connection, *, operation: Operation) -> None:
     """Raise a 400 for a key that is also ahead of checkpoint time, unless it has a stored result."""
     if is_ahead(operation, queries.head(db).now_ms) and queries.kept_operation(db, operation.key) is None:
-        raise _refused("Idempotency-Key was minted over an hour from now; correct this host's or the client's clock.")
+        raise _refused(
+            "Idempotency-Key is dated over an hour in the future; correct this host's or the client's clock."
+        )
 
 
 def _refused(detail: str) -> Problem:

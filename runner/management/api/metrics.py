@@ -1,4 +1,4 @@
-"""What Prometheus is told: the numbers of `status`, and how each schedule fares, in its text format."""
+"""Renders cluster and per-schedule metrics in the Prometheus text format."""
 
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -22,10 +22,10 @@ from fencepost.runner.owner.trusted_time import ClockState
 
 CONTENT_TYPE: Final = CONTENT_TYPE_PLAIN_0_0_4
 SCHEDULES: Final = 1_000
-"""So many schedules have series of their own unless the request says otherwise."""
+"""Default number of schedules that get their own series."""
 MOST_SCHEDULES: Final = 10_000
 AT_ONCE: Final = 250
-"""So many schedules are read before everything else has a turn: some 3 ms of this voter's loop."""
+"""Schedules read between yields to the event loop; about 3 ms."""
 
 _TROUBLED: Final = "fencepost_schedule_troubled"
 _SUCCEEDED: Final = "fencepost_schedule_last_success_timestamp_seconds"
@@ -35,29 +35,27 @@ _LATENESS: Final = "fencepost_schedule_lateness_seconds"
 _RUNS: Final = "fencepost_schedule_runs_total"
 _LEFT_OUT: Final = "fencepost_schedules_left_out"
 _FAMILIES: Final = {
-    _TROUBLED: ("gauge", "1 for a schedule that no success has followed some trouble of."),
-    _SUCCEEDED: ("gauge", "When the newest run that succeeded ended."),
+    _TROUBLED: ("gauge", "1 for a schedule with a problem since its last success."),
+    _SUCCEEDED: ("gauge", "When the latest successful run finished."),
     _DURATION: ("gauge", "Duration of the last attempt of the newest succeeded or failed run."),
-    _EXPECTED: ("gauge", "Until when the next success is expected, where the schedule says so (expect)."),
-    _LATENESS: ("gauge", "For how long the oldest waiting run could have started."),
-    _RUNS: ("counter", "Runs that came to this state, and skipped instants, since this voter's process began."),
+    _EXPECTED: ("gauge", "Deadline for the next success, for schedules with expect."),
+    _LATENESS: ("gauge", "How long the oldest pending run has been due."),
+    _RUNS: ("counter", "Runs that reached this state, and skipped occurrences, since this voter started."),
     _LEFT_OUT: (
         "gauge",
-        "Schedules without series of their own: those that are well and come last by name. ?schedules=N asks for more.",
+        "Schedules omitted from this scrape: the last healthy ones by name. Raise the limit with ?schedules=N.",
     ),
 }
 _ALWAYS: Final = (RunState.SUCCEEDED, RunState.FAILED)
-"""Told from the start, so that the first one shows as an increase."""
+"""Exported even at zero, so that the first run shows as an increase."""
 _SELDOM: Final = tuple(state for state in RunState if state in COUNTED and state not in _ALWAYS)
 
 
 def exposition(form: StatusForm, drained: Collection[str], employed: Collection[str], wall_ms: int) -> bytes:
-    """Return the asked voter's numbers; those that only the owner knows are there only where it is the one asked.
+    """Render this voter's cluster metrics. Only the owner includes worker and clock metrics.
 
     Args:
-        drained: the workers that are given no more work.
         employed: the workers whose credential is valid.
-        wall_ms: this voter's clock, milliseconds since the epoch, UTC.
     """
     registry = CollectorRegistry(auto_describe=False)
     registry.register(_Told(form, drained, employed, wall_ms / 1000))
@@ -77,14 +75,13 @@ def certificate_series(expiry_ms: Mapping[str, int]) -> bytes:
 async def schedule_series(
     node: Tables, counts: Mapping[RunCount, int], principal: Principal, most: int, wall_ms: int
 ) -> bytes:
-    """Return how each schedule of the principal's namespaces fares: all in trouble, then others by name.
+    """Render the metrics of visible schedules: unhealthy ones first, then others by name.
 
-    Blocks: for the reads, a few hundred schedules each; the event loop runs everything else in between.
+    Yields to the event loop between batches.
 
     Args:
-        counts: how many runs of each schedule came to each state.
-        most: so many schedules are read by name.
-        wall_ms: this voter's clock, milliseconds since the epoch, UTC.
+        counts: run counters per schedule and state.
+        most: maximum number of schedules listed by name.
     """
     series, whose = _Series(counts, wall_ms), principal.namespaces
     if most > 0:
@@ -106,8 +103,7 @@ async def schedule_series(
 class _Series:
     """Lines of text by family.
 
-    They are written here since the library takes 8 us for a line, and there may be 50,000 every 15 s. No name of a
-    schedule or namespace holds anything that the format would have to escape.
+    Formatted by hand, because the library takes 8 us per line and a scrape may have 50,000. Names need no escaping.
     """
 
     def __init__(self, counts: Mapping[RunCount, int], wall_ms: int) -> None:
@@ -141,14 +137,14 @@ class _Series:
                     runs.append(f'{_RUNS}{{{whose},state="{state.value}"}} {count}\n')
 
     def text(self, schedules: int) -> bytes:
-        """Return all families, each with its head; `schedules` is how many there are."""
+        """Render all families with their headers; `schedules` is the total number of schedules."""
         self._lines[_LEFT_OUT] = [f"{_LEFT_OUT} {max(0, schedules - self._schedules)}\n"]
         heads = {name: f"# HELP {name} {says}\n# TYPE {name} {kind}\n" for name, (kind, says) in _FAMILIES.items()}
         return "".join(part for name, lines in self._lines.items() for part in (heads[name], *lines)).encode()
 
 
 class _Told(Collector):
-    """One answer of `status` as metrics."""
+    """Exposes a status response as metrics."""
 
     def __init__(self, form: StatusForm, drained: Collection[str], employed: Collection[str], wall_s: float) -> None:
         self._form, self._drained, self._employed, self._wall_s = form, drained, employed, wall_s
@@ -161,29 +157,29 @@ class _Told(Collector):
         yield _gauge("fencepost_term", "Raft term of this voter.", form.term)
         yield _gauge("fencepost_applied_index", "Raft log index that this voter has applied.", form.applied_index)
         yield _gauge("fencepost_frozen", "1 while a freeze is in force.", float(form.frozen is not None))
-        yield _gauge("fencepost_trouble", "1 while this voter cannot do its part.", float(form.trouble is not None))
-        unresolved = "Attempts whose end a human has to resolve; `fencepost unknown` lists them."
+        yield _gauge("fencepost_trouble", "1 while this voter is unhealthy.", float(form.trouble is not None))
+        unresolved = "Attempts that need an attestation; `fencepost unknown` lists them."
         yield _gauge("fencepost_unresolved_attempts", unresolved, form.unresolved)
-        taken = "When the newest backup was noted that somebody had taken and checked; 0 if none ever was."
+        taken = "When the latest verified backup was recorded; 0 if there is none."
         taken_s = 0.0 if form.backup is None else datetime.fromisoformat(form.backup).timestamp()
         yield _gauge("fencepost_last_backup_timestamp_seconds", taken, taken_s)
-        yield _labelled("fencepost_runs", "Instants on record, by state of their run.", "state", form.runs)
+        yield _labelled("fencepost_runs", "Retained occurrences, by run state.", "state", form.runs)
         linked = {each.name: each.connected for each in form.voters}
-        yield _labelled("fencepost_voter_connected", "1 for a voter that is linked.", "voter", linked)
+        yield _labelled("fencepost_voter_connected", "1 for a connected voter.", "voter", linked)
         low = {each.name: each.disk_low for each in form.voters}
         yield _labelled("fencepost_voter_disk_low", "1 for a voter whose disk is nearly full.", "voter", low)
         offset = "By how much a voter's clock is ahead of this voter's."
         ahead = {each.name: each.clock_ahead_s for each in form.voters if each.clock_ahead_s is not None}
         yield _labelled("fencepost_voter_clock_offset_seconds", offset, "voter", ahead)
         drained = dict.fromkeys(self._drained, 1)
-        yield _labelled("fencepost_worker_drained", "1 for a worker that is given no more work.", "worker", drained)
+        yield _labelled("fencepost_worker_drained", "1 for a drained worker.", "worker", drained)
         employed = dict.fromkeys(sorted(self._employed), 1)
         yield _labelled("fencepost_worker_credential", "1 for a worker whose credential is valid.", "worker", employed)
-        yield _labelled("fencepost_certificate_days", "Days that a certificate lasts.", "holder", form.certificates)
+        yield _labelled("fencepost_certificate_days", "Days until a certificate expires.", "holder", form.certificates)
         if form.workers is not None:
             yield _gauge("fencepost_workers", "Workers that polled this owner.", len(form.workers))
             heard: dict[str, float] = {}
-            for each in form.workers:  # each deployment brings copies of new names, so they share one series
+            for each in form.workers:  # instance names change with each deployment, so they share a series
                 credential, is_copy, _ = each.name.partition("/")
                 whose = f"{credential}/*" if is_copy else credential
                 heard[whose] = max(heard.get(whose, 0.0), self._wall_s - each.last_contact_s)
@@ -191,9 +187,11 @@ class _Told(Collector):
             yield _labelled(name, "When a worker last polled this owner.", "worker", heard)
         if form.clock is not None:
             stepped = form.clock == ClockState.STEPPED.value
-            yield _gauge("fencepost_clock_stepped", "1 while the clocks are not believed.", float(stepped))
+            yield _gauge("fencepost_clock_stepped", "1 while a clock step pauses planning.", float(stepped))
             behind = form.clock == ClockState.BEHIND.value
-            yield _gauge("fencepost_clock_behind", "1 while the clocks are behind what is on record.", float(behind))
+            yield _gauge(
+                "fencepost_clock_behind", "1 while the clocks are behind the checkpoint's time.", float(behind)
+            )
 
 
 def _gauge(name: str, what: str, value: float) -> GaugeMetricFamily:

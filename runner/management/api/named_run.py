@@ -87,7 +87,7 @@ class _Search:
             return self._answer(db, seen[0].run_id if seen else self._ending)
         named = "; ".join(map(_named, seen[:MOST_NAMED]))
         more = f"; and {len(seen) - MOST_NAMED} more" if len(seen) > MOST_NAMED else ""
-        detail = f"{len(seen)} runs end in {self._ending}: {named}{more}. Name one by more of its digits."
+        detail = f"{len(seen)} runs end in {self._ending}: {named}{more}. Give more digits."
         raise Problem(409, "Conflict", detail, "not_done")
 
 

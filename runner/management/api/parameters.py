@@ -50,7 +50,7 @@ def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None
     try:
         return decode(request.body) if decode else msgspec.json.decode(request.body, type=form)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as fault:
-        raise bad(f"The body is not as it should be: {fault}.") from fault
+        raise bad(f"Invalid request body: {fault}.") from fault
 
 
 def named(request: Request, parameter: str = "schedule") -> tuple[str, str] | None:
@@ -71,7 +71,7 @@ def schedule(request: Request) -> tuple[str, str]:
     """Return the required `namespace` and `name` parameters."""
     namespace, name = request.query.get("namespace", ""), request.query.get("name", "")
     if not (namespace and name):
-        raise bad("The query names no schedule; say namespace=NAMESPACE and name=NAME.")
+        raise bad("The query names no schedule; add namespace=NAMESPACE and name=NAME.")
     return namespace, name
 
 
@@ -109,7 +109,7 @@ def mark(request: Request, read: Callable[[str], M]) -> M | None:
     try:
         return read(text)
     except BadMark as fault:
-        raise bad(f"before is {text[:100]!r}; give what Fencepost-Next of the page before said.") from fault
+        raise bad(f"before is {text[:100]!r}; use the Fencepost-Next header of the previous page.") from fault
 
 
 def state(request: Request) -> RunState | None:
@@ -167,6 +167,6 @@ def check_statement(body: AttestBody | AttestIncarnationBody | RerunBody) -> Non
         if text is None:
             continue
         if not text.strip():
-            raise bad(f"{key} is blank; an attestation is a named human's statement with evidence.")
+            raise bad(f"{key} is blank; an attestation needs an attester, a statement and evidence.")
         if not is_one_plain_line(text):
-            raise bad(f"{key} is not one line of plain text; write it without line ends and control characters.")
+            raise bad(f"{key} is not one line of plain text; remove line breaks and control characters.")

@@ -1,4 +1,4 @@
-"""How far a principal reaches within a path that it may use (`fencepost.runner.authorization` says which those are)."""
+"""Namespace and output visibility within a route. `runner.authorization` controls access to the routes themselves."""
 
 import sqlite3
 from collections.abc import Sequence
@@ -26,31 +26,27 @@ from fencepost.runner.management.api.replies import not_found, refusal
 from fencepost.worker.protocol import WebhookTarget
 
 LOCAL: Final = Principal(name="local stdin", role="stdin")
-"""Whoever types on a runner's standard input. No principal of a configuration can have this name or this role."""
+"""The principal of a runner's standard input. No credential can have this name or role."""
 
 
 def may_touch(principal: Principal, namespace: str) -> bool:
-    """Return whether a namespace is within what the credential is for."""
+    """Return whether the principal may access a namespace."""
     return principal.namespaces is None or namespace in principal.namespaces
 
 
 def demand(principal: Principal, namespace: str) -> None:
-    """Return if the principal may touch the namespace.
-
-    Raises:
-        Problem: 403.
-    """
+    """Raise a 403 unless the principal may access the namespace."""
     if not may_touch(principal, namespace):
         raise Problem(
             403,
             "Forbidden",
-            f"The credential of {principal.name!r} is not for namespace {namespace!r}; use one that is.",
+            f"The credential of {principal.name!r} has no access to namespace {namespace!r}.",
             "not_done",
         )
 
 
 def hears_work(principal: Principal) -> bool:
-    """Return whether a principal may be told what work printed or said of itself: that may hold secrets."""
+    """Return whether the principal may read job output and evidence, which can contain secrets."""
     return principal.role != VIEWER
 
 

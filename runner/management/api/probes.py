@@ -77,7 +77,7 @@ async def get_readyz(management: Management, _: Request) -> Reply:
     status = management.node.status()
     why = status.trouble or (None if status.leader is not None else "this voter knows of no leader")
     if why is None and management.owner.drives and management.owner.clock_state() == ClockState.STEPPED.value:
-        why = "clock_stepped: the clocks jumped, and nothing is planned; set them right, or if they are right run fencepost clock accept"
+        why = "clock_stepped: planning is paused after a clock jump; fix the clocks or, if they are correct, run fencepost clock accept"
     if why is None and not has_disk_space(status):
         why = f"disks_low: {DISKS_LOW}"
     if why is None:

@@ -33,11 +33,11 @@ async def replaced(node: Member, owner: Owner, body: ReplaceBody, principal: str
     if body.voter in linked and not disk_id:
         generation = (await node.read(queries.head)).generation
         restored = (
-            f". If it runs, its disk may be from before this cluster was restored: remove its folder, and have"
-            f" `fencepost voter prepare --generation {generation}` make another one"
+            f". If it is running, its disk may predate the restore: remove its data directory and run"
+            f" `fencepost voter prepare --generation {generation}`"
         )
         raise unavailable(
-            f"No disk of {body.voter} is linked to the owner; start its runner first, and ask again"
+            f"No disk of {body.voter} is connected to the owner; start its runner first, then retry"
             + (restored if generation > 1 else "")
         )
     said = _log.bind(principal=principal, voter=body.voter, disk=disk_id)
@@ -49,12 +49,12 @@ async def replaced(node: Member, owner: Owner, body: ReplaceBody, principal: str
             raise Problem(409, "Conflict", f"Refused: {fault.detail}.", "not_done") from fault
         raise not_applied(fault) from fault
     except OutcomeUnknown as fault:
-        said.warning("replacement of unknown outcome")
-        raise uncertain("Leadership ended, or the time was up, while the replacement was pending") from fault
+        said.warning("replacement outcome unknown")
+        raise uncertain("Leadership was lost or the request timed out while the replacement was pending") from fault
     said.info("disk replaced", entry=entry)
     line = Line(principal, "replace_voter", f"{body.voter}, by disk {disk_id}", LineFields(body.voter, disk_id))
     try:
         await owner.submit(Note((line,)))
     except (NotApplied, OutcomeUnknown) as fault:  # the replacement itself is already committed
-        said.warning("the trail may lack this replacement", why=str(fault))
+        said.warning("the audit log may lack this replacement", why=str(fault))
     return answered(Replaced(body.voter, disk_id, entry))

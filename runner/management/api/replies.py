@@ -17,8 +17,8 @@ STALE: Final = "Fencepost-Stale"
 NEXT: Final = "Fencepost-Next"
 RETRY_S: Final = 1
 DISKS_LOW: Final = (
-    "the disks of most voters are nearly full, and nothing new begins until they have space; `fencepost delete` what"
-    " fills them: delete, disable, cancel and attest go on"
+    "the disks of most voters are nearly full, so no new run starts, but delete, disable, cancel and attest still"
+    " work; add disk space, or remove large schedules with `fencepost delete`"
 )
 
 CONFLICT: Final = 409
@@ -96,10 +96,12 @@ def not_applied(fault: NotApplied) -> Problem:
     if fault.why is Why.TOO_LARGE:
         return Problem(413, "Content Too Large", "The change is too large for one command; split it.", "not_done")
     if fault.why is Why.FAILED_TRIAL:
-        detail = f"The change was not done: it cannot be applied ({fault}); this is a fault of fencepost, report it."
+        detail = (
+            f"The change was not done: it cannot be applied ({fault}); this is a bug in Fencepost; please report it."
+        )
         return Problem(500, "Internal Server Error", detail, "not_done")
     if fault.why is Why.QUEUE_FULL:
-        detail = "The change was not done: the owner has too much waiting; send it again a little later."
+        detail = "The change was not done: the owner's queue is full; retry later."
         return Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=RETRY_S)
     if fault.why in {Why.STORE_LOW, Why.NOT_YET}:
         detail = f"The change was not done: {DISKS_LOW if fault.why is Why.STORE_LOW else fault.detail}."
@@ -110,7 +112,7 @@ def not_applied(fault: NotApplied) -> Problem:
             "not_done",
             code="disks_low" if fault.why is Why.STORE_LOW else "upgrade_pending",
         )
-    detail = f"The change was not done ({fault}); send it again, here or to another voter."
+    detail = f"The change was not done ({fault}); retry here or on another voter."
     return unavailable(detail)
 
 

@@ -97,14 +97,14 @@ class LocalEnd:
         self, principal: Principal | None, method: str, target: str, body: bytes, headers: Mapping[str, str]
     ) -> Reply:
         if principal is None:
-            raise Problem(401, "Unauthorized", "This voter's configuration knows no such credential.", "not_done")
+            raise Problem(401, "Unauthorized", "This voter does not recognize the credential.", "not_done")
         path, _, query = target.partition("?")
         route, params = self._table.find(method, path)
         access = MANAGEMENT[route.method, route.path]
         if principal is not LOCAL:
             access.demand(principal)
         elif not access.stdin:
-            detail = "This takes a credential: add --config FILE, such as recovery.toml to attest."
+            detail = "This requires a credential: add --config FILE, such as recovery.toml to attest."
             raise Problem(403, "Forbidden", detail, "not_done")
         return await route.handler(
             Request(

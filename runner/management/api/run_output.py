@@ -40,10 +40,10 @@ def parsed(request: Request) -> ReadOutput:
     known(request, {"attempt", "stream", "offset", "before"})
     stream = next((each for each in _STREAMS if each == request.query.get("stream", "out")), None)
     if stream is None:
-        raise bad(f"stream is {request.query['stream']!r}; out and err are right.")
+        raise bad(f"stream is {request.query['stream']!r}; use out or err.")
     back = "before" in request.query
     if back and "offset" in request.query:
-        raise bad("offset says where the piece begins, before where it ends; give one of them.")
+        raise bad("offset and before are mutually exclusive; give one of them.")
     name = "before" if back else "offset"
     offset = request.query.get(name, "0")
     if not (offset.isascii() and offset.isdigit() and len(offset) < len(str(LARGEST))):
@@ -86,13 +86,13 @@ def _attempt(db: sqlite3.Connection, wanted: ReadOutput, principal: Principal) -
     """Return the requested or latest launched attempt, or raise a 409 if it has no captured output."""
     run = visible_run(db, principal, wanted.run_id)
     if run.needs == REMOTE:
-        detail = "What a remote job writes stays with its engine; `fencepost show` has its result."
+        detail = "A remote job's output stays with its engine; `fencepost show` has its result."
         raise Problem(409, "Conflict", detail, "not_done")
     found = queries.attempts(db, wanted.run_id)
     launched = [each for each in found if each.token is not None and wanted.attempt in {None, each.n}]
     if not launched:
         which = "Nothing of this run was" if wanted.attempt is None else f"Attempt {wanted.attempt} of this run was not"
-        raise Problem(409, "Conflict", f"{which} launched, so it wrote nothing.", "not_done")
+        raise Problem(409, "Conflict", f"{which} launched, so it has no output.", "not_done")
     attempt = launched[-1]
     if run.needs is not None and attempt.execution_id is not None and not has_keeper(attempt):
         detail = (

@@ -222,8 +222,8 @@ class Management:
             said.info("change not done", why=fault.why.value)
             raise not_applied(fault) from fault
         except OutcomeUnknown as fault:
-            said.warning("change of unknown outcome")
-            raise uncertain("Leadership ended while the change was pending") from fault
+            said.warning("change outcome unknown")
+            raise uncertain("Leadership was lost while the change was pending") from fault
         said.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
         return decided(result, {**change.says, **change.explain(result.detail), **terms})
 
@@ -259,15 +259,15 @@ class Management:
             raise unavailable(f"No voter owns the checkpoint now; {why}")
         if _is_local(request):
             raise unavailable(
-                f"{owner} owns the checkpoint, and {self.name} passes on only what carries a credential of its own; "
-                f"say it again with --config FILE, or on the standard input of {owner}"
+                f"{owner} owns the checkpoint, and {self.name} forwards only requests with a credential; "
+                f"repeat it with --config FILE, or on the standard input of {owner}"
             )
         try:
             return await self.relay.relay(owner, _relayed(request))
         except Unreachable as fault:
             raise unavailable(f"The owner {owner} cannot be reached from {self.name}; try another voter") from fault
         except ReplyLost as fault:
-            raise uncertain(f"The answer of the owner {owner} was lost") from fault
+            raise uncertain(f"The response of the owner {owner} was lost") from fault
 
     def _other_owner(self) -> str | None:
         owner = self.owner.owner()

@@ -1,4 +1,4 @@
-"""The asked voter's own view of the cluster and its checkpoint."""
+"""Builds a voter's status and worker responses."""
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
@@ -36,15 +36,15 @@ from fencepost.worker.protocol.slots import Places, Taken
 
 MOST_TROUBLED: Final = 100
 MOST_CALLS: Final = 1_000
-"""So many schedules of tasks are looked at."""
+"""Task schedules checked per status request."""
 CLOCK_SEEN_S: Final = 10.0
 
 
 def workers_form(db: sqlite3.Connection, owner: Owner, principal: Principal, employed: Collection[str]) -> WorkersForm:
-    """Return what the owner hears of its workers.
+    """Return the owner's view of its workers.
 
     Args:
-        employed: names of the workers whose credential is valid; nobody waits for another one.
+        employed: the names of valid worker credentials; other workers are omitted.
     """
     workers = [each for each in _workers(db, owner) if _credential(each.name) in employed]
     refused = {name: why for name, why in sorted(owner.refused().items()) if name in employed}
@@ -54,7 +54,7 @@ def workers_form(db: sqlite3.Connection, owner: Owner, principal: Principal, emp
 
 
 def _credential(worker: str) -> str:
-    """Return the name of the credential that a worker, or a copy of it (`NAME/N`), has."""
+    """Return the credential part of a worker name, `CREDENTIAL[/INSTANCE]`."""
     return worker.partition("/")[0]
 
 
@@ -104,19 +104,13 @@ def _places(places: Places, taken: Sequence[Taken]) -> list[PlacesForm]:
 
 
 def ahead_s(clocks: Iterable[PeerClock], wall_ms: int, mono_s: float) -> dict[str, float]:
-    """Return by how much each voter's clock is ahead of this one's, seconds; those not heard for a while are left out.
-
-    Args:
-        clocks: the newest that this voter heard.
-        wall_ms: this voter's clock, milliseconds since the epoch, UTC.
-        mono_s: this process's monotonic clock, seconds.
-    """
+    """Return how far each recently seen voter's clock is ahead of this one's."""
     heard = [each for each in clocks if mono_s - each.seen_mono_s <= CLOCK_SEEN_S]
     return {each.name: round((each.wall_ms - wall_ms) / 1000 + mono_s - each.seen_mono_s, 3) for each in heard}
 
 
 def _freeze(freeze: Freeze, principal: Principal) -> FreezeForm:
-    """Return the freeze in force; its reason is for those who may read it in the trail."""
+    """Describe a freeze. Its reason is shown only to principals that could read it in the audit log."""
     may_read = principal.namespaces is None and hears_work(principal)
     return FreezeForm(instant_text(freeze.since_ms), freeze.by, freeze.because if may_read else None)
 
@@ -150,7 +144,7 @@ def status_form(
     principal: Principal,
     employed: Collection[str],
 ) -> StatusForm:
-    """Return what this voter knows; null for what only the owner does.
+    """Return this voter's status. Owner-only fields are null on other voters.
 
     Args:
         ahead: by how much the clocks of other voters are ahead of this one's, seconds.

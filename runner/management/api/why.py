@@ -97,7 +97,7 @@ def _worked_out(
             if at_ms > span.last_ms:
                 break
             if len(planned) == MAX_WAITING:
-                raise too_many(span, at_ms, "one answer")
+                raise too_many(span, at_ms, "one query")
             assert isinstance(form, ExplainedForm), "asked for"
             planned[at_ms] = form
             if len(planned) % STEP == 0:
@@ -163,7 +163,7 @@ def _told(
     if newest:
         instants = instants[-MAX_WAITING:]
     elif len(instants) > MAX_WAITING:
-        raise too_many(span, instants[MAX_WAITING], "one answer")
+        raise too_many(span, instants[MAX_WAITING], "one query")
     held = lines.blocked(line)
     head = queries.head(db)
     shifted = calendar_evidence.shifted(db, line[-1], list(planned))

@@ -30,13 +30,13 @@ def endpoint_of(body: EndpointBody) -> EndpointSpec:
         except Unsendable as fault:
             raise BadPolicy(("headers", name), str(fault)) from None
         if isinstance(value, str) and (len(value) > MAX_VALUE_CHARS or not value.isprintable()):
-            raise BadPolicy(("headers", name), f"its value is no one line of at most {MAX_VALUE_CHARS} characters")
+            raise BadPolicy(("headers", name), f"the value must be one line of at most {MAX_VALUE_CHARS} characters")
     if len(set(body.sign_with)) < len(body.sign_with):
         raise BadPolicy(("sign_with",), "a secret is named twice")
     if not 1 <= body.timeout_ms <= LONGEST_TIMEOUT_MS:
-        raise BadPolicy(("timeout_ms",), f"it is out of range; 1 ms to {LONGEST_TIMEOUT_MS // 60_000} m is right")
+        raise BadPolicy(("timeout_ms",), f"it is out of range; use 1 ms to {LONGEST_TIMEOUT_MS // 60_000} m")
     if not 1 <= body.places <= MAX_WAITING:
-        raise BadPolicy(("places",), f"{body.places} is out of range; 1 to {MAX_WAITING} is right")
+        raise BadPolicy(("places",), f"{body.places} is out of range; use 1 to {MAX_WAITING}")
     spec = Endpoint(url=body.url, timeout_ms=body.timeout_ms, headers=body.headers, sign_with=body.sign_with)
     return EndpointSpec(body.namespace, body.name, spec, body.places)
 
@@ -52,4 +52,4 @@ def _check_url(url: Value) -> None:
     except Unsendable as fault:
         raise BadPolicy(("url",), str(fault)) from None
     if parts.userinfo is not None:
-        raise BadPolicy(("url",), 'it holds a password, which everybody could read; write url = { secret = "NAME" }')
+        raise BadPolicy(("url",), 'it contains a password, which others could read; write url = { secret = "NAME" }')

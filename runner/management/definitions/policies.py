@@ -39,20 +39,18 @@ def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = T
     """
     attempts = body.attempts if delivers or body.attempts is not None else 1
     if attempts is not None and attempts > MOST:
-        raise BadPolicy(("retry", "attempts"), f"{body.attempts} is too large; {MOST} is the most")
+        raise BadPolicy(("retry", "attempts"), f"{body.attempts} is too large; the maximum is {MOST}")
     if not 1 <= body.factor <= LARGEST_FACTOR:
-        raise BadPolicy(("retry", "factor"), f"{body.factor} is out of range; 1 to {LARGEST_FACTOR} is right")
+        raise BadPolicy(("retry", "factor"), f"{body.factor} is out of range; use 1 to {LARGEST_FACTOR}")
     factor_milli = round(body.factor * _MILLI)
     if factor_milli / _MILLI != body.factor:
         raise BadPolicy(("retry", "factor"), f"{body.factor} has more than three decimals")
     if body.max_ms > LONGEST_PAUSE_MS:
         raise BadPolicy(
-            ("retry", "max_ms"), f"it is longer than {LONGEST_PAUSE_MS // 86_400_000} days, the longest pause"
+            ("retry", "max_ms"), f"it is longer than {LONGEST_PAUSE_MS // 86_400_000} days, the maximum backoff"
         )
     if body.backoff_ms > body.max_ms:
-        raise BadPolicy(
-            ("retry", "backoff_ms"), "the first pause is longer than max, the longest one; raise max or lower backoff"
-        )
+        raise BadPolicy(("retry", "backoff_ms"), "the first delay is longer than max; raise max or lower backoff")
     if body.on_exit_codes is not None and not has_exit_code:
         raise BadPolicy(("retry", "on_exit_codes"), "only a command has an exit code; leave it out")
     return Retry(attempts, body.backoff_ms, factor_milli, body.max_ms, _codes(body.on_exit_codes))
@@ -61,7 +59,7 @@ def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = T
 def retention_of(retention_s: int) -> int:
     """Validate `retention`."""
     if not 1 <= retention_s <= LONGEST_RETENTION_S:
-        words = f"{retention_s} s is out of range; 1 s to {LONGEST_RETENTION_S // 86_400} d is right"
+        words = f"{retention_s} s is out of range; use 1 s to {LONGEST_RETENTION_S // 86_400} d"
         raise BadPolicy(("retention_s",), words)
     return retention_s
 
@@ -76,7 +74,7 @@ def keep_of(keep: int | None) -> int | None:
 def catch_up_of(body: CatchUpBody) -> CatchUp:
     """Validate and convert a catch-up policy."""
     if not 1 <= body.window_s <= MAX_WINDOW_S:
-        words = f"{body.window_s} s is out of range; 1 s to {MAX_WINDOW_S // 86_400} d is right"
+        words = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
         raise BadPolicy(("catch_up", "window_s"), words)
     _within(("catch_up", "limit"), body.limit, MAX_WAITING)
     return CatchUp(body.window_s, body.policy, body.limit)
@@ -85,7 +83,7 @@ def catch_up_of(body: CatchUpBody) -> CatchUp:
 def jitter_of(jitter_ms: int) -> int:
     """Validate `jitter`."""
     if not 0 <= jitter_ms <= MAX_JITTER_MS:
-        raise BadPolicy(("jitter_ms",), f"{jitter_ms} ms is out of range; 0 s to 24 h is right")
+        raise BadPolicy(("jitter_ms",), f"{jitter_ms} ms is out of range; use 0 s to 24 h")
     return jitter_ms
 
 
@@ -94,14 +92,14 @@ def deadline_of(deadline_s: int | None) -> int:
     if deadline_s is None:
         return DEFAULT_DEADLINE_S
     if not LEAST_DEADLINE_S <= deadline_s <= MAX_WINDOW_S:
-        raise BadPolicy(("deadline_s",), f"{deadline_s} s is out of range; 1 m to {MAX_WINDOW_S // 86_400} d is right")
+        raise BadPolicy(("deadline_s",), f"{deadline_s} s is out of range; use 1 m to {MAX_WINDOW_S // 86_400} d")
     return deadline_s
 
 
 def expect_of(expect_s: int | None) -> int | None:
     """Validate `expect`, the longest allowed time between successes."""
     if expect_s is not None and not 1 <= expect_s <= LONGEST_RETENTION_S:
-        words = f"{expect_s} s is out of range; 1 s to {LONGEST_RETENTION_S // 86_400} d is right"
+        words = f"{expect_s} s is out of range; use 1 s to {LONGEST_RETENTION_S // 86_400} d"
         raise BadPolicy(("expect_s",), words)
     return expect_s
 
@@ -136,13 +134,13 @@ def queue_limit_of(overlap: Overlap, queue_limit: int | None) -> int:
 
 def _within(keys: tuple[str, ...], value: int, most: int) -> None:
     if not 1 <= value <= most:
-        shown = value if abs(value) < _LONGEST_SHOWN else "a number of so many digits"
-        raise BadPolicy(keys, f"{shown} is out of range; 1 to {most} is right")
+        shown = value if abs(value) < _LONGEST_SHOWN else "the number"
+        raise BadPolicy(keys, f"{shown} is out of range; use 1 to {most}")
 
 
 def _absent(key: str, value: int | None, goes_with: Overlap, overlap: Overlap) -> None:
     if value is not None:
-        words = f'{value} goes with overlap = "{goes_with}" only, and it is "{overlap}"; leave it out or change overlap'
+        words = f'{value} requires overlap = "{goes_with}", not "{overlap}"; leave it out or change overlap'
         raise BadPolicy((key,), words)
 
 
@@ -154,6 +152,6 @@ def _codes(given: tuple[int, ...] | None) -> tuple[int, ...] | None:
         if code not in _CODES and code not in _SIGNALS:
             raise BadPolicy(
                 ("retry", "on_exit_codes"),
-                f"{code} is no exit code of a failure; 1 to 255, or -N for signal N, is right",
+                f"{code} is not a failure exit code; use 1 to 255, or -N for signal N",
             )
     return tuple(sorted(set(given)))

@@ -86,9 +86,7 @@ def _target_of(body: ScheduleBody) -> Target:
     (target,) = written
     if not isinstance(target, WebhookTarget):
         if body.deadline_s is not None:
-            raise BadPolicy(
-                ("deadline_s",), "it goes with a webhook; `window` in catch_up is how late other work may start"
-            )
+            raise BadPolicy(("deadline_s",), "applies only to webhooks; for other targets, use `window` in catch_up")
         match target:
             case CommandTarget():
                 check_command(target)
@@ -100,7 +98,7 @@ def _target_of(body: ScheduleBody) -> Target:
         return target
     for key in _NOT_OF_A_WEBHOOK:
         if getattr(body, key) is not None:
-            words = "it goes with a command, a call or a remote job; each delivery of a webhook is made beside all others, until its deadline"
+            words = "does not apply to webhooks, which are delivered concurrently until their deadline"
             raise BadPolicy((key,), f"{words}; leave it out")
     _check_body("webhook", target.body)
     if target.method == "GET" and target.body not in {"", "{}"}:
@@ -126,7 +124,7 @@ def _check_body(kind: str, body: str) -> None:
 
 def _check_limit(kind: str, timeout_ms: int | None) -> None:
     if timeout_ms is not None and timeout_ms > MOST:
-        raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; {MOST} is the most")
+        raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MOST}")
 
 
 def _check_call(call: TaskTarget) -> None:
@@ -172,7 +170,7 @@ def check_command(command: CommandTarget) -> None:
             raise BadPolicy(("command", "argv", i), "an argument holds a NUL byte, or the program has no name")
     for name, value in command.env.items():
         if not name or "=" in name or _has_nul(name, value) or name.startswith(OURS):
-            words = "is no variable to set: not empty, without '=' and NUL, and FENCEPOST_… are ours"
+            words = "is not a valid variable: it must have a name without '=', contain no NUL, and not start with FENCEPOST_"
             raise BadPolicy(("command", "env", name), f"{name[:60]!r} {words}")
     if command.cwd is not None and (not command.cwd or "\0" in command.cwd):
         raise BadPolicy(("command", "cwd"), "it is not a path")

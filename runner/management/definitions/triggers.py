@@ -52,9 +52,9 @@ class Calendars:
     def add(self, index: int, body: CalendarBody) -> None:
         """Add the calendar at `index`; raises BadCalendar for a duplicate name, an invalid date or too many dates."""
         if body.name in self._named:
-            raise BadCalendar(index, ("name",), "it stands twice; remove or rename one")
+            raise BadCalendar(index, ("name",), "it is defined twice; remove or rename one")
         if len(body.dates) > MAX_DATES:
-            words = f"{len(body.dates)} dates and ranges are too many; at most {MAX_DATES} is right: join neighbours"
+            words = f"{len(body.dates)} dates and ranges are too many; at most {MAX_DATES} are allowed: merge adjacent dates"
             raise BadCalendar(index, ("dates",), words)
         self._dates[body.name] = tuple(_date(index, i, text) for i, text in enumerate(body.dates))
         self._named[body.name] = NamedDates(body.name, body.dates)
@@ -68,11 +68,11 @@ class Calendars:
         found = self._named.get(name)
         if found is None:
             near = get_close_matches(name[:SHOWN_CHARS], sorted(self._named), n=1)
-            right = f"did you mean {near[0]!r}?" if near else "define it beside the schedules, with its dates"
+            right = f"did you mean {near[0]!r}?" if near else "define it in a [[calendar]] table"
             raise BadPolicy(keys, f"there is no calendar {name[:SHOWN_CHARS]!r}; {right}")
         self._carried += len(found.dates)
         if self._carried > MAX_CARRIED:
-            words = f"with calendar {name!r} the schedules carry more than {MAX_CARRIED} dates in all, the most in one apply"
+            words = f"with calendar {name!r} the schedules carry more than {MAX_CARRIED} dates, the limit for one apply"
             raise BadPolicy(keys, f"{words}; split it, or join neighbouring dates into ranges")
         return found
 
@@ -91,10 +91,10 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
     if body.triggers is None:
         return _simple(TriggerBody(body.cron, body.every_s, body.at), body.timezone, ())
     if not 1 <= len(body.triggers) <= MAX_TRIGGERS:
-        raise BadPolicy(("triggers",), f"{len(body.triggers)} triggers are out of range; 1 to {MAX_TRIGGERS} is right")
+        raise BadPolicy(("triggers",), f"{len(body.triggers)} triggers are out of range; use 1 to {MAX_TRIGGERS}")
     count = sum(len(each.at) for each in body.triggers if isinstance(each.at, tuple))
     if count > MAX_INSTANTS:
-        words = f"{count} instants in all are too many; at most {MAX_INSTANTS} is right: make two schedules of it"
+        words = f"{count} times in total are too many; at most {MAX_INSTANTS} are allowed: split the schedule"
         raise BadPolicy(("triggers",), words)
     parts = tuple(_simple(each, body.timezone, ("triggers", i)) for i, each in enumerate(body.triggers))
     return parts[0] if len(parts) == 1 else AnyOf(parts)
@@ -105,7 +105,9 @@ def _after(body: ScheduleBody, after: str) -> After:
     none = ScheduleBody(namespace=body.namespace, name=body.name)
     for key in _OF_A_CALENDAR:
         if getattr(body, key) != getattr(none, key):
-            raise BadPolicy((key,), f"it goes with a calendar, and this schedule runs after {after!r}; leave it out")
+            raise BadPolicy(
+                (key,), f"requires a time-based trigger, but this schedule runs after {after!r}; leave it out"
+            )
     check_trigger(found := After(after), body.timezone)
     return found
 
@@ -122,7 +124,9 @@ def span_of(body: ScheduleBody) -> tuple[int | None, int | None]:
 def excluded_of(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, ...]:
     """Validate the exclusions and return the distinct calendars that they refer to; raises BadPolicy."""
     if len(body.exclude) > MAX_ENTRIES:
-        words = f"{len(body.exclude)} entries are too many; at most {MAX_ENTRIES} is right: put dates into a calendar"
+        words = (
+            f"{len(body.exclude)} entries are too many; at most {MAX_ENTRIES} are allowed: put dates into a calendar"
+        )
         raise BadPolicy(("exclude",), words)
     entries = [_meant(("exclude", i), partial(entry, text)) for i, text in enumerate(body.exclude)]
     taken: dict[str, NamedDates] = {}
@@ -155,12 +159,12 @@ def _checked(trigger: Simple, timezone: str, keys: Keys) -> Simple:
 def _instants(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, ...]:
     """Parse and sort timestamps, rejecting duplicates."""
     if not 1 <= len(texts) <= MAX_INSTANTS:
-        raise BadPolicy(keys, f"{len(texts)} instants are out of range; 1 to {MAX_INSTANTS} is right")
+        raise BadPolicy(keys, f"{len(texts)} times are out of range; use 1 to {MAX_INSTANTS}")
     found: dict[int, str] = {}
     for i, text in enumerate(texts):
         at_ms = _instant(text, timezone, (*keys, i), "at")
         if at_ms in found:
-            raise BadPolicy((*keys, i), f"at {text!r} is the same instant as {found[at_ms]!r}; remove one")
+            raise BadPolicy((*keys, i), f"at {text!r} is the same time as {found[at_ms]!r}; remove one")
         found[at_ms] = text
     return tuple(sorted(found))
 
@@ -175,7 +179,7 @@ def _date(index: int, place: int, text: str) -> Dates:
     except BadExpression as fault:
         raise BadCalendar(index, ("dates", place), str(fault).removeprefix("exclude ")) from fault
     if not isinstance(found, Dates):
-        words = f"{text[:SHOWN_CHARS]!r} is no date; a calendar holds 2026-12-25 and 2026-12-24..2027-01-01"
+        words = f"{text[:SHOWN_CHARS]!r} is not a date; use forms like 2026-12-25 and 2026-12-24..2027-01-01"
         raise BadCalendar(index, ("dates", place), words)
     return found
 

@@ -83,7 +83,7 @@ def after_freeze(spec: ScheduleSpec) -> str:
 
 def uncalled(call: CallTrouble) -> str:
     """Explain that a schedule's runs wait because no worker can run its task."""
-    return f"{call.words}; its runs wait for a worker that can be called"
+    return f"{call.words}; its runs wait for a compatible worker"
 
 
 def name_of(row: Schedule) -> str:

@@ -1,4 +1,4 @@
-"""What management answers of endpoints: where they are, how they fare, and how much waits for them."""
+"""Builds responses about webhook endpoints."""
 
 from typing import Final
 from urllib.parse import urlsplit
@@ -48,12 +48,12 @@ def _host_of(url: Value) -> Value:
 
 
 def endpoint_body(row: Endpoint) -> EndpointBody:
-    """Return what a person would write for an endpoint; `definitions.endpoint.endpoint_of` makes the same one of it."""
+    """Convert a stored endpoint back to its apply body."""
     return EndpointBody(namespace=row.namespace, name=row.name, places=row.places, **asdict(row.spec))
 
 
 def held_back_by(row: Endpoint, now_ms: int) -> WaitingForm | None:
-    """Return what a delivery waits for on its endpoint's account; None if that would take it."""
+    """Return why an endpoint delays its deliveries, or None."""
     name = f"{row.namespace}/{row.name}"
     match against(row, now_ms):
         case None:
@@ -66,13 +66,13 @@ def held_back_by(row: Endpoint, now_ms: int) -> WaitingForm | None:
 
 
 def advice(row: Endpoint) -> str | None:
-    """Return what ails an endpoint and what to do; None while it does well."""
+    """Describe an endpoint's problem and its fix; None if it is healthy."""
     name = f"{row.namespace}/{row.name}"
     match state_of(row):
         case "well":
             return None
         case "off":
-            return f"it answered 410 to two runs, and nothing more is sent to it; `fencepost endpoint enable {name}` goes on"
+            return f"disabled after 410 responses to two runs; `fencepost endpoint enable {name}` resumes deliveries"
         case "failing":
             how = "no response" if row.http_status is None else f"HTTP {row.http_status}"
             problem = f"{row.failures} consecutive attempts failed (last: {how}); see `fencepost show {row.failed_run}`"

@@ -14,10 +14,10 @@ from fencepost.runner.checkpoint.text_template import fill
 LOSS_REASONS: Final = {
     "worker_out_of_contact": "its worker was out of contact",
     "cannot_tell": "its worker cannot tell what became of it",
-    "not_held": "its worker does not hold it (any more)",
+    "not_held": "its worker has no record of it",
     "incarnation_replaced": "its worker was started again and cannot observe it any more",
     "stop_deadline": "its worker did not confirm the stop in time",
-    "restored": "the cluster was restored from a backup, and what happened since that was taken is not known",
+    "restored": "the cluster was restored from a backup, and later events are unknown",
 }
 # Released clients parse the names and identifiers in `why`, so those templates are inherited unchanged.
 _WHY: Final = legacy_text.EVENT_WHY | {

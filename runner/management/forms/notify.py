@@ -1,4 +1,4 @@
-"""What management answers of rules: who is told of what, and what could not be told."""
+"""Builds responses about notification rules."""
 
 from fencepost.models.deliveries import NotifyForm
 from fencepost.models.requests import NotifyBody
@@ -9,8 +9,8 @@ from fencepost.worker.protocol import CommandTarget, WebhookTarget
 
 
 def notify_body(spec: ScheduleSpec) -> NotifyBody:
-    """Return what a person would write for a rule."""
-    assert isinstance(spec.trigger, OnNews), "a rule's trigger is news"
+    """Convert a stored rule back to its apply body."""
+    assert isinstance(spec.trigger, OnNews), "a rule is triggered by events"
     trigger = spec.trigger
     home, endpoint = spec.namespace, spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None
     namespace = "*" if trigger.all_namespaces else None if trigger.is_of_cluster else home
@@ -30,7 +30,7 @@ def notify_body(spec: ScheduleSpec) -> NotifyBody:
 
 
 def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: int) -> NotifyForm:
-    """Return a rule as `notify list` shows it, with how many of the notices that wait were tried before."""
+    """Return a rule's list entry; `tried` counts the waiting notifications that were already attempted."""
     body = notify_body(row.spec)
     return NotifyForm(
         namespace=body.home,
@@ -51,9 +51,9 @@ def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: i
 def _says(row: Schedule, endpoint: Endpoint | None, tried: int) -> str | None:
     name = f"{row.spec.namespace}/{row.spec.name}"
     if endpoint is not None and state_of(endpoint) != "well":
-        return f"its endpoint is {state_of(endpoint)}; `fencepost endpoints` says what to do"
+        return f"its endpoint is {state_of(endpoint)}; see `fencepost endpoints`"
     if tried:
-        return f"{tried} of its notices did not arrive yet; `fencepost deliveries` says why"
+        return f"{tried} notification{'s' * (tried != 1)} undelivered; see `fencepost deliveries`"
     if row.troubled_by is not None:
-        return f"its last notice did not arrive; see `fencepost runs --schedule {name}`"
+        return f"its last notification was not delivered; see `fencepost runs --schedule {name}`"
     return None

@@ -30,14 +30,14 @@ from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
 
 _WAS_DISABLED: Final = "the schedule was disabled then"
-_HAD_ALL: Final = "the schedule was disabled then, or had all its runs"
+_HAD_ALL: Final = "the schedule was disabled then, or had reached `max_runs`"
 _SKIPPED: Final = MappingProxyType(
     {
-        "missed_window": "it could not start in time, and `catch_up` left it out",
-        "excluded": "the schedule as it was then excluded it",
-        "dst_gap": "the clock jumped over it",
+        "missed_window": "it missed its start time, and `catch_up` did not allow a late run",
+        "excluded": "the schedule excluded it at the time",
+        "dst_gap": "it fell into a daylight saving gap",
         "frozen": "the schedule was edited while the cluster was frozen",
-        "shadow": "the schedule was in shadow then, and launched nothing",
+        "shadow": "the schedule was in shadow mode",
     }
 )
 _DOUBTS: Final = MappingProxyType(
@@ -64,7 +64,7 @@ def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint:
         endpoint: the endpoint's name, for a webhook.
     """
     if skip.blocked_by is not None:
-        since = "is forgotten by now" if blocker is None else stands(blocker)
+        since = "has been pruned" if blocker is None else stands(blocker)
         other = "another schedule" if blocker is None else f"{blocker.namespace}/{blocker.schedule}"
         if skip.reason == REDEFINED:
             waited = f"it waited for run {skip.blocked_by} of {other} when the schedule was edited"
@@ -75,14 +75,14 @@ def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint:
     says = form.because if form.skipped == skip.reason and form.because else None
     if endpoint is not None and skip.reason == MISSED_WINDOW:
         again = f"fencepost redeliver --endpoint {skip.namespace}/{endpoint} --since {form.at}"
-        says = f"it was looked at when its deadline had passed; `{again}` sends it, and what was lost after it"
+        says = f"its deadline passed before it was planned; `{again}` sends it and later undelivered webhooks"
     return _without_run(form.at, skip.reason, says)
 
 
 def not_followed(form: ExplainedForm, row: Schedule, above: Schedule) -> WhyForm:
     """Explain an occurrence that predates a schedule's dependency."""
     since = instant_text(row.watermark_ms)
-    return WhyForm(form.at, BEFORE_CREATION, None, f"it runs after {name_of(above)} for instants since {since}")
+    return WhyForm(form.at, BEFORE_CREATION, None, f"it runs after {name_of(above)} only for occurrences since {since}")
 
 
 def awaited(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
@@ -97,7 +97,7 @@ def awaited(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
         return WhyForm(form.at, theirs.reason, None, says)
     if theirs.state not in TERMINAL:
         return WhyForm(form.at, "waits", theirs.run_id, f"waits for {other}: its run {stands(theirs)}")
-    says = f"the schedule was disabled, or had all its runs, when that of {other} ended"
+    says = f"the schedule was disabled or had reached `max_runs` when the run of {other} finished"
     return WhyForm(form.at, "disabled", theirs.run_id, says)
 
 
@@ -170,7 +170,7 @@ def to_come(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, 
     if is_due and form.skipped is None and blocked is not None:
         return WhyForm(form.at, blocked.why, blocked.run_id, blocked.says)
     if is_due and row.has_run_out:
-        return WhyForm(form.at, "max_runs", None, "the schedule has had all its runs; a higher `max_runs` plans more")
+        return WhyForm(form.at, "max_runs", None, "the schedule has reached `max_runs`; raise it to plan more runs")
     if form.skipped is not None:
         run_id = None if blocked is None or form.skipped != blocked.why else blocked.run_id
         return WhyForm(form.at, form.skipped, run_id, form.because or form.skipped)
@@ -179,7 +179,7 @@ def to_come(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, 
             form.at,
             "due",
             None,
-            "not planned yet; `fencepost status` shows the owner and whether it believes the clocks",
+            "not planned yet; `fencepost status` shows the owner and its clock state",
         )
     return WhyForm(form.at, "planned", None, form.because or "it will run")
 

@@ -113,8 +113,8 @@ def test_status_names_an_endpoint_that_is_off_while_deliveries_wait_for_it() -> 
     assert "for endpoint" not in screen(owner, ["status"]), "one try failed, and the next one may not"
     for at in ("17T04:00:00", "17T05:00:00"):
         night.ran("media/thumbnails", at, 1, succeeded=False, reason="http", exit_code=None, http_status=410)
-    said = "- 3 deliveries waiting for endpoint media/cdn: it answered 410 to two runs, and nothing more is sent to it;"
-    assert f"{said} `fencepost endpoint enable media/cdn` goes on.\n" in screen(owner, ["status"])
+    said = "- 3 deliveries waiting for endpoint media/cdn: disabled after 410 responses to two runs;"
+    assert f"{said} `fencepost endpoint enable media/cdn` resumes deliveries.\n" in screen(owner, ["status"])
 
 
 def test_before_anything_was_applied() -> None:

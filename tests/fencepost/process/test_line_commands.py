@@ -196,7 +196,7 @@ async def test_all_of_a_lost_incarnation_is_attested_as_it_was_read_and_repeated
         (f" --config {OPERATOR}", "needs: recovery"),
         (f" --config {WORKER}", "it needs: "),
         (" --config nowhere", "nowhere: cannot be read"),
-        (" --config old.toml", "knows no such credential"),
+        (" --config old.toml", "does not recognize the credential"),
     ],
 )
 async def test_nobody_else_may_attest(more: str, why: str) -> None:

@@ -197,9 +197,7 @@ def test_status_names_a_rule_as_soon_as_one_of_its_notices_did_not_arrive() -> N
     book.claim(notice.run_id)
     book.admit(notice.run_id, reservation=notice.run_id)
     book.report(Finish, notice.run_id, succeeded=False, reason="no_answer", exit_code=None, ended_ms=book.now_ms)
-    assert webhooks.untold(book.db, TENANT) == [
-        "demo/on-call: 1 of its notices did not arrive yet; `fencepost deliveries` says why"
-    ]
+    assert webhooks.untold(book.db, TENANT) == ["demo/on-call: 1 notification undelivered; see `fencepost deliveries`"]
     elsewhere = Principal("theo", "operator", namespaces=frozenset({"other"}))
     assert webhooks.untold(book.db, elsewhere) == []
 

@@ -74,7 +74,7 @@ def test_another_version_and_an_unknown_op_stop_the_process() -> None:
     with pytest.raises(FailStop, match=f"version {later}"):
         book.machine.apply(book.db, ops.encode(command))
     known = msgspec.to_builtins(msgspec.structs.replace(command, version=1))
-    with pytest.raises(FailStop, match="cannot be read"):
+    with pytest.raises(FailStop, match="cannot read"):
         book.machine.apply(book.db, msgspec.msgpack.encode({**known, "ops": [{"type": "from_the_future"}]}))
 
 

@@ -73,7 +73,7 @@ async def test_what_the_calendar_leaves_out_is_listed_and_gets_no_run() -> None:
     ("span", "status", "words"),
     [
         ({"from": "2025-12-31T20:00:00Z", "to": "2026-01-01T02:00:00Z"}, 422, "2026-01-01T01:00:00Z is not planned yet: end at or before 2026-01-01T00:00:00Z"),
-        ({"from": "2025-01-01T00:00:00Z", "to": "2025-12-31T00:00:00Z"}, 422, "at most 1000 instants, and there are more; split it: first to 2025-02-11T15:59:59.999000Z, then from 2025-02-11T16:00:00Z"),
+        ({"from": "2025-01-01T00:00:00Z", "to": "2025-12-31T00:00:00Z"}, 422, "at most 1000 occurrences; split the range: first to 2025-02-11T15:59:59.999000Z, then from 2025-02-11T16:00:00Z"),
         ({"from": "2025-12-31T23:00:00Z", "to": "2025-12-31T22:00:00Z"}, 400, "to '2025-12-31T22:00:00Z' is before from"),
         ({"from": "yesterday", "to": "2025-12-31T22:00:00Z"}, 400, "from 'yesterday' is not a valid timestamp"),
         ({"name": "tock"}, 404, "there is no such schedule"),
@@ -122,7 +122,7 @@ async def test_a_deleted_schedule_is_not_backfilled_and_a_disabled_one_is_up_to_
     later = await change(
         owner, "/v1/backfill", NAME | {"from": "2026-01-01T01:00:00Z", "to": "2026-01-01T02:00:00Z"}, 4
     )
-    assert "or enable the schedule first, which is disabled" in decoded(later)["detail"]
+    assert "or enable the schedule first" in decoded(later)["detail"]
     assert decoded(await change(owner, "/v1/backfill", SPAN, 5))["reason"] == "frozen"
     await change(owner, "/v1/delete", NAME, 6)
     for n, more in enumerate(({}, {"dry_run": True}), 7):

@@ -118,7 +118,7 @@ async def test_status_names_the_schedules_that_no_program_can_be_called_for() ->
     await change(owner, "/v1/apply", {"schedules": [CALL, shadow, off, command, others]}, 1)
     await change(owner, "/v1/disable", {"namespace": "demo", "name": "off"}, 2)
     programs(live, contact("w1", tasks={"other": TaskForm("other")}))
-    says = "no connected worker has the task close; its runs wait for a worker that can be called"
+    says = "no connected worker has the task close; its runs wait for a compatible worker"
     told = [{"name": name, "says": says} for name in ("acme/close", "demo/close")]
     assert decoded(await owner.ask("GET", "/v1/status"))["uncalled"] == told
     assert decoded(await follower.ask("GET", "/v1/status"))["uncalled"] is None

@@ -287,7 +287,7 @@ def changed(**parts: object) -> dict[str, object]:
 @pytest.mark.parametrize(
     ("body", "words"),
     [
-        ({}, "names nothing to apply"),
+        ({}, "is empty"),
         (changed(every_s=None), "write exactly one of cron, every, at and after"),
         (changed(cron="* * * * *"), "write exactly one of cron, every, at and after"),
         (changed(every_s=0), "out of range"),
@@ -303,8 +303,8 @@ def changed(**parts: object) -> dict[str, object]:
         (changed(command={"argv": ["a"], "cwd": ""}), "command.cwd"),
         (changed(command={"argv": ["a"], "timeout_ms": 2**40}), "command.timeout_ms"),
         (changed(command={"argv": ["a" * 70_000]}), "longer than 65536 bytes"),
-        ({"schedules": [TICK, TICK]}, "stands twice"),
-        ({"pools": [{"name": "p", "limit": 1}, {"name": "p", "limit": 2}]}, "stands twice"),
+        ({"schedules": [TICK, TICK]}, "is defined twice"),
+        ({"pools": [{"name": "p", "limit": 1}, {"name": "p", "limit": 2}]}, "is defined twice"),
         ({"pools": [{"name": "p", "limit": 2**63}]}, "too large"),
     ],
 )

@@ -50,7 +50,7 @@ async def test_a_voter_without_one_says_why() -> None:
     owner, _ = cluster()
     owner.node.copy_raises = NotApplied(Why.NO_COPY, "the disk of its data folder has no room for a copy of 9 MiB")
     reply = await owner.ask("GET", "/v1/backup")
-    assert (reply.status, "node1 gives no copy of its tables: the disk" in decoded(reply)["detail"]) == (503, True)
+    assert (reply.status, "node1 cannot provide a backup: the disk" in decoded(reply)["detail"]) == (503, True)
 
 
 async def test_a_voter_that_still_catches_up_gives_no_old_tables_as_if_they_were_new(
@@ -67,7 +67,7 @@ async def test_a_voter_that_still_catches_up_gives_no_old_tables_as_if_they_were
     assert (await follower.ask("GET", "/v1/backup")).status == 200, "each follower is a moment behind"
     monkeypatch.setattr(follower.node, "status", lambda: further(90_000))
     reply = await follower.ask("GET", "/v1/backup")
-    assert (reply.status, "catching up; ask another voter" in decoded(reply)["detail"]) == (503, True)
+    assert (reply.status, "catching up; wait" in decoded(reply)["detail"]) == (503, True)
     alone = replace(further(90_000), leader=None)
     monkeypatch.setattr(follower.node, "status", lambda: alone)
     assert (await follower.ask("GET", "/v1/backup")).headers["Fencepost-Stale"], "it may be all that is left"

@@ -84,7 +84,7 @@ async def test_a_delivery_is_sent_once_more() -> None:
     ("changes", "words"),
     [
         ({"url": "ftp://a.example"}, "url: invalid url"),
-        ({"url": "https://user:pw@a.example"}, "url: it holds a password"),
+        ({"url": "https://user:pw@a.example"}, "url: it contains a password"),
         ({"headers": {"a b": "c"}}, "invalid header name"),
         ({"headers": {"a": "c\r\nd: e"}}, "contains a line break"),
         ({"sign_with": ["a", "a"]}, "a secret is named twice"),
@@ -104,14 +104,14 @@ async def test_an_endpoint_that_cannot_be_meant_is_refused(changes: dict[str, An
     ("changes", "words"),
     [
         ({"webhook": {"endpoint": "absent"}}, "endpoint does not exist"),
-        ({"overlap": "skip"}, "overlap: it goes with a command"),
-        ({"catch_up": {}}, "catch_up: it goes with a command"),
-        ({"on_unknown": "hold"}, "on_unknown: it goes with a command"),
+        ({"overlap": "skip"}, "overlap: does not apply to webhooks"),
+        ({"catch_up": {}}, "catch_up: does not apply to webhooks"),
+        ({"on_unknown": "hold"}, "on_unknown: does not apply to webhooks"),
         ({"retry": {"on_exit_codes": [1]}}, "only a command has an exit code"),
         ({"deadline_s": 59}, "deadline_s: 59 s is out of range"),
         ({"command": {"argv": ["true"]}}, "exactly one of command, webhook, call and remote"),
         ({"webhook": None}, "exactly one of command, webhook, call and remote"),
-        ({"webhook": None, "command": {"argv": ["true"]}, "deadline_s": 60}, "deadline_s: it goes with a webhook"),
+        ({"webhook": None, "command": {"argv": ["true"]}, "deadline_s": 60}, "deadline_s: applies only to webhooks"),
     ],
 )
 async def test_what_does_not_go_with_a_webhook_is_refused(changes: dict[str, Any], words: str) -> None:
@@ -199,7 +199,10 @@ async def test_dead_letters_are_listed_and_sent_again_from_an_instant_on() -> No
     again = await change(owner, "/v1/redeliver", ALL | {"since": since}, 2)
     assert decoded(again)["again"], "the same key, the same answer"
     nothing = await change(owner, "/v1/redeliver", ALL | {"since": since}, 3)
-    assert (nothing.status, "nothing of demo/ledger failed or was missed" in decoded(nothing)["detail"]) == (409, True)
+    assert (nothing.status, "no delivery to demo/ledger failed or was missed" in decoded(nothing)["detail"]) == (
+        409,
+        True,
+    )
 
 
 async def test_nothing_is_sent_again_to_an_endpoint_that_is_off_and_the_refusal_says_how_to_turn_it_on() -> None:

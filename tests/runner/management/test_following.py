@@ -159,7 +159,7 @@ async def test_next_lists_what_waits_and_then_what_the_other_plans() -> None:
     waits, comes = decoded(await owner.ask("GET", "/v1/next", **(NAME | {"name": "mail"}), n="2"))
     assert (waits["skipped"], comes["skipped"]) == ("blocked", "blocked")
     assert comes["because"].startswith(
-        f"it runs after demo/tick: a run is in the way: it is Unknown; `fencepost show {one}`"
+        f"it runs after demo/tick: a run is in the way: it is Unknown; see `fencepost show {one}`"
     )
 
 
@@ -199,7 +199,10 @@ async def test_what_cannot_follow_is_refused_in_words(dry_run: bool) -> None:
         [
             (REPORT | {"after": "nobody"}, "names a schedule that does not exist"),
             ({**LOAD, "cron": None, "after": "mail"}, "form a cycle"),
-            (REPORT | {"exclude": ["sun"]}, "exclude: it goes with a calendar, and this schedule runs after 'tick'"),
+            (
+                REPORT | {"exclude": ["sun"]},
+                "exclude: requires a time-based trigger, but this schedule runs after 'tick'",
+            ),
         ],
         2,
     ):

@@ -46,7 +46,7 @@ async def test_of_several_none_is_taken_and_all_are_listed(owner: Voter) -> None
     said = await asked(owner, "44518eb0", 409)
     assert said == (
         f"2 runs end in 44518eb0: {ENDED} (demo/tick, 2026-01-01T00:00:00Z, Succeeded);"
-        f" {TWIN} (ops/backup, 2026-01-01T00:00:00.002000Z, Failed). Name one by more of its digits."
+        f" {TWIN} (ops/backup, 2026-01-01T00:00:00.002000Z, Failed). Give more digits."
     )
     assert await asked(owner, "ffff44518eb0") == TWIN
     assert await asked(owner, "44518eb0", principal=TENANT) == ENDED, "runs of others are not there for a tenant"

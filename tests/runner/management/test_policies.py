@@ -30,15 +30,15 @@ async def test_the_whole_policy_reaches_the_op_in_whole_numbers() -> None:
 @pytest.mark.parametrize(
     ("changes", "words"),
     [
-        ({"retry": {"factor": 0.999}}, "retry.factor: 0.999 is out of range; 1 to 100 is right"),
+        ({"retry": {"factor": 0.999}}, "retry.factor: 0.999 is out of range; use 1 to 100"),
         ({"retry": {"factor": 1.0001}}, "retry.factor: 1.0001 has more than three decimals"),
         ({"retry": {"attempts": 2**31}}, "retry.attempts: 2147483648 is too large"),
         ({"retry": {"max_ms": 604_800_001}}, "retry.max_ms: it is longer than 7 days"),
-        ({"retry": {"backoff_ms": 300_001}}, "retry.backoff_ms: the first pause is longer than max"),
-        ({"retry": {"on_exit_codes": [1, 0]}}, "retry.on_exit_codes: 0 is no exit code of a failure"),
-        ({"retention_s": 0}, "retention_s: 0 s is out of range; 1 s to 3650 d is right"),
+        ({"retry": {"backoff_ms": 300_001}}, "retry.backoff_ms: the first delay is longer than max"),
+        ({"retry": {"on_exit_codes": [1, 0]}}, "retry.on_exit_codes: 0 is not a failure exit code"),
+        ({"retention_s": 0}, "retention_s: 0 s is out of range; use 1 s to 3650 d"),
         ({"retention_s": 10**10}, "retention_s: 10000000000 s is out of range"),
-        ({"keep": 0}, "keep: 0 is out of range; 1 to 2147483647 is right"),
+        ({"keep": 0}, "keep: 0 is out of range; use 1 to 2147483647"),
         ({"keep": 2**31}, "keep: 2147483648 is out of range"),
     ],
 )

@@ -166,7 +166,7 @@ async def test_missed_forgotten_and_restored_instants_say_so() -> None:
     plan(owner, live, 2, missed=(Missed(one, two, 2, "missed_window"),), due=False)
     missed, _ = rows = await why(owner, "01:00:00", "02:00:00")
     assert words(rows) == ["missed_window"] * 2
-    left_out = "it could not start in time, and `catch_up` left it out; "
+    left_out = "it missed its start time, and `catch_up` did not allow a late run; "
     assert missed["says"].startswith(left_out + "`fencepost backfill demo/tick"), "true after a freeze, too"
     owner.db.execute("DELETE FROM skips")
     for column, table, what in (("restored_ms", "head", "restored"), ("pruned_before_ms", "schedules", "pruned")):
@@ -214,7 +214,7 @@ async def test_a_span_is_bounded_and_belongs_to_its_namespace() -> None:
     assert len(decoded(await owner.ask("GET", "/v1/why", **NAME, **span))) == 1_000
     reply = await owner.ask("GET", "/v1/why", **NAME, **span | {"to": "2026-01-01T16:41:00Z"})
     assert reply.status == 422
-    assert "at most 1000 instants, and there are more; split it: first to 2026-01-01T16:40" in decoded(reply)["detail"]
+    assert "at most 1000 occurrences; split the range: first to 2026-01-01T16:40" in decoded(reply)["detail"]
     for wrong, status in (({"from": "soon"}, 400), ({"to": "2025-01-01"}, 400), ({"name": "tock"}, 404)):
         assert (await owner.ask("GET", "/v1/why", **NAME | span | wrong)).status == status
     other = NAME | {"namespace": "other"} | span
@@ -232,7 +232,7 @@ async def test_a_schedule_in_shadow_says_so_wherever_one_looks() -> None:
     plan(owner, live, 2, missed=(shadow,), due=False)
     was, _, comes = rows = await why(owner, "01:00:00", "03:00:00")
     assert words(rows) == ["shadow"] * 3
-    assert was["says"] == "the schedule was in shadow then, and launched nothing"
+    assert was["says"] == "the schedule was in shadow mode"
     assert comes["says"].startswith("in shadow mode")
     (listed,) = decoded(await owner.ask("GET", "/v1/schedules"))
     assert (listed["shadow"], listed["blocked"]["why"]) == (True, "shadow")

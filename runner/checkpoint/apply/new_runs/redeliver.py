@@ -61,7 +61,7 @@ def _again(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
     if why is not None:
         return {"run_id": run_id, "state": run.state.value, "why": why}
     schedule = commit.cache.schedule(run.schedule_id)
-    assert schedule is not None, "a run's schedule stays, as a tombstone at least"
+    assert schedule is not None, "a schedule's row outlives its runs"
     until_ms = commit.now_ms + window_ms(schedule.spec) + 1
     cause = Cause(op.operation.principal, "redeliver", fact=Fact("redelivered", until=instant_text(until_ms - 1)))
     result = reopened(commit, run, history, runs_of.Reopen(until_ms), cause)

@@ -51,12 +51,14 @@ def _require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op
     if op.worker in right or queries.kept_operation(db, op.operation.key) is not None:
         return
     if credentials.was_revoked(db, op.worker.partition("/")[0]):
-        detail = f"The credential of worker {op.worker} was revoked: it gets no more work, and has nothing to drain."
+        detail = f"The credential of worker {op.worker} was revoked: it already gets no new runs."
         raise Problem(404, "Not Found", detail, "not_done")
     near = get_close_matches(op.worker, right, n=1)
     meant = f"; did you mean {near[0]}?" if near else "."
     more = f" and {len(right) - MOST_NAMED} more" if len(right) > MOST_NAMED else ""
-    detail = f"There is no worker {op.worker[:80]!r}{meant} Known are: {', '.join(right[:MOST_NAMED]) or 'none'}{more}."
+    detail = (
+        f"There is no worker {op.worker[:80]!r}{meant} Known workers: {', '.join(right[:MOST_NAMED]) or 'none'}{more}."
+    )
     raise Problem(404, "Not Found", detail, "not_done")
 
 

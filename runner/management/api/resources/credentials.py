@@ -74,7 +74,7 @@ def post_add_credential(request: Request) -> ParsedRequest:
     body, who = plain_body(request, AddCredentialBody), request.principal
     if body.role not in HANDS_OUT[who.role]:
         may = " or ".join(HANDS_OUT[who.role])
-        detail = f"A credential of role {who.role!r} adds those of role {may}, not of {body.role[:64]!r}."
+        detail = f"A credential of role {who.role!r} can add the role {may}, but not {body.role[:64]!r}."
         raise Problem(403, "Forbidden", detail, "not_done")
     if body.pools is not None and body.role != "worker":
         raise parameters.bad("Only a worker has pools.")

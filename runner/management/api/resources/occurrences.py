@@ -186,4 +186,4 @@ def _planned(forms: Iterator[tuple[int, PlannedForm]]) -> Iterator[PlannedForm]:
     try:
         yield from (form for _, form in forms)
     except BadExpression as fault:  # accepted under time zone data that this voter does not have
-        raise Problem(409, "Conflict", f"This voter cannot tell: {fault}.", "not_done") from fault
+        raise Problem(409, "Conflict", f"This voter cannot compute the occurrences: {fault}.", "not_done") from fault

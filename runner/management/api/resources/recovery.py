@@ -49,9 +49,9 @@ from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import unknown_form
 
 ATTESTING_DOES_NOT: Final = (
-    "cancel a permit: those of the attested attempts stay on record, and none is granted again",
-    "undo an effect of the work, or tell how the work ended",
-    "prove that effects outside of Fencepost have stopped: that is the attester's word alone",
+    "cancel a permit: the permits stay recorded and are never granted again",
+    "undo the job's effects or establish its result",
+    "prove that effects outside of Fencepost have stopped: only the attester vouches for that",
 )
 ATTESTING: Final = MappingProxyType({"attesting_does_not": ATTESTING_DOES_NOT})
 """Included in every response to an attestation."""
@@ -133,7 +133,7 @@ def place_after(text: str | None) -> Place:
     rest, _, run_id = rest.rpartition("/")
     worker, slash, incarnation = rest.rpartition("/")
     if not (slash and run_id and n.isascii() and n.isdigit() and len(n) <= MOST_DIGITS):
-        raise bad(f"after is {text[:100]!r}; give what Fencepost-Next of the page before said.")
+        raise bad(f"after is {text[:100]!r}; use the Fencepost-Next header of the previous page.")
     return worker, incarnation, run_id, int(n)
 
 

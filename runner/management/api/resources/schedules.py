@@ -136,13 +136,12 @@ def post_delete(request: Request) -> ParsedRequest:
 
 @dataclass(frozen=True, slots=True)
 class Listed:
-    """Which schedules are listed.
+    """The filters of a schedule list.
 
     Attributes:
         named: this one alone.
-        match: a part of NAMESPACE/NAME; "" for any.
-        only: some of them.
-        recent: of how many of its last instants each says what came of them.
+        match: a substring of NAMESPACE/NAME.
+        recent: how many recent results to include.
     """
 
     named: tuple[str, str] | None = None
@@ -154,12 +153,12 @@ class Listed:
 def schedules(
     db: sqlite3.Connection, principal: Principal, wanted: Listed, after: tuple[str, str], limit: int, calls: Calls
 ) -> Page:
-    """Read schedules now, by namespace and name, and work out each form only as it is taken.
+    """Return a page of schedules, ordered by namespace and name.
 
-    The next instant costs a look into the calendar, so that each step is a short one.
+    Rows are built lazily, because each needs a calendar search.
 
     Raises:
-        Problem: 404 or 409: one is named, and there is none, or it was deleted.
+        Problem: 404 or 409 if the named schedule is unknown or deleted.
     """
     now_ms, of = queries.head(db).now_ms, principal.namespaces
     if wanted.named is not None:
@@ -185,17 +184,17 @@ def _recent(db: sqlite3.Connection, row: Schedule, most: int) -> list[str] | Uns
 
 
 def counted(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:
-    """Return how many schedules a list would have, and how many of them are disabled or in trouble."""
+    """Count all, disabled and unhealthy matching schedules."""
     return CountForm(*schedule_lists.count(db, principal.namespaces, match))
 
 
 def definition(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> ApplyBody:
-    """Return what a person would apply to get what has a name as it is stored: a schedule, an endpoint, or both.
+    """Export the schedule, rule or endpoint with this name as an apply body.
 
     A schedule comes with its target, the endpoint that this names, and its calendars.
 
     Raises:
-        Problem: 404 or 409: there is neither, or the schedule was deleted, and its command with it.
+        Problem: 404 if none exists; 409 if the schedule was deleted, which erases its target.
     """
     row = queries.endpoint(db, *named) if may_touch(principal, named[0]) else None
     schedule = None if row is not None and _is_gone(db, named) else living_schedule(db, principal, named)
