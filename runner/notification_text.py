@@ -20,11 +20,10 @@ TYPES: Final[dict[str, str]] = {
     "no_worker": "pool.no_worker",
     "voter_away": "voter.away",
     "endpoint_off": "endpoint.off",
-    "endpoint_failing": "endpoint.failing",
-    "endpoint_recovered": "endpoint.recovered",
     "test": "notice.test",
 }
 """The public `type` of each kind of event (contracts/openapi/scheduler.yaml)."""
+_ALL_TYPES: Final = TYPES | {"endpoint_failing": "endpoint.failing", "endpoint_recovered": "endpoint.recovered"}
 _TEXTS: Final = {
     "failed": ("{name} failed{cause}: run scheduled for {at}", "See `fencepost show {run_id}`."),
     "recovered": ("{name} recovered: the run scheduled for {at} succeeded", ""),
@@ -115,7 +114,7 @@ def _pagerduty(news: News, cluster_id: str) -> dict[str, object]:
         "source": news.subject,
         "severity": "info" if news.kind == "test" else "error",
         "timestamp": instant_text(news.at_ms),
-        "class": TYPES[news.kind],
+        "class": _ALL_TYPES[news.kind],
         "custom_details": _event(news),
     }
     return {"event_action": "trigger", "dedup_key": key, "payload": payload}
@@ -159,7 +158,7 @@ def _event(news: News) -> dict[str, object]:
     """Return an event's JSON object, without fields that do not apply."""
     about = SUBJECT_TYPES.get(news.kind, "schedule")
     fields: dict[str, object] = {
-        "type": TYPES[news.kind],
+        "type": _ALL_TYPES[news.kind],
         "at": instant_text(news.at_ms),
         "namespace": news.namespace or None,
         about: news.of,

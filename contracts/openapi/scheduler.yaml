@@ -213,9 +213,7 @@ webhooks:
                       type:
                         type: string
                         enum:
-                        - endpoint.failing
                         - endpoint.off
-                        - endpoint.recovered
                         - notice.test
                         - pool.no_worker
                         - schedule.overdue

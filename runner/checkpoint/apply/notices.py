@@ -260,6 +260,8 @@ def _subscribes(rule: ScheduleSpec, news: News) -> bool:
         return news.kind in kinds and (news.kind == "endpoint_off" or fnmatchcase(news.of, trigger.schedules))
     if isinstance(rule.target, WebhookTarget) and (rule.namespace, rule.target.endpoint) == (news.namespace, news.of):
         return False  # it could arrive only once it is no longer true
+    if trigger.body == "events":
+        return False  # its event types are frozen in contracts/openapi/scheduler.yaml
     watches_endpoints = "endpoint_off" in kinds or (FAILED in kinds and trigger.schedules == "*")
     return watches_endpoints and (news.kind == "endpoint_failing" or "recovered" in kinds)
 

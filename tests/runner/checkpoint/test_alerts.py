@@ -138,6 +138,15 @@ def test_one_run_marks_an_endpoint_failing_and_notifies_from_version_2(version, 
         assert book.db.execute("SELECT count FROM notices").fetchall() == [(1,)] * (n >= 5 and version == 2)
 
 
+@pytest.mark.parametrize("changes", [{"body": "events"}, {"endpoint": "demo/ledger"}, {"schedules": "backup-*"}])
+def test_rules_that_get_no_endpoint_alert(changes):
+    book = with_rule(delivering(), **changes)
+    run_id = book.a_run()
+    for n in range(1, 7):
+        attempt(book, run_id, n, 405)
+    assert notices(book) == []
+
+
 def test_an_endpoint_alert_is_resolved_by_the_next_delivery():
     book = with_rule(delivering(), **PAGERDUTY)
     run_id = book.a_run()

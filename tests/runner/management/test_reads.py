@@ -340,7 +340,7 @@ async def test_status_is_always_the_asked_voters(monkeypatch: pytest.MonkeyPatch
     assert other["caller"] == {"name": "olga", "role": "operator", "namespaces": None}
     assert set(other) == {
         "caller", "cluster_id", "generation", "cluster_version", "node", "role", "owner", "epoch", "revision", "term", "applied_index",
-        "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "untold",
+        "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
         "backup",
         "unresolved", "troubled", "certificates",
     }  # fmt: skip
