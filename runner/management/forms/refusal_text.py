@@ -20,7 +20,8 @@ _ADVICE: Final = {
         "use a later time, or apply with --force to run it again",
     ),
     "at_has_passed": Advice(
-        "every `at` time is older than the catch-up window (1 h by default) or was already planned", "use a later time"
+        "every `at` time is older than the catch-up window (1 h by default), precedes a restore or was already planned",
+        "remove the schedule if the job has run, or use a later time",
     ),
     "credential_exists": Advice(
         "a credential with this name exists", "choose another name, or renew it with {}", "fencepost credential rotate"
