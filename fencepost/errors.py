@@ -41,7 +41,17 @@ class Mistakes(Mistake):
 
 
 class Failure(Exception):
-    """The operation was rejected or failed, and definitely took no effect. The message is one line."""
+    """The operation was rejected or failed, and definitely took no effect. The message is one line.
+
+    Attributes:
+        code: the server's error code, if it sent one.
+        summary: the message without CLI advice and transport details, where the server provides that.
+    """
+
+    def __init__(self, message: str, *, code: str | None = None, summary: str | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+        self.summary = summary or message
 
 
 class Unfitting(Failure):

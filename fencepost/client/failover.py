@@ -38,6 +38,8 @@ class Problem(msgspec.Struct):
     title: str = ""
     detail: str = ""
     certainty: str = ""
+    code: str | None = None
+    summary: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +142,7 @@ def change_steps(
         voter, refusal = outcome
         delay_s = max(step_s, refusal.retry_after_s)
         if mono_s() + delay_s - started_s > total_s:
-            raise Failure(f"not done: {refusal.error_message(voter)}")
+            raise Failure(f"not done: {refusal.error_message(voter)}", code=refusal.problem.code)
         yield delay_s
 
 
@@ -191,7 +193,8 @@ def _refusal(voter: str, response: Response) -> Failure:
             f"the credential is invalid, expired or revoked; ask its issuer for a new one (HTTP 401 from {voter})"
         )
     error = NotYetKnown if _may_be_behind(response) else _ERRORS.get(response.status, Failure)
-    return error(response.error_message(voter))
+    problem = response.problem
+    return error(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)
 
 
 def _is_uncertain(response: Response) -> bool:

@@ -1,1 +1,1 @@
-"""The web page of a cluster: a client of the management API that shows what it is told, and asks as who has signed in."""
+"""The web console: a client of the management API that acts with each signed-in user's credential."""

@@ -1,165 +1,113 @@
-"""What the holder of one credential is told, and may ask for.
+"""API access and a response cache for one credential.
 
-However many pages that person has open, a question goes to the voters once in `FRESH_S`. If they give no answer, the
-last one stays, and says how old it is: a page never shows "none" for "not asked".
+All of a user's open pages share the cache. During an outage the last response is kept with its age, so that a page never
+shows "none" when it means "unavailable".
 """
 
 import asyncio
-import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final
-from urllib.parse import urlencode
+from typing import Any, Final, Generic, TypeVar
 
 from fencepost.client.aio import AsyncClient
 from fencepost.client.calls import Change, Read, Result
 from fencepost.errors import Failure, Forbidden, Unrecognised
 
+T = TypeVar("T")
+T_co = TypeVar("T_co", covariant=True)
+
 FRESH_S: Final = 0.9
-"""A little less than the pause between two messages of a live page."""
+"""Default cache lifetime: just under the update interval of a live page."""
 PAGE_WAIT_S: Final = 2.0
-"""A page waits so long for an answer, then shows what it has; the question goes on."""
-IMPATIENCE_S: Final = 0.1
-"""The same while answers are late already: a page asks several questions, one after the other."""
+"""After this, a page renders from the cache while the request continues."""
+DEGRADED_WAIT_S: Final = 0.1
+"""Replaces `PAGE_WAIT_S` once responses are late, because a page makes several requests in sequence."""
 VOTER_TIMEOUT_S: Final = 5.0
-"""So long each voter has for a page's question, before the next one is asked."""
-LATE: Final = "The voters have not answered yet."
-KEPT_S: Final = 600.0
-"""A question that nobody repeats is forgotten, with its answer, after so long."""
+EVICT_AFTER_S: Final = 600.0
 
 
 @dataclass(frozen=True, slots=True)
-class Fetched:
-    """An answer, or why there is none.
+class Fetched(Generic[T_co]):
+    """The latest response to a query, and the error if refreshing it failed.
 
     Attributes:
-        content: of the newest answer; None if there never was one.
-        at_ms: when it was asked for, milliseconds since the epoch; None likewise.
-        trouble: why there is no newer one, in words; None if there is no need for one.
-        forbidden: the role may not ask this.
-        next_page: of a list that may go on: what to ask for next.
-        stale: one voter answered from its own checkpoint, since it reached no owner.
+        value: None if there has never been a response.
+        at_ms: when `value` was requested.
+        stale: no owner was reachable, so `value` is one voter's local state.
     """
 
-    content: Any = None
+    value: T_co | None = None
     at_ms: int | None = None
-    trouble: str | None = None
+    error: str | None = None
     forbidden: bool = False
     next_page: str | None = None
     stale: bool = False
 
     @property
-    def rows(self) -> list[Any]:
-        """The rows of a list; none if there was no answer, so ask for `trouble` first."""
-        return self.content if isinstance(self.content, list) else []
+    def rows(self: "Fetched[Sequence[T]]") -> Sequence[T]:
+        """The items of a list response. Also empty without a response, so check `value` before reporting "none"."""
+        return self.value or ()
 
 
 @dataclass(slots=True)
-class _Question:
-    """What was asked, when it was asked last, and what is being asked now."""
-
-    heard: Fetched = field(default_factory=Fetched)
-    asked_s: float = float("-inf")
-    wanted_s: float = 0.0
-    since: object = None
-    under_way: "asyncio.Task[Fetched] | None" = None
+class _CacheEntry:
+    fetched: Fetched[Any] = field(default_factory=Fetched)
+    requested_s: float = float("-inf")
+    used_s: float = 0.0
+    version: object = None
+    refresh: "asyncio.Task[Fetched[Any]] | None" = None
 
 
 @dataclass(slots=True, eq=False)
 class Account:
-    """One credential, in memory alone, and what was asked with it."""
+    """A token, held only in memory, and its cache. All methods raise Unrecognised once the token is invalid."""
 
-    voters: AsyncClient
+    client: AsyncClient
     token: bytes = field(repr=False)
     wall_ms: Callable[[], int]
-    _questions: dict[str, _Question] = field(default_factory=dict, repr=False)
+    _cache: dict[str, _CacheEntry] = field(default_factory=dict, repr=False)
     _is_late: bool = False
 
-    async def read(
-        self, path: str, query: Mapping[str, str] | None = None, *, fresh_s: float = FRESH_S, since: object = None
-    ) -> Fetched:
-        """Return what the voters say, at most `fresh_s` old if they answer soon.
-
-        Args:
-            since: what the answer goes with, such as a count; they are asked anew as soon as that is another one.
-
-        Raises:
-            Unrecognised: the credential is not valid any more.
-        """
-        target, now_s = _target(path, query), self.voters.mono_s()
-        self._forget(now_s)
-        question = self._questions.setdefault(target, _Question())
-        question.wanted_s = now_s
-        is_old = now_s - question.asked_s >= fresh_s or since != question.since
-        if question.under_way is None and is_old:
-            question.since = since
-            question.under_way = asyncio.ensure_future(self._heard(target, question))
-        if (task := question.under_way) is None:
-            return question.heard
-        done, _ = await asyncio.wait({task}, timeout=IMPATIENCE_S if self._is_late else PAGE_WAIT_S)
+    async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
+        """Return a cached response, refreshing it if it is older than `fresh_s` or `version` has changed."""
+        assert not call.body, "the cache key is the URL"
+        now_s = self.client.mono_s()
+        self._cache = {target: entry for target, entry in self._cache.items() if now_s - entry.used_s <= EVICT_AFTER_S}
+        entry = self._cache.setdefault(call.target, _CacheEntry())
+        entry.used_s = now_s
+        if entry.refresh is None and (now_s - entry.requested_s >= fresh_s or version != entry.version):
+            entry.version = version
+            entry.refresh = asyncio.ensure_future(self._refresh(call, entry))
+        if (task := entry.refresh) is None:
+            return entry.fetched
+        done, _ = await asyncio.wait({task}, timeout=DEGRADED_WAIT_S if self._is_late else PAGE_WAIT_S)
         if done:
             return task.result()
         self._is_late = True
-        return replace(question.heard, trouble=question.heard.trouble or LATE)
+        return replace(entry.fetched, error=entry.fetched.error or "The voters have not responded yet.")
 
-    async def ask(self, path: str, query: Mapping[str, str] | None = None, answer_s: float | None = None) -> Fetched:
-        """Return what the voters say now, and keep nothing of it: for what is long, and never asked again.
-
-        Args:
-            answer_s: how long each voter has for its answer; None for what may take its time.
-
-        Raises:
-            Unrecognised: the credential is not valid any more.
-        """
-        return await self._answered(_target(path, query), Fetched(), answer_s=answer_s)
-
-    async def rehearse(self, path: str, body: Mapping[str, object]) -> Fetched:
-        """Return what a change would do, of a path that can say that; nothing is changed.
-
-        Raises:
-            Unrecognised: the credential is not valid any more.
-        """
-        return await self._answered(path, Fetched(), json.dumps({**body, "dry_run": True}).encode())
-
-    async def change(self, path: str, body: Mapping[str, object], key: str, because: str) -> Result[object]:
-        """Ask for a change under a key; `because` goes into the trail, if it says something.
-
-        Raises:
-            Failure: certainly not done.
-            Uncertain: it may be done now, later or never; a repeat with the same key is the same change.
-        """
-        return await self.voters.change(
-            Change(path, object, body=json.dumps(body).encode()), self.token, key, because or None
-        )
-
-    async def _heard(self, target: str, question: _Question) -> Fetched:
-        asked_s = self.voters.mono_s()
+    async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
+        """Send a query or dry run without the cache, allowing each voter `timeout_s`."""
+        requested_ms = self.wall_ms()
         try:
-            question.heard = await self._answered(target, question.heard, answer_s=VOTER_TIMEOUT_S)
-        finally:
-            question.asked_s, question.under_way = asked_s, None
-        return question.heard
-
-    async def _answered(
-        self, target: str, before: Fetched, body: bytes = b"", answer_s: float | None = None
-    ) -> Fetched:
-        """Ask; if there is no answer, return the one from before, and why there is no newer one."""
-        asked_ms = self.wall_ms()
-        try:
-            answer = await self.voters.read(Read(target, object, body=body), self.token, answer_s)
+            result = await self.client.read(call, self.token, timeout_s)
+            value = result.value
         except Unrecognised:
             raise
-        except Forbidden as fault:
-            return Fetched(trouble=str(fault), forbidden=True)
-        except Failure as fault:
-            return replace(before, trouble=str(fault))
+        except Failure as error:
+            return Fetched(error=error.summary, forbidden=isinstance(error, Forbidden))
         self._is_late = False
-        return Fetched(answer.json, asked_ms, next_page=answer.next_page, stale=answer.stale_index is not None)
+        return Fetched(value, requested_ms, next_page=result.next_page, stale=result.stale_index is not None)
 
-    def _forget(self, now_s: float) -> None:
-        for target in [each for each, found in self._questions.items() if now_s - found.wanted_s > KEPT_S]:
-            del self._questions[target]
+    async def change(self, call: Change[T], key: str, because: str) -> Result[T]:
+        """Send a change; raises Failure if it was definitely not done, Uncertain if it may have been."""
+        return await self.client.change(call, self.token, key, because or None)
 
-
-def _target(path: str, query: Mapping[str, str] | None) -> str:
-    return f"{path}?{urlencode(query)}" if query else path
+    async def _refresh(self, call: Read[T], entry: _CacheEntry) -> Fetched[T]:
+        requested_s = self.client.mono_s()
+        try:
+            new = await self.fetch(call, VOTER_TIMEOUT_S)
+        finally:
+            entry.requested_s, entry.refresh = requested_s, None
+        entry.fetched = replace(entry.fetched, error=new.error) if new.error and not new.forbidden else new
+        return entry.fetched

@@ -1,297 +1,264 @@
-"""What a person can have done: a question first, then one change with a key, then how that ended. Pure, but for `facts`."""
+"""The changes that a user can make. Each has a confirmation dialog, a request body and a result message."""
 
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, Final
-from urllib.parse import quote
+from typing import Any, Final, Generic, TypeAlias, TypeVar
 
+from fencepost.client import api
+from fencepost.client.formatting import plural
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, run_filter, since_presets, to_utc
+from fencepost.models import changes, requests
+from fencepost.models.runs import RunForm
 
-MOST: Final = 400
-"""So many changes go at once: the voters let one credential ask for 500 in a short time."""
+B = TypeVar("B")
+T = TypeVar("T")
+Form: TypeAlias = Mapping[str, str]
+DialogData: TypeAlias = Mapping[str, object]
 
-
-STATEMENT: Final = "nothing of it is alive"
-"""What a person types who attests: nobody does that by accident."""
-TYPED: Final = "".join(f"[{each}{each.upper()}]" if each.isalpha() else each for each in STATEMENT)
-"""The same for a field of a form: phones begin with a capital by themselves."""
+MAX_BULK: Final = 400
+"""Changes per bulk action; a credential's rate limit allows a burst of 500."""
+STATEMENT: Final = "this run has stopped"
+"""An attester must type this, which prevents accidents."""
+STATEMENT_PATTERN: Final = "".join(f"[{char}{char.upper()}]" if char.isalpha() else char for char in STATEMENT)
+"""Case-insensitive, because phones capitalize the first letter."""
 GROUNDS: Final = (
-    "its host was started again since",
+    "its host has rebooted since",
     "its host is destroyed, or off and fenced",
-    "its process is dead, and I searched: nothing of the run is left",
+    "its process has exited, and I found no other process of the run",
 )
-"""What is enough to attest, as docs/recovery.md has it."""
+"""Sufficient grounds for an attestation, from docs/recovery.md."""
 
 
-async def nothing_more(_: PageContext) -> Mapping[str, object]:
-    """Return no facts: the question needs none but what it was asked with."""
-    return {}
-
-
-def no_more_words(_: Mapping[str, Any]) -> str:
-    """Return nothing: that it was done says it all."""
-    return ""
-
-
-@dataclass(frozen=True, slots=True)
-class Action:
-    """One kind of change.
+@dataclass(frozen=True)
+class Action(Generic[B, T]):
+    """A change offered at `act/NAME`, confirmed in the template `actions/NAME.html`.
 
     Attributes:
-        name: in its address, `act/NAME`; the query says of what.
-        path: where management takes it; who may, its own table says.
-        template: the question, which extends `action.html`.
-        body: what is sent, from the fields of the question's form.
-        facts: what the question tells beside that.
-        told: what the answer to a change that was done means, in words.
-        undone: why what was wanted does not happen although the change is on record; nothing if it does.
-        several: the field that names what is changed, if it may name several, with commas between; each is a change.
+        body: builds the request from the submitted form.
+        load: fetches the dialog's data.
+        describe: explains a successful response.
+        not_run: explains why a committed change launched nothing; returns "" if it did.
+        bulk_field: a form field of comma-separated values, each of which becomes a separate change.
     """
 
     name: str
-    path: str
-    template: str
-    body: Callable[[Mapping[str, str]], Mapping[str, object]]
-    facts: Callable[[PageContext], Awaitable[Mapping[str, object]]] = nothing_more
-    told: Callable[[Mapping[str, Any]], str] = no_more_words
-    several: str | None = None
-    undone: Callable[[Mapping[str, Any]], str] = no_more_words
+    mutation: api.Mutation[B, T]
+    body: Callable[[Form], B]
+    load: Callable[[PageContext], Awaitable[DialogData]] | None = None
+    describe: Callable[[T], str] = lambda _: ""
+    not_run: Callable[[T], str] = lambda _: ""
+    bulk_field: str | None = None
 
 
-async def _run(asked: PageContext) -> Mapping[str, object]:
-    """Return the run that is meant, as far as the voters tell."""
-    return {"run": (await asked.read(f"/v1/runs/{quote(asked.params['run_id'], safe='')}")).content}
+# ---- dialog data
 
 
-async def _open_runs(asked: PageContext) -> Mapping[str, object]:
-    """Return all that match a filter and have not ended."""
-    return await _matching(asked, CANCELLABLE, lambda _: True)
+async def _load_run(ctx: PageContext) -> DialogData:
+    return {"run": (await ctx.read(api.run(ctx.params["run_id"]))).value}
 
 
-async def _ended_runs(asked: PageContext) -> Mapping[str, object]:
-    """Return all that match a filter and may run again; a delivery is sent again from the page of those."""
-    return await _matching(asked, RERUNNABLE, lambda row: row.get("endpoint") is None)
+async def _load_attest(ctx: PageContext) -> DialogData:
+    return {**await _load_run(ctx), "grounds": GROUNDS, "statement": STATEMENT, "typed": STATEMENT_PATTERN}
 
 
-async def _matching(
-    asked: PageContext, states: Sequence[str], fits: Callable[[Mapping[str, Any]], bool]
-) -> Mapping[str, object]:
-    """Return the runs in some states, or in that which a filter names: what is asked for is what was counted."""
-    query, found, more = run_filter(asked.params), list[str](), False
+async def _load_cancellable(ctx: PageContext) -> DialogData:
+    return await _load_matching_runs(ctx, CANCELLABLE, with_deliveries=True)
+
+
+async def _load_rerunnable(ctx: PageContext) -> DialogData:
+    return await _load_matching_runs(ctx, RERUNNABLE, with_deliveries=False)
+
+
+async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_deliveries: bool) -> DialogData:
+    """List the IDs of matching runs now, so that the action affects exactly the runs that the dialog counted."""
+    query, run_ids, more = run_filter(ctx.params), list[str](), False
     for state in [query["state"]] if query.get("state") in states else states:
-        heard = await asked.ask("/v1/runs", {**query, "state": state, "limit": str(MOST + 1)})
-        if heard.content is None:
-            return {"fields": {}, "count": 0, "trouble": heard.trouble}
-        found += [row["run_id"] for row in heard.rows if fits(row)]
-        more = more or heard.next_page is not None
-    named = {"run_id": ",".join(found[:MOST])}
-    return {"fields": named, "count": len(found[:MOST]), "more": more or len(found) > MOST, "trouble": None}
+        fetched = await ctx.fetch(api.runs(limit=MAX_BULK + 1).with_query(**query | {"state": state}))
+        if fetched.value is None:
+            return _bulk("run_id", [], more=False, error=fetched.error)
+        runs = (row for row in fetched.rows if isinstance(row, RunForm))
+        run_ids += [run.run_id for run in runs if with_deliveries or run.endpoint is None]
+        more = more or fetched.next_page is not None
+    return _bulk("run_id", run_ids, more=more)
 
 
-async def _schedules(asked: PageContext) -> Mapping[str, object]:
-    """Return all schedules that match a filter, by name; those that are as wanted already are left out."""
-    query = {name: asked.params[name] for name in ("match", "only") if asked.params.get(name)}
-    heard = await asked.ask("/v1/schedules", {**query, "limit": str(MOST + 1)})
-    wanted = query.get("only") != "disabled"
-    found = [f"{row['namespace']}/{row['name']}" for row in heard.rows if row["enabled"] is wanted]
-    fields = {"schedule": ",".join(found[:MOST])}
-    more = heard.next_page is not None or len(found) > MOST
-    trouble = heard.trouble if heard.content is None else None
-    return {"fields": fields, "count": len(found[:MOST]), "more": more, "trouble": trouble, **query}
+async def _load_schedules(ctx: PageContext) -> DialogData:
+    """List the matching schedules that are not yet in the requested state."""
+    match, only = ctx.param("match"), ctx.param("only")
+    fetched = await ctx.fetch(api.schedules(match=match, only=only, limit=MAX_BULK + 1))
+    names = [f"{row.namespace}/{row.name}" for row in fetched.rows if row.enabled is (only != "disabled")]
+    return {**_bulk("schedule", names, more=fetched.next_page is not None, error=fetched.error), "match": match}
 
 
-def _of_schedule(form: Mapping[str, str]) -> Mapping[str, object]:
-    namespace, _, name = form["schedule"].partition("/")
-    return {"namespace": namespace, "name": name}
-
-
-def _span(form: Mapping[str, str]) -> Mapping[str, object]:
-    """Return from when to when a backfill goes, with the schedule; a time without an offset is of the zone that the form names."""
-    first, last = (to_utc(form[name], form.get("in")) for name in ("from", "to"))
-    return {**_of_schedule(form), "from": first, "to": last, **_checked(form, "include_skipped", "force")}
-
-
-def _checked(form: Mapping[str, str], *names: str) -> Mapping[str, object]:
-    """Return the checkboxes that are set. Unset ones are omitted, so that voters of an older release accept the body."""
-    return {name: True for name in names if form.get(name) == "true"}
-
-
-def _pause(form: Mapping[str, str]) -> Mapping[str, object]:
-    until = {"until": to_utc(form["until"], form.get("in"))} if form.get("until") else {}
-    return {**_of_schedule(form), **until}
-
-
-def _rerun(form: Mapping[str, str]) -> Mapping[str, object]:
-    return {**_of_run(form), **_checked(form, "force")}
-
-
-async def _rehearsed(asked: PageContext) -> Mapping[str, object]:
-    """Return what a backfill would do, once somebody has said from when to when."""
-    if not (asked.params.get("from") and asked.params.get("to")):
-        return {"asks_span": True}
-    if (since := await _frozen_since(asked)) is not None:
-        trouble = f"the cluster is frozen since {since}"
-        return {"asks_span": False, "creates": [], "left": [], "count": 0, "trouble": trouble}
-    heard = await asked.session.account.rehearse("/v1/backfill", _span(asked.params))
-    told = heard.content or {"creates": [], "left": []}
+def _bulk(field: str, values: Sequence[str], *, more: bool, error: str | None = None) -> DialogData:
+    batch = values[:MAX_BULK]
     return {
-        "asks_span": False,
-        "creates": told["creates"],
-        "left": told["left"],
-        "unresolved": told.get("unresolved", ()),
-        "warnings": told.get("warnings", ()),
-        "count": len(told["creates"]),
-        "trouble": heard.trouble,
+        "fields": {field: ",".join(batch)},
+        "count": len(batch),
+        "more": more or len(values) > MAX_BULK,
+        "error": error,
     }
 
 
-async def _to_send(asked: PageContext) -> Mapping[str, object]:
-    """Return how much of an endpoint would be sent again, from an instant on: a day back, unless somebody chose another one."""
-    since = since_presets(asked.now)
-    fields = {"endpoint": asked.params["endpoint"], "since": asked.params.get("since") or since[24]}
-    heard = await asked.session.account.rehearse("/v1/redeliver", fields)
-    told = heard.content or {"count": 0, "more_from": None}
-    trouble = heard.trouble if heard.content is None else None
-    more = {"count": told["count"], "more_from": told["more_from"], "trouble": trouble}
-    return {"fields": fields, "instants": since, **more}
+async def _load_backfill(ctx: PageContext) -> DialogData:
+    if not (ctx.param("from") and ctx.param("to")):
+        return {"needs_range": True}
+    if (since := await _frozen_since(ctx)) is not None:
+        return {"needs_range": False, "preview": None, "count": 0, "error": f"the cluster is frozen since {since}"}
+    preview = await ctx.fetch(api.preview_backfill(_backfill_body(ctx.params)))
+    count = len(preview.value.creates) if preview.value else 0
+    return {"needs_range": False, "preview": preview.value, "count": count, "error": preview.error}
 
 
-def _since(form: Mapping[str, str]) -> Mapping[str, object]:
-    return {"endpoint": form["endpoint"], "since": form["since"]}
+async def _load_redelivery(ctx: PageContext) -> DialogData:
+    presets = since_presets(ctx.now)
+    fields = {"endpoint": ctx.params["endpoint"], "since": ctx.param("since") or presets[24]}
+    preview = await ctx.fetch(api.preview_redelivery(_redeliver_all_body(fields)))
+    count, more_from = (preview.value.count, preview.value.more_from) if preview.value else (0, None)
+    return {"fields": fields, "presets": presets, "count": count, "more_from": more_from, "error": preview.error}
 
 
-def _sent(answer: Mapping[str, Any]) -> str:
-    """Return what is sent once more, and what is not."""
-    left = f" {len(answer['left'])} could not be." if answer.get("left") else ""
-    more = " There is more: ask again for the rest." if answer.get("more_from") else ""
-    return f"Sent again, as soon as there is room: {len(answer.get('runs') or ())}.{left}{more}"
+async def _frozen_since(ctx: PageContext) -> str | None:
+    status = (await ctx.fetch(api.status())).value
+    return status.frozen.since if status and status.frozen else None
 
 
-def _of_endpoint(form: Mapping[str, str]) -> Mapping[str, object]:
-    namespace, _, name = form["endpoint"].partition("/")
-    return {"namespace": namespace, "name": name}
+async def _load_trigger(ctx: PageContext) -> DialogData:
+    since = await _frozen_since(ctx)
+    return {"frozen": since, "count": 0 if since else 1}
 
 
-async def _frozen_since(asked: PageContext) -> str | None:
-    """Return since when nothing can be started; None if it can, or nobody could be asked."""
-    freeze = ((await asked.ask("/v1/status")).content or {}).get("frozen")
-    return None if freeze is None else str(freeze["since"])
+async def _load_freeze(ctx: PageContext) -> DialogData:
+    status = (await ctx.read(api.status())).value
+    return {"running": status and sum(status.runs.get(state, 0) for state in ("Active", "Cancelling"))}
 
 
-async def _may_start(asked: PageContext) -> Mapping[str, object]:
-    """Return whether a trigger would start anything: while the cluster is frozen it is refused."""
-    since = await _frozen_since(asked)
-    return {"frozen": None} if since is None else {"frozen": since, "count": 0}
+async def _load_unfreeze(ctx: PageContext) -> DialogData:
+    """Find the occurrences and Pending runs that unfreezing now would start."""
+    upcoming = api.upcoming(until=f"{ctx.now:%Y-%m-%dT%H:%M:%SZ}", limit=50)
+    status, due = await asyncio.gather(ctx.fetch(api.status()), ctx.fetch(upcoming))
+    waiting = status.value and status.value.runs.get("Pending", 0)
+    return {"due": due, "starts": [row for row in due.rows if row.starts], "waiting": waiting}
 
 
-def _started(_: Mapping[str, Any]) -> str:
-    return "Its run is on record, and starts as soon as a worker has room."
+# ---- request bodies; a time without an offset is in the zone that the field `in` names
 
 
-def _not_started(answer: Mapping[str, Any]) -> str:
-    """Return why the run of a trigger is on record and never starts."""
-    return "An earlier run of it is still open, so this one is skipped." if answer.get("state") == "Skipped" else ""
+def _split_name(full_name: str) -> tuple[str, str]:
+    namespace, _, name = full_name.partition("/")
+    return namespace, name
 
 
-def _made(answer: Mapping[str, Any]) -> str:
-    count = len(answer["runs"])
-    return "1 run is queued." if count == 1 else f"{count} runs are queued, oldest first."
-
-
-def _none_made(answer: Mapping[str, Any]) -> str:
-    return "" if answer.get("runs") else "No run was created: no occurrence in this period is left to run."
-
-
-def _cancelled(answer: Mapping[str, Any]) -> str:
-    """Return what a cancel has come to so far: that it is on record stops nothing yet."""
-    if answer.get("state") == "Cancelled":
-        return "It had not begun, and never will."
-    return "The cancel is on record, and its worker is told. This run’s page says once it has confirmed the stop."
-
-
-def _freed(answer: Mapping[str, Any]) -> str:
-    """Return what an attestation has come to."""
-    return f"Your word is on record, and the run is {answer.get('run_state', 'settled')}."
-
-
-async def _at_work(asked: PageContext) -> Mapping[str, object]:
-    """Return how many runs go on; None if nobody could be asked."""
-    runs = ((await asked.read("/v1/status")).content or {}).get("runs")
-    return {"at_work": None if runs is None else sum(runs.get(state, 0) for state in ("Active", "Cancelling"))}
-
-
-async def _held_up(asked: PageContext) -> Mapping[str, object]:
-    """Return what would start if the freeze ended now: instants that fell due, and how many runs wait already."""
-    status, due = await asyncio.gather(
-        asked.ask("/v1/status"), asked.ask("/v1/upcoming", {"until": f"{asked.now:%Y-%m-%dT%H:%M:%SZ}", "limit": "50"})
+def _backfill_body(form: Form) -> requests.BackfillBody:
+    return requests.BackfillBody(
+        *_split_name(form["schedule"]),
+        first=to_utc(form["from"], form.get("in")),
+        last=to_utc(form["to"], form.get("in")),
+        include_skipped=form.get("include_skipped") == "true",
+        force=form.get("force") == "true",
     )
-    waiting = None if status.content is None else status.content["runs"].get("Pending", 0)
-    starts = [row for row in due.rows if row.get("starts")]
-    return {"due": due, "starts": starts, "waiting": waiting}
 
 
-def _frozen(answer: Mapping[str, Any]) -> str:
-    return "It was frozen before." if answer.get("unchanged") else "Nothing new starts until somebody lets it."
+def _trigger_body(form: Form) -> requests.ManualBody:
+    return requests.ManualBody(*_split_name(form["schedule"]))
 
 
-def _unfrozen(answer: Mapping[str, Any]) -> str:
-    return "It was not frozen." if answer.get("unchanged") else "What is due starts now."
+def _enable_body(form: Form) -> requests.EnableBody:
+    return requests.EnableBody(*_split_name(form["schedule"]))
 
 
-def _drained(answer: Mapping[str, Any]) -> str:
-    """Return what still goes on at a worker that gets no more work."""
-    left = answer.get("open_attempts", 0)
-    return f"What it has goes on: {left}." if left else "Nothing runs there any more."
+def _disable_body(form: Form) -> requests.DisableBody:
+    until = to_utc(form["until"], form.get("in")) if form.get("until") else None
+    return requests.DisableBody(*_split_name(form["schedule"]), until)
 
 
-def _nothing(_: Mapping[str, str]) -> Mapping[str, object]:
-    return {}
+def _cancel_body(form: Form) -> requests.CancelBody:
+    return requests.CancelBody(form["run_id"])
 
 
-def _of_worker(form: Mapping[str, str]) -> Mapping[str, object]:
-    return {"worker": form["worker"]}
+def _rerun_body(form: Form) -> requests.RerunBody:
+    return requests.RerunBody(form["run_id"], force=form.get("force") == "true")
 
 
-def _of_run(form: Mapping[str, str]) -> Mapping[str, object]:
-    return {"run_id": form["run_id"]}
+def _redeliver_all_body(form: Form) -> requests.RedeliverBody:
+    return requests.RedeliverBody(endpoint=form["endpoint"], since=form["since"])
 
 
-async def _attempt(asked: PageContext) -> Mapping[str, object]:
-    """Return the run that is meant, and the words of which a person has to type some and choose one."""
-    return {**await _run(asked), "grounds": GROUNDS, "statement": STATEMENT, "typed": TYPED}
+def _attest_body(form: Form) -> requests.AttestBody:
+    return requests.AttestBody(
+        run_id=form["run_id"],
+        attempt=int(form["attempt"]),
+        row_revision=int(form["row_revision"]),
+        attester=form["attester"],
+        statement=form["statement"],
+        evidence=f"{form['ground']}: {form['evidence']}",
+    )
 
 
-def _attested(form: Mapping[str, str]) -> Mapping[str, object]:
-    return {
-        "run_id": form["run_id"],
-        "attempt": int(form["attempt"]),
-        "row_revision": int(form["row_revision"]),
-        "attester": form["attester"],
-        "statement": form["statement"],
-        "evidence": f"{form['ground']}: {form['evidence']}",
-    }
+# ---- result messages
 
 
-ACTIONS: Final = (
-    Action("cancel", "/v1/cancel", "actions/cancel.html", _of_run, _run, _cancelled),
-    Action("attest", "/v1/attest", "actions/attest.html", _attested, _attempt, _freed),
-    Action("rerun", "/v1/rerun", "actions/rerun.html", _rerun, _run),
-    Action("redeliver", "/v1/redeliver", "actions/rerun.html", _of_run, _run),
-    Action("cancel-all", "/v1/cancel", "actions/cancel-all.html", _of_run, _open_runs, several="run_id"),
-    Action("rerun-all", "/v1/rerun", "actions/rerun-all.html", _of_run, _ended_runs, several="run_id"),
-    Action("trigger", "/v1/trigger", "actions/trigger.html", _of_schedule, _may_start, _started, undone=_not_started),
-    Action("backfill", "/v1/backfill", "actions/backfill.html", _span, _rehearsed, _made, undone=_none_made),
-    Action("disable", "/v1/disable", "actions/disable.html", _pause),
-    Action("enable", "/v1/enable", "actions/enable.html", _of_schedule),
-    Action("disable-all", "/v1/disable", "actions/disable-all.html", _of_schedule, _schedules, several="schedule"),
-    Action("enable-all", "/v1/enable", "actions/enable-all.html", _of_schedule, _schedules, several="schedule"),
-    Action("redeliver-all", "/v1/redeliver", "actions/redeliver-all.html", _since, _to_send, _sent),
-    Action("endpoint-on", "/v1/endpoints/enable", "actions/endpoint-on.html", _of_endpoint),
-    Action("drain", "/v1/drain", "actions/drain.html", _of_worker, told=_drained),
-    Action("undrain", "/v1/undrain", "actions/undrain.html", _of_worker),
-    Action("accept-clock", "/v1/clock/accept", "actions/accept-clock.html", _nothing),
-    Action("freeze", "/v1/freeze", "actions/freeze.html", _nothing, _at_work, _frozen),
-    Action("unfreeze", "/v1/unfreeze", "actions/unfreeze.html", _nothing, _held_up, _unfrozen),
+def _describe_cancel(result: changes.RunMoved) -> str:
+    if result.state == "Cancelled":
+        return "The run was cancelled before it started."
+    return "The cancellation is recorded. The run’s page shows when its worker confirms the stop."
+
+
+def _describe_attest(result: changes.Attested) -> str:
+    return f"Your attestation is recorded, and the run is {result.run_state}."
+
+
+def _describe_redelivery(result: changes.Redelivered) -> str:
+    omitted = f" Omitted: {len(result.left)}." if result.left else ""
+    return f"Queued for redelivery: {len(result.runs)}.{omitted}{' Repeat for the rest.' if result.more_from else ''}"
+
+
+def _describe_drain(result: changes.Drained) -> str:
+    return f"The worker has {plural(result.open_attempts, 'unfinished attempt')}."
+
+
+def _describe_freeze(result: changes.Frozen) -> str:
+    if result.unchanged:
+        return "The cluster was already frozen." if result.frozen else "The cluster was not frozen."
+    return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."
+
+
+ACTIONS: Final[Sequence[Action[Any, Any]]] = (
+    Action("cancel", api.cancel, _cancel_body, _load_run, _describe_cancel),
+    Action("cancel-all", api.cancel, _cancel_body, _load_cancellable, bulk_field="run_id"),
+    Action("attest", api.attest, _attest_body, _load_attest, _describe_attest),
+    Action("rerun", api.rerun, _rerun_body, _load_run),
+    Action("rerun-all", api.rerun, _rerun_body, _load_rerunnable, bulk_field="run_id"),
+    Action("redeliver", api.redeliver, lambda form: requests.RedeliverBody(form["run_id"]), _load_run),
+    Action("redeliver-all", api.redeliver, _redeliver_all_body, _load_redelivery, _describe_redelivery),
+    Action[requests.ManualBody, changes.Triggered](
+        "trigger",
+        api.trigger,
+        _trigger_body,
+        _load_trigger,
+        describe=lambda _: "The run is queued and starts when a worker has a free slot.",
+        not_run=lambda run: "Skipped, because an earlier run has not finished." if run.state == "Skipped" else "",
+    ),
+    Action[requests.BackfillBody, changes.Backfilled](
+        "backfill",
+        api.backfill,
+        _backfill_body,
+        _load_backfill,
+        describe=lambda result: f"{plural(len(result.runs), 'run is', 'runs are')} queued, oldest first.",
+        not_run=lambda result: (
+            "" if result.runs else "No run was created: no occurrence in this period is left to run."
+        ),
+    ),
+    Action("disable", api.disable, _disable_body),
+    Action("disable-all", api.disable, _disable_body, _load_schedules, bulk_field="schedule"),
+    Action("enable", api.enable, _enable_body),
+    Action("enable-all", api.enable, _enable_body, _load_schedules, bulk_field="schedule"),
+    Action("endpoint-on", api.enable_endpoint, lambda form: requests.ScheduleName(*_split_name(form["endpoint"]))),
+    Action("drain", api.drain, lambda form: requests.WorkerBody(form["worker"]), describe=_describe_drain),
+    Action("undrain", api.undrain, lambda form: requests.WorkerBody(form["worker"])),
+    Action("accept-clock", api.accept_clock, lambda _: requests.EmptyBody()),
+    Action("freeze", api.freeze, lambda _: requests.EmptyBody(), _load_freeze, _describe_freeze),
+    Action("unfreeze", api.unfreeze, lambda _: requests.EmptyBody(), _load_unfreeze, _describe_freeze),
 )

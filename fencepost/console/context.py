@@ -1,28 +1,29 @@
-"""One look at a page: who looks, and what they may ask."""
+"""The context of one page request."""
 
+import asyncio
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Final
+from typing import Final, TypeVar
 
+from fencepost.client import api, health
+from fencepost.client.calls import Read
 from fencepost.cluster.http.access import Reach
 from fencepost.console.account import FRESH_S, Fetched
 from fencepost.console.sessions import Session
 from fencepost.console.times import Times
+from fencepost.models.cluster import StatusForm
 from fencepost.runner.authorization import MANAGEMENT
 
+T = TypeVar("T")
+
 SLOW_REFRESH_S: Final = 5.0
-"""How old an answer may get that costs the voters more than a glance."""
+"""Cache lifetime for expensive queries."""
 
 
 @dataclass(frozen=True, slots=True)
 class PageContext:
-    """What a page is made of.
-
-    Attributes:
-        params: of the path and of the query, each as text from outside.
-        now: the console's clock, UTC.
-    """
+    """The user, the untrusted path and query parameters, and the console's current time in UTC."""
 
     session: Session
     params: Mapping[str, str]
@@ -30,23 +31,29 @@ class PageContext:
 
     @property
     def times(self) -> Times:
-        """How this person has instants written."""
+        """The time formatter for this user's zone."""
         return Times(self.now, self.session.zone, self.session.own_zone)
 
-    async def read(
-        self, path: str, query: Mapping[str, str] | None = None, *, fresh_s: float = FRESH_S, since: object = None
-    ) -> Fetched:
-        """Ask the voters with this person's own credential; as `Account.read`."""
-        return await self.session.account.read(path, query, fresh_s=fresh_s, since=since)
+    async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
+        """Query the API as this user, through the cache; see `Account.read`."""
+        return await self.session.account.read(call, fresh_s=fresh_s, version=version)
 
-    async def ask(self, path: str, query: Mapping[str, str] | None = None, answer_s: float | None = None) -> Fetched:
-        """Ask anew, and keep nothing of the answer; raises as `Account.ask`."""
-        return await self.session.account.ask(path, query, answer_s)
+    async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
+        """Query the API as this user, without the cache."""
+        return await self.session.account.fetch(call, timeout_s)
+
+    async def full_status(self) -> StatusForm | None:
+        """Return the status with the owner's worker fields, as `health` needs it; None if it is unavailable."""
+        status, workers = await asyncio.gather(
+            self.read(api.status()), self.read(api.workers(), fresh_s=SLOW_REFRESH_S)
+        )
+        return status.value and health.with_workers(status.value, workers.value)
+
+    def param(self, name: str) -> str | None:
+        """Return a parameter without surrounding whitespace; None if it is missing or blank."""
+        return self.params.get(name, "").strip() or None
 
     def may(self, method: str, path: str) -> bool:
-        """Return whether this person's role may use a path of management.
-
-        A page leaves out what the voters would refuse. They judge each request themselves, whatever a page shows.
-        """
+        """Return whether the user may call a route. This only hides controls; the voters enforce access."""
         access = MANAGEMENT[method, path]
         return self.session.role in access.roles and not (access.reach is Reach.NOTHING and self.session.bounded)

@@ -1,41 +1,33 @@
-"""A schedule's definition and its changes as pairs and sentences. Pure."""
+"""The settings and change history on a schedule's page."""
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Final
 
 from fencepost.console.causes import run_time
 from fencepost.console.changes import changes
 from fencepost.console.times import duration
-
-Row = Mapping[str, Any]
+from fencepost.models.requests import ScheduleBody
+from fencepost.models.runs import EventForm
+from fencepost.models.schedules import ScheduleForm
 
 _OVERLAP: Final = MappingProxyType(
     {
         "skip": "the later one is skipped",
         "queue_one": "the newest one waits",
-        "queue_all": "all wait in line",
+        "queue_all": "all are queued",
         "cancel_previous": "the earlier one is cancelled",
         "allow": "both run",
     }
 )
 _LATE: Final = MappingProxyType({"latest": "the latest runs", "all": "all run", "none": "none runs"})
-_EDITS: Final = MappingProxyType(
-    {
-        "created": "created it",
-        "revived": "brought it back",
-        "deleted": "deleted it",
-        "enabled": "enabled it",
-        "disabled": "disabled it",
-    }
-)
 
 
 @dataclass(frozen=True, slots=True)
 class Edit:
-    """One change of a definition, or of what became of its runs; `because` in the words of who asked for it."""
+    """A change to a schedule or one of its runs; `because` is the user's stated reason."""
 
     at: str
     who: str
@@ -43,52 +35,44 @@ class Edit:
     because: str | None
 
 
-def edits(events: Sequence[Row], of_runs: Sequence[Row] = ()) -> list[Edit]:
-    """Return who changed what, newest first: the definition, and by `of_runs` what became of its runs."""
-    found = [Edit(each["at"], each["actor"], _edit(each), each["evidence"]) for each in events]
-    for each in changes(of_runs):
+def edits(events: Sequence[EventForm], run_events: Sequence[EventForm] = ()) -> list[Edit]:
+    """Merge the events of a schedule's definition and of its runs, newest first."""
+    found = [Edit(each.at, each.actor, _describe_edit(each), each.evidence) for each in events]
+    for each in changes(run_events):
         what = f"its run of {run_time(each.run_id)}" if each.run_id else each.what
         found.append(Edit(each.at, each.who, f"{each.verb} {what}", each.because))
     return sorted(found, key=lambda edit: edit.at, reverse=True)
 
 
-def settings(row: Row, work: Row | None) -> Iterator[tuple[str, str, bool]]:
-    """Yield names and values of a definition, and whether a value is something that one could type.
-
-    Args:
-        row: as `/v1/schedules` lists it.
-        work: its own body, with what it launches; None for who may not read that.
-    """
-    command = (work or {}).get("command")
-    if command:
-        yield "Runs", shlex.join(command["argv"]), True
-    if row.get("endpoint"):
-        yield "Goes to", f"{row['namespace']}/{row['endpoint']}", False
-    if row.get("task"):
-        yield "Calls", row["task"], True
-    if command and command.get("timeout_ms"):
-        yield "Timeout", duration(command["timeout_ms"] / 1_000), False
-    if row.get("overlap"):
-        yield "If one is still open", _OVERLAP.get(row["overlap"], row["overlap"]), False
-    if late := row.get("catch_up"):
-        yield (
-            "If late",
-            _LATE[late["policy"]] + (f", up to {duration(late['window_s'])}" if late["policy"] != "none" else ""),
-            False,
-        )
-    yield "Attempts", str(row["attempts"] or "until its deadline"), False
-    if row.get("exclude"):
-        yield "Left out", ", ".join(row["exclude"]), False
-    yield "Pool", row["pool"], False
-    yield "Kept for", duration(row["retention_s"]), False
+def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterator[tuple[str, str, bool]]:
+    """Yield each setting's label, value and whether it is code. `definition` is None if the user may not read it."""
+    if definition and definition.command:
+        yield "Command", shlex.join(definition.command.argv), True
+    if schedule.endpoint:
+        yield "Endpoint", f"{schedule.namespace}/{schedule.endpoint}", False
+    if schedule.task:
+        yield "Task", schedule.task, True
+    if timeout := timeout_s(definition):
+        yield "Timeout", duration(timeout), False
+    if schedule.overlap:
+        yield "On overlap", _OVERLAP.get(schedule.overlap, schedule.overlap), False
+    if late := schedule.catch_up:
+        window = "" if late.policy == "none" else f", up to {duration(late.window_s)} late"
+        yield "Catch-up", _LATE.get(late.policy, late.policy) + window, False
+    yield "Attempts", str(schedule.attempts or "until the deadline"), False
+    if schedule.exclude:
+        yield "Excluded", ", ".join(schedule.exclude), False
+    yield "Pool", schedule.pool, False
+    yield "Retention", duration(schedule.retention_s), False
 
 
-def timeout_s(work: Row | None) -> float | None:
-    """Return after how long a command is ended; None if it is not, or that is not known."""
-    timeout_ms = ((work or {}).get("command") or {}).get("timeout_ms")
+def timeout_s(definition: ScheduleBody | None) -> float | None:
+    """Return a command's timeout; None if it has none or the definition is unavailable."""
+    timeout_ms = definition and definition.command and definition.command.timeout_ms
     return timeout_ms / 1_000 if timeout_ms else None
 
 
-def _edit(event: Row) -> str:
-    keys = (event["why"] or "").partition(": ")[2]
-    return f"changed {keys}" if keys else _EDITS.get(event["to"], f"{event['to']} it")
+def _describe_edit(event: EventForm) -> str:
+    if event.fact and event.fact.keys:
+        return f"changed {', '.join(event.fact.keys)}"
+    return "restored it" if event.to_state == "revived" else f"{event.to_state} it"

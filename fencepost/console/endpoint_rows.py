@@ -1,81 +1,75 @@
-"""Endpoints and what is sent to them, as a person reads it. Pure."""
+"""Table rows for endpoints and deliveries."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import datetime
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Final
 
-Row = Mapping[str, Any]
+from fencepost.client.api import DeliveryOrRange
+from fencepost.models.deliveries import EndpointForm
 
-_WORDS: Final = MappingProxyType(
-    {"well": ("Well", "succeeded"), "failing": ("Fails", "failed"), "off": ("Off", "cancelled")}
+_LABELS: Final = MappingProxyType(
+    {"well": ("Healthy", "succeeded"), "failing": ("Failing", "failed"), "off": ("Disabled", "cancelled")}
 )
 _REASONS: Final = MappingProxyType(
     {
         "missed_window": "its deadline had passed before it was sent",
-        "refused": "it could not be sent as it is",
-        "timeout": "no whole answer in time",
+        "refused": "the worker refused to send it",
+        "timeout": "timed out",
     }
 )
-UNUSED: Final = "no delivery to it is on record"
-OFF: Final = "it answered 410, gone, to two runs; nothing is sent until somebody turns it on"
+UNUSED: Final = "no deliveries recorded"
+OFF: Final = "it returned 410 Gone for two runs; deliveries are paused until it is enabled"
 REDELIVERABLE: Final = frozenset({"Failed", "Skipped"})
-"""States in which a delivery that did not arrive can be sent once more."""
 
 
 @dataclass(frozen=True, slots=True)
 class EndpointRow:
-    """One endpoint.
-
-    Attributes:
-        url: the host, or the name of the secret that holds the address.
-        says: what is wrong; None if nothing is.
-        next_try: before which it is left alone; None if it is not.
-    """
+    """An endpoint. `url` is its host or the name of its secret; `detail` describes any problem."""
 
     name: str
     url: str
-    word: str
+    label: str
     mark: str
-    says: str | None
+    detail: str | None
     under_way: int
     waiting: int
     next_try: str | None
 
     @property
-    def takes(self) -> bool:
-        """Whether nothing speaks against what is sent there."""
+    def is_accepting(self) -> bool:
+        """Whether it is neither failing nor disabled."""
         return self.mark in {"succeeded", "pending"}
 
 
-def endpoint_rows(rows: Iterable[Row], now: datetime) -> list[EndpointRow]:
-    """Return the endpoints, those that do not take what is sent first, then by name."""
+def endpoint_rows(rows: Iterable[EndpointForm], now: datetime) -> list[EndpointRow]:
+    """Return the rows, failing and disabled endpoints first, then by name."""
     found = [_endpoint(row, now) for row in rows]
-    return sorted(found, key=lambda each: (each.takes, each.name))
+    return sorted(found, key=lambda each: (each.is_accepting, each.name))
 
 
-def last_response(row: Row) -> str:
-    """Return how the newest try of a delivery was answered, or why there was none."""
-    said = row["last_answer"] or row["reason"] or ""
-    return _REASONS.get(said, said.replace("_", " "))
+def last_response(row: DeliveryOrRange) -> str:
+    """Describe a delivery's last response, or why there was none."""
+    response = row.last_answer or row.reason or ""
+    return _REASONS.get(response, response.replace("_", " "))
 
 
-def future_retry(row: Row, now: datetime) -> str | None:
-    """Return until when a delivery or an endpoint waits for its next try; None if that is due, or it waits for nothing."""
-    next_try: str | None = row["next_try"]
+def future_retry(row: DeliveryOrRange | EndpointForm, now: datetime) -> str | None:
+    """Return the time of the next attempt, unless it is already due or none is planned."""
+    next_try: str | None = row.next_try
     return next_try if next_try is not None and datetime.fromisoformat(next_try) > now else None
 
 
-def _endpoint(row: Row, now: datetime) -> EndpointRow:
-    word, mark = _WORDS[row["state"]]
-    url = row["url"] if isinstance(row["url"], str) else f"secret {row['url']['secret']}"
-    name = f"{row['namespace']}/{row['name']}"
-    says, how = row["says"], f"HTTP {row['http_status']}" if row["http_status"] else "no answer"
-    if row["state"] == "off":
-        says = OFF
-    elif says is None and row["failures"]:
-        says = f"the last try failed with {how}"
-    elif row["state"] == "well" and not row.get("used", True):
-        word, mark, says = "Not known", "pending", UNUSED
-    return EndpointRow(name, url, word, mark, says, row["under_way"], row["waiting"], future_retry(row, now))
+def _endpoint(row: EndpointForm, now: datetime) -> EndpointRow:
+    label, mark = _LABELS.get(row.state, (row.state, "failed"))
+    url = row.url if isinstance(row.url, str) else f"secret {row.url.secret}"
+    name = f"{row.namespace}/{row.name}"
+    detail, how = row.says, f"HTTP {row.http_status}" if row.http_status else "no response"
+    if row.state == "off":
+        detail = OFF
+    elif detail is None and row.failures:
+        detail = f"the last try failed with {how}"
+    elif row.state == "well" and not row.used:
+        label, mark, detail = "Unused", "pending", UNUSED
+    return EndpointRow(name, url, label, mark, detail, row.under_way, row.waiting, future_retry(row, now))

@@ -1,10 +1,13 @@
-"""The fence: what planned instants came to, as posts. Height says it, colour confirms it. Pure."""
+"""Bar charts of run outcomes, drawn as fence posts. Height carries the meaning, and color repeats it."""
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache
 from math import sqrt
-from typing import Any, Final, Literal
+from typing import Final, Literal
+
+from fencepost.models.runs import SpanForm
 
 Kind = Literal["well", "failed", "unknown", "skipped", "stopped", "going"]
 POST_PITCH: Final = 10
@@ -23,12 +26,12 @@ _KINDS: Final[Mapping[str, Kind]] = {
 _SMALL_KINDS: Final[Mapping[str, Kind]] = {**_KINDS, "Active": "going", "Pending": "going", "Skipped": "skipped"}
 SMALL_PITCH: Final = 5
 RECENT_COUNT: Final = 24
-"""So many posts have room; fewer stand on the right."""
+"""Posts in a schedule's chart; fewer are right-aligned."""
 
 
 @dataclass(frozen=True, slots=True)
 class Post:
-    """One rectangle of the picture."""
+    """A rectangle in SVG coordinates."""
 
     kind: Kind
     x: int
@@ -36,22 +39,19 @@ class Post:
     height: int
 
 
-def history_posts(spans: Sequence[Mapping[str, Any]]) -> list[Post]:
-    """Return a post for each span of `/v1/history`: low where all ended well, and full height where something did not.
-
-    Where some are Unknown and others failed, each has a half.
-    """
+def history_posts(spans: Sequence[SpanForm]) -> list[Post]:
+    """Draw each time bucket: low if healthy, full height for failures, split in two for Unknown runs."""
     most = max((_healthy_count(span) for span in spans), default=0) or 1
     return [
         post
         for n, span in enumerate(spans)
-        for post in _posts(span["states"], n * POST_PITCH + 2, _healthy_count(span) / most)
+        for post in _posts(span.states, n * POST_PITCH + 2, _healthy_count(span) / most)
     ]
 
 
-@lru_cache(maxsize=4_096)  # most schedules run well, and have the same
+@lru_cache(maxsize=4_096)  # most schedules are healthy and have the same history
 def paths(states: tuple[str, ...]) -> list[tuple[Kind, str]]:
-    """Return the posts of one schedule as a path for each kind: low if it ran well, none if it was skipped."""
+    """Return one SVG path per kind of outcome for a schedule's recent states."""
     drawn: dict[Kind, str] = {}
     for n, state in enumerate(states, RECENT_COUNT - len(states)):
         for post in _small(_SMALL_KINDS.get(state, "well"), n * SMALL_PITCH):
@@ -60,8 +60,8 @@ def paths(states: tuple[str, ...]) -> list[tuple[Kind, str]]:
 
 
 def describe_recent(states: Sequence[str]) -> str:
-    """Return the same in words."""
-    return f"The last {len(states)} instants: {describe_counts([{'states': {each: 1}} for each in states])}"
+    """Return the text alternative for `paths`."""
+    return f"The last {len(states)} occurrences: {describe_counts([SpanForm('', Counter(states))])}"
 
 
 def _small(kind: Kind, x: int) -> Iterator[Post]:
@@ -95,14 +95,14 @@ def _posts(states: Mapping[str, int], x: int, share: float) -> Iterator[Post]:
         yield Post("skipped", x, 40, 4)
 
 
-def _healthy_count(span: Mapping[str, Any]) -> int:
-    return sum(count for state, count in span["states"].items() if state in {"Succeeded", "Active", "Pending"})
+def _healthy_count(span: SpanForm) -> int:
+    return sum(count for state, count in span.states.items() if state in {"Succeeded", "Active", "Pending"})
 
 
-def describe_counts(spans: Sequence[Mapping[str, Any]]) -> str:
-    """Return the same in words, for who does not see it."""
+def describe_counts(spans: Sequence[SpanForm]) -> str:
+    """Return the text alternative for `history_posts`."""
     sums: dict[str, int] = {}
     for span in spans:
-        for state, count in span["states"].items():
+        for state, count in span.states.items():
             sums[state] = sums.get(state, 0) + count
     return ", ".join(f"{count} {state}" for state, count in sorted(sums.items())) or "nothing was due"

@@ -1,20 +1,21 @@
-"""What stands around every page: whose data it is, how old, and what concerns all of it. Pure."""
+"""The header and banners on every page: the data's source and age, and cluster-wide conditions."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any, Final, Literal
+from typing import Final, Literal
 
 from fencepost.console.account import Fetched
+from fencepost.models.cluster import StatusForm
 from fencepost.runner.ids import instant_text
 
 LIVE_S: Final = 3.0
-"""An answer that is older is not live any more."""
+"""Data older than this is marked as not live."""
 
 
 @dataclass(frozen=True, slots=True)
 class Post:
-    """One voter; the owner's post is the tall one, and one that is away is an outline."""
+    """A voter in the header: tall for the owner, outlined if unreachable."""
 
     name: str
     connected: bool
@@ -23,79 +24,72 @@ class Post:
 
 @dataclass(frozen=True, slots=True)
 class Banner:
-    """A line above the page, since all of it is concerned.
-
-    Attributes:
-        lead: what is so, in bold.
-        says: what that means.
-        since: an instant that belongs to it.
-    """
+    """A notice above the page; `since` is when the condition began."""
 
     mark: Literal["pending", "unknown", "cancelled"]
-    lead: str
-    says: str
+    title: str
+    detail: str
     since: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Frame:
-    """How the cluster stands as a whole.
+    """The cluster's overall state.
 
     Attributes:
-        node: the voter that was asked; None before the first answer.
-        old_s: how old its answer is.
-        heard_at: when it gave it; None likewise.
-        unresolved: attempts that wait for a human; None if nobody could be asked.
-        owner: the voter that decides; None if there is none, or nobody could be asked.
-        starts: whether new runs start, in words.
+        node: the responding voter; None, like the other optional fields, before the first response.
+        unresolved: number of attempts awaiting attestation.
+        starts: whether new runs start, as display text.
     """
 
     node: str | None
-    old_s: float
+    age_s: float
     posts: Sequence[Post]
-    bands: Sequence[Banner]
+    banners: Sequence[Banner]
     unresolved: int | None
     owner: str | None = None
-    starts: str = "not known"
-    heard_at: str | None = None
+    starts: str = "unknown"
+    fetched_at: str | None = None
 
     @property
     def live(self) -> bool:
-        """Whether the page says how things stand now."""
-        return self.node is not None and self.old_s < LIVE_S
+        """Whether the data is current."""
+        return self.node is not None and self.age_s < LIVE_S
 
     @property
     def posts_text(self) -> str:
-        """The posts in words."""
-        away = [each.name for each in self.posts if not each.connected]
-        here = f"{len(self.posts) - len(away)} of {len(self.posts)}"
+        """The text alternative for the posts."""
+        unreachable = [each.name for each in self.posts if not each.connected]
+        connected = f"{len(self.posts) - len(unreachable)} of {len(self.posts)}"
         owner = next((each.name for each in self.posts if each.owns), None)
-        return f"{here}, {owner or 'nobody'} decides" + (f", away: {', '.join(away)}" if away else "")
-
-
-def build_frame(status: Fetched, now: datetime) -> Frame:
-    """Return the frame as the newest answer to `/v1/status` has it."""
-    if status.content is None or status.at_ms is None:
-        band = Banner("unknown", "No voter answers.", f"Nothing on this page is known. {status.trouble or ''}".strip())
-        return Frame(None, 0.0, (), (band,), None)
-    told: Mapping[str, Any] = status.content
-    posts = [Post(each["name"], each["connected"], each["name"] == told["owner"]) for each in told["voters"]]
-    old_s = max(0.0, now.timestamp() - status.at_ms / 1_000)
-    starts = "no, nobody decides" if told["owner"] is None else "yes" if told["frozen"] is None else "no, frozen"
-    starts = starts if old_s < LIVE_S else "not known"
-    heard_at = instant_text(status.at_ms // 1_000 * 1_000)
-    bands = tuple(_bands(told, status, posts, old_s))
-    return Frame(told["node"], old_s, posts, bands, told["unresolved"], told["owner"], starts, heard_at)
-
-
-def _bands(told: Mapping[str, Any], status: Fetched, posts: Sequence[Post], old_s: float) -> Iterator[Banner]:
-    if old_s >= LIVE_S:
-        yield Banner("pending", "Not live.", f"This is what {told['node']} said. {status.trouble or 'Trying again.'}")
-    elif told["owner"] is None:
-        here = sum(each.connected for each in posts)
-        says = f"{here} of {len(posts)} voters are linked. Nothing new starts; what runs goes on."
-        yield Banner("unknown", "The cluster cannot decide.", says)
-    if (frozen := told["frozen"]) is not None:
-        yield Banner(
-            "cancelled", "Frozen.", f"Nothing is started until somebody unfreezes. By {frozen['by']},", frozen["since"]
+        return f"{connected}, owner: {owner or 'none'}" + (
+            f", unreachable: {', '.join(unreachable)}" if unreachable else ""
         )
+
+
+def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
+    """Build the frame from the latest status response."""
+    if status.value is None or status.at_ms is None:
+        banner = Banner("unknown", "No voter responds.", f"No data is available. {status.error or ''}".strip())
+        return Frame(None, 0.0, (), (banner,), None)
+    view = status.value
+    posts = [Post(each.name, each.connected, each.name == view.owner) for each in view.voters]
+    age_s = max(0.0, now.timestamp() - status.at_ms / 1_000)
+    starts = "no, there is no owner" if view.owner is None else "yes" if view.frozen is None else "no, frozen"
+    starts = starts if age_s < LIVE_S else "unknown"
+    fetched_at = instant_text(status.at_ms // 1_000 * 1_000)
+    banners = tuple(_banners(view, status, posts, age_s))
+    return Frame(view.node, age_s, posts, banners, view.unresolved, view.owner, starts, fetched_at)
+
+
+def _banners(view: StatusForm, status: Fetched[StatusForm], posts: Sequence[Post], age_s: float) -> Iterator[Banner]:
+    if age_s >= LIVE_S:
+        yield Banner(
+            "pending", "Not live.", f"Showing the last response from {view.node}. {status.error or 'Retrying.'}"
+        )
+    elif view.owner is None:
+        connected = sum(each.connected for each in posts)
+        detail = f"{connected} of {len(posts)} voters are connected. No new runs start. Running jobs continue."
+        yield Banner("unknown", "The cluster has no owner.", detail)
+    if (frozen := view.frozen) is not None:
+        yield Banner("cancelled", "Frozen.", f"No new runs start. Frozen by {frozen.by},", frozen.since)

@@ -1,4 +1,4 @@
-"""Addresses that let somebody in once, without a credential being copied: who holds it asks for one, and opens it."""
+"""Single-use sign-in links, as printed by `fencepost dev`."""
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -10,14 +10,14 @@ MAX_LINKS: Final = 100
 
 @dataclass(slots=True, eq=False)
 class SignInLinks:
-    """Those that nobody has opened yet."""
+    """The unused codes; the oldest are evicted beyond `MAX_LINKS`."""
 
     mono_s: Callable[[], float]
     token_hex: Callable[[int], str]
     _open: dict[str, tuple[str, float]] = field(default_factory=dict, repr=False)
 
     def make(self, token: str) -> str:
-        """Return a code that stands for a credential, once."""
+        """Create a code that can be exchanged for `token` once."""
         code = self.token_hex(16)
         self._open[code] = token, self.mono_s()
         while len(self._open) > MAX_LINKS:
@@ -25,6 +25,6 @@ class SignInLinks:
         return code
 
     def take(self, code: str) -> str | None:
-        """Return the credential that a code stands for, and forget both; None if it was used, or is too old."""
+        """Redeem a code; return None if it is unknown, used or expired."""
         token, made_s = self._open.pop(code, (None, 0.0))
         return token if self.mono_s() - made_s <= LIFETIME_S else None

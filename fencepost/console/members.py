@@ -1,148 +1,103 @@
-"""Who makes up the cluster, and what is special about each: voters and workers as a person reads them. Pure."""
+"""Table rows for voters and workers."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
-from typing import Any, Final
+from typing import Final
 
+from fencepost.client import health
+from fencepost.client.formatting import format_slots
+from fencepost.client.health import WorkerState
 from fencepost.console.times import duration
+from fencepost.models.cluster import StatusForm, VoterForm, WorkerForm
 
-Row = Mapping[str, Any]
-
-BEHIND: Final = 1_000
-"""Fewer entries than that are on their way."""
-CLOCK_OFF_S: Final = 1.0
-"""Voters hear of each other's clock once a second, and a little late."""
-SILENT_POLLS: Final = 2
-"""A worker that let so many of its polls pass is silent."""
-_SUFFRAGE: Final = MappingProxyType(
-    {
-        "catching_up": "it catches up, and does not count yet",
-        "not_accepted": "its disk is not accepted: docs/how-to/replace-a-voter.md",
-        "retired": "its disk was replaced",
-    }
-)
+LAG_ENTRIES: Final = 1_000
+"""A smaller replication lag is normal."""
+CLOCK_TOLERANCE_S: Final = 1.0
+"""Voters exchange their clocks once a second, so smaller offsets are noise."""
+_SUFFRAGE: Final = {
+    "catching_up": "catching up, not voting yet",
+    "not_accepted": "disk not accepted; see docs/how-to/replace-a-voter.md",
+    "retired": "disk replaced",
+}
 
 
 @dataclass(frozen=True, slots=True)
 class VoterRow:
-    """One voter.
-
-    Attributes:
-        word: what it does: `Decides`, `Follows` or `Away`.
-        log: how far it is.
-        clock: how its clock stands to that of the asked voter; nothing for that one.
-        remarks: what else somebody should know.
-    """
+    """A voter's role, replication lag and clock offset from the responding voter, as display text."""
 
     name: str
-    word: str
+    label: str
     log: str
     clock: str
-    remarks: Sequence[str]
+    remarks: Sequence[str] = ()
+    voting: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class WorkerRow:
-    """One worker.
+    """A worker.
 
     Attributes:
-        word: `Takes work`, or what keeps it from that.
-        silent_s: for how long nobody has heard of it; None if that is not worth a word, or nobody knows.
-        drained: since when; None if it is not.
-        running: how many attempts it has, of how many at once.
-        pools: those that it serves, if not all.
-        well: it does what it is there for.
+        silent_s: time since its last poll, if it is out of contact.
+        drained: when it was drained.
+        pools: empty if it serves all.
     """
 
     name: str
-    word: str
-    silent_s: float | None
-    drained: str | None
-    running: str
-    pools: str
-    well: bool
+    state: WorkerState
+    silent_s: float | None = None
+    drained: str | None = None
+    slots: str = ""
+    pools: str = ""
+
+    @property
+    def label(self) -> str:
+        """The state as display text."""
+        return self.state.value
+
+    @property
+    def ready(self) -> bool:
+        """Whether it accepts work."""
+        return self.state is WorkerState.READY
 
 
-def bears(status: Row) -> int:
-    """Return how many more voters may be lost before nobody can decide; less than 0 if nobody can now."""
-    voters: Sequence[Row] = status["voters"]
-    counting = [each for each in voters if each["connected"] and each["suffrage"] == "voter"]
-    return len(counting) - len(voters) // 2 - 1
+def voter_rows(status: StatusForm) -> list[VoterRow]:
+    """Return the voters as the responding voter sees them."""
+    latest_index = max(voter.applied_index for voter in status.voters)
+    return [_voter(voter, status, latest_index - voter.applied_index) for voter in status.voters]
 
 
-def voter_rows(status: Row) -> list[VoterRow]:
-    """Return the voters as the asked one sees them."""
-    newest = max(each["applied_index"] for each in status["voters"])
-    return [_voter(each, status, newest) for each in status["voters"]]
+def worker_rows(status: StatusForm) -> list[WorkerRow]:
+    """Return all workers with a valid credential, those that are not ready first."""
+    rows = [_worker(worker, status) for worker in status.workers or ()]
+    rows += [WorkerRow(name, WorkerState.NOT_SEEN) for name in status.unheard or ()]
+    return sorted(rows, key=lambda row: (row.ready, row.name))
 
 
-def worker_rows(workers: Row, poll_s: float) -> list[WorkerRow]:
-    """Return who takes work, and who should: first those that do not, then by name."""
-    heard = [_worker(each, poll_s * SILENT_POLLS) for each in workers["workers"]]
-    unheard = [WorkerRow(name, "Not heard", None, None, "", "", well=False) for name in workers["unheard"]]
-    return sorted([*heard, *unheard], key=lambda each: (each.well, each.name))
-
-
-def untaken(pool: str, told: Row | None) -> str | None:
-    """Return why no worker takes work of a pool, in words; None if one does.
-
-    Args:
-        told: what the owner hears of its workers. Without any there is more amiss than a pool, and None is returned too.
-    """
-    workers = (told or {}).get("workers") or ()
-    serving = [each for each in workers if each["pools"] is None or pool in each["pools"]]
-    if not workers or any(not each["drained"] and not each["takes_nothing"] for each in serving):
-        return None
-    return f"no worker of pool {pool} takes work" if serving else f"no worker serves pool {pool}"
-
-
-def _voter(row: Row, status: Row, newest: int) -> VoterRow:
-    if not row["connected"]:
-        return VoterRow(row["name"], "Away", "not known", "not known", ())
-    behind, ahead_s = newest - row["applied_index"], row["clock_ahead_s"]
-    clock = "" if row["name"] == status["node"] else "not known"
-    if ahead_s is not None:
-        off = f"{duration(abs(ahead_s))} {'ahead' if ahead_s > 0 else 'behind'}"
-        clock = "agrees" if abs(ahead_s) < CLOCK_OFF_S else off
-    word = "Decides" if row["name"] == status["owner"] else "Follows"
-    log = "up to date" if behind < BEHIND else f"{behind:,} entries behind"
-    return VoterRow(row["name"], word, log, clock, tuple(_remarks(row)))
-
-
-def _remarks(row: Row) -> Iterator[str]:
-    if row["suffrage"] in _SUFFRAGE:
-        yield _SUFFRAGE[row["suffrage"]]
-    if row["disk_low"]:
-        yield "its disk is nearly full"
-
-
-def _worker(row: Row, silent_s: float) -> WorkerRow:
-    silent = row["last_contact_s"] if row["last_contact_s"] > silent_s else None
-    word = "Takes work"
-    if row["drained"]:
-        word = "Drained"
-    elif silent is not None:
-        word = "Silent"
-    elif row["takes_nothing"]:
-        word = "Takes nothing"
-    return WorkerRow(
-        name=row["name"],
-        word=word,
-        silent_s=silent,
-        drained=row["drained"],
-        running=_running(row["places"]),
-        pools="" if row["pools"] is None else ", ".join(row["pools"]) or "none",
-        well=word == "Takes work",
+def _voter(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
+    if not voter.connected:
+        return VoterRow(voter.name, "Unreachable", "unknown", "unknown")
+    clock = "" if voter.name == status.node else "unknown"
+    if (ahead_s := voter.clock_ahead_s) is not None:
+        offset = f"{duration(abs(ahead_s))} {'ahead' if ahead_s > 0 else 'behind'}"
+        clock = "in sync" if abs(ahead_s) < CLOCK_TOLERANCE_S else offset
+    disk = "disk full, not voting" if voter.disk_full else "disk nearly full" if voter.disk_low else None
+    return VoterRow(
+        name=voter.name,
+        label="Owner" if voter.name == status.owner else "Follower",
+        log="up to date" if lag < LAG_ENTRIES else f"{lag:,} entries behind",
+        clock=clock,
+        remarks=tuple(filter(None, (_SUFFRAGE.get(voter.suffrage or ""), disk))),
+        voting=health.can_vote(connected=True, suffrage=voter.suffrage, disk_full=voter.disk_full),
     )
 
 
-def _running(places: Sequence[Row]) -> str:
-    """Return how many attempts a worker has: `3 of 8`, or of each kind and pool that has places of its own and some taken."""
-    if len(places) == 1 and places[0]["kind"] is None and places[0]["pool"] is None:
-        return f"{places[0]['taken']} of {places[0]['most']}"
-    return ", ".join(f"{_group(each)} {each['taken']:,} of {each['most']:,}" for each in places if each["taken"])
-
-
-def _group(places: Row) -> str:
-    return f"pool {places['pool']}" if places["pool"] else places["kind"] or "other"
+def _worker(worker: WorkerForm, status: StatusForm) -> WorkerRow:
+    return WorkerRow(
+        name=worker.name,
+        state=health.worker_state(worker, status),
+        silent_s=worker.last_contact_s if health.is_out_of_contact(worker, status) else None,
+        drained=worker.drained,
+        slots=format_slots(worker.places, hide_unused=True),
+        pools="" if worker.pools is None else ", ".join(worker.pools) or "none",
+    )

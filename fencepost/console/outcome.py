@@ -1,4 +1,4 @@
-"""Asks for a change, or for many alike, and says how that ended: done, not done, or not known."""
+"""Performs an action and reports one of three outcomes: done, not done or unknown."""
 
 import asyncio
 import hashlib
@@ -7,13 +7,10 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
-from fencepost.client.decoding import decode
-from fencepost.client.formatting import replay_command
 from fencepost.console.account import Account
 from fencepost.console.actions import Action
-from fencepost.console.words import without_commands
 from fencepost.errors import Failure, Uncertain, Unrecognised
-from fencepost.models.changes import SkippedMeanwhile
+from fencepost.models.changes import Attested, SkippedMeanwhile
 
 CONCURRENCY: Final = 20
 MAX_REASONS: Final = 3
@@ -21,76 +18,72 @@ MAX_REASONS: Final = 3
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """How a change ended.
-
-    Attributes:
-        lead: in a few words.
-        says: what that means, or why.
-        skipped: after an attestation, the occurrences skipped meanwhile, with the command that runs them.
-    """
+    """The result shown to the user. After an attestation, `skipped` lists the occurrences missed meanwhile."""
 
     kind: Literal["done", "not_done", "unknown"]
-    lead: str
-    says: str = ""
-    skipped: tuple[Mapping[str, Any], ...] = ()
+    title: str
+    detail: str = ""
+    skipped: Sequence[SkippedMeanwhile] = ()
 
 
-async def perform(act: Action, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
-    """Ask for what a form says, under a key; of several, for each under a key of its own that follows from that one.
-
-    Idempotent: a repeat with the same key and fields does each once at most.
+async def perform(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+    """Send the change or changes in a form. A repeat with the same key and fields applies each at most once.
 
     Raises:
-        Unrecognised: the credential is not valid any more.
+        Unrecognised: the credential is no longer valid.
     """
-    if act.several is None:
-        return await _perform_one(act, fields, key, account)
-    turns, several = asyncio.Semaphore(CONCURRENCY), act.several
+    if action.bulk_field is None:
+        return await _perform_one(action, fields, key, account)
+    semaphore, bulk_field = asyncio.Semaphore(CONCURRENCY), action.bulk_field
 
     async def each(value: str) -> Outcome:
-        async with turns:
-            return await _perform_one(act, {**fields, several: value}, derive_key(key, value), account)
+        async with semaphore:
+            return await _perform_one(action, {**fields, bulk_field: value}, derive_key(key, value), account)
 
-    return combine(await asyncio.gather(*map(each, fields.get(several, "").split(","))))
+    return combine(await asyncio.gather(*map(each, fields.get(bulk_field, "").split(","))))
 
 
 def derive_key(key: str, value: str) -> str:
-    """Return the key of one of many changes: of the same moment, and the same for the same question."""
-    drawn = hashlib.sha256(f"{key} {value}".encode()).hexdigest()
-    return f"{key[:15]}{drawn[:3]}{key[18:20]}{drawn[3:6]}-{drawn[6:18]}"  # what a UUID draws, and no more
+    """Derive a stable UUIDv7 for one item of a bulk action, with the timestamp of `key`."""
+    digest = hashlib.sha256(f"{key} {value}".encode()).hexdigest()
+    return f"{key[:15]}{digest[:3]}{key[18:20]}{digest[3:6]}-{digest[6:18]}"  # replaces only random bits
 
 
-def combine(found: Sequence[Outcome]) -> Outcome:
-    """Return how many changes ended as a whole; one that nobody knows of makes the whole unknown."""
-    kinds = Counter(each.kind for each in found)
-    why = Counter(each.says for each in found if each.kind == "not_done").most_common(MAX_REASONS)
-    says = " ".join(f"{count} not done: {reason}" for reason, count in why)
-    if len(found) == 1:
-        return found[0]
+def combine(outcomes: Sequence[Outcome]) -> Outcome:
+    """Summarize a bulk action. One unknown outcome makes the whole unknown."""
+    kinds = Counter(each.kind for each in outcomes)
+    why = Counter(each.detail for each in outcomes if each.kind == "not_done").most_common(MAX_REASONS)
+    detail = " ".join(f"{count} not done: {reason}" for reason, count in why)
+    if len(outcomes) == 1:
+        return outcomes[0]
     if kinds["unknown"]:
         return Outcome(
-            "unknown", f"{kinds['unknown']} of {len(found)} not known.", f"{kinds['done']} done. {says}".strip()
+            "unknown", f"{kinds['unknown']} of {len(outcomes)} unknown.", f"{kinds['done']} done. {detail}".strip()
         )
     if kinds["done"]:
-        lead = f"All {len(found)} done." if kinds["done"] == len(found) else f"{kinds['done']} of {len(found)} done."
-        return Outcome("done", lead, says)
-    return Outcome("not_done", "None done.", says)
+        title = (
+            f"All {len(outcomes)} done."
+            if kinds["done"] == len(outcomes)
+            else f"{kinds['done']} of {len(outcomes)} done."
+        )
+        return Outcome("done", title, detail)
+    return Outcome("not_done", "None done.", detail)
 
 
-async def _perform_one(act: Action, fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
     try:
-        answer = await account.change(act.path, act.body(fields), key, fields.get("because", "").strip())
-    except KeyError as missing:
-        return Outcome("not_done", "Not done.", f"The form does not say {missing}.")
+        call = action.mutation(action.body(fields))
+    except (KeyError, ValueError) as error:
+        return Outcome("not_done", "Not done.", f"Missing or invalid form field: {error}.")
+    try:
+        result = (await account.change(call, key, fields.get("because", "").strip())).value_or_none
     except Unrecognised:
         raise
-    except Failure as fault:
-        return Outcome("not_done", "Not done.", without_commands(str(fault)))
-    except Uncertain as fault:
-        return Outcome("unknown", "Not known.", without_commands(str(fault)))
-    if why := act.undone(answer.json):
-        return Outcome("not_done", "Not run.", why)
-    skipped = tuple(
-        {**each, "command": replay_command(decode(each, SkippedMeanwhile))} for each in answer.json.get("skipped", ())
-    )
-    return Outcome("done", "Done.", act.told(answer.json), skipped)
+    except Failure as error:
+        return Outcome("not_done", "Not done.", error.summary)
+    except Uncertain as error:
+        return Outcome("unknown", "Outcome unknown.", str(error))
+    if result and (reason := action.not_run(result)):
+        return Outcome("not_done", "Not run.", reason)
+    skipped = (result.skipped or ()) if isinstance(result, Attested) else ()
+    return Outcome("done", "Done.", action.describe(result) if result else "", skipped)

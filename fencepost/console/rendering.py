@@ -1,4 +1,4 @@
-"""Templates to pages. What comes from outside is text: everything is escaped unless a template of ours wrote it."""
+"""Renders templates with autoescaping, and computes updates for live pages."""
 
 import hashlib
 import re
@@ -10,8 +10,9 @@ from typing import Final
 from jinja2 import Environment, PackageLoader, StrictUndefined
 from markupsafe import Markup
 
+from fencepost.client.formatting import plural, replay_command
+from fencepost.console.causes import run_time
 from fencepost.console.times import duration
-from fencepost.console.words import without_commands
 
 STATIC: Final = files("fencepost.console") / "static"
 
@@ -25,9 +26,9 @@ _CONTROL_CODES: Final = (
 _REPLACEMENTS: Final = {code: "\N{REPLACEMENT CHARACTER}" for codes in _CONTROL_CODES for code in codes} | {
     ord("\t"): "\t",
     ord("\n"): "\n",
-    ord("\r"): "",  # an event of the stream would end there
+    ord("\r"): "",  # it would terminate a line of the event stream
 }
-"""Control characters, and those that change the direction of writing: what stands there instead."""
+"""Translation table for control and bidirectional formatting characters."""
 _AGES: Final = re.compile(r"(<time [^>]*data-age[^>]*>)[^<]*")
 
 
@@ -35,7 +36,7 @@ class Renderer:
     """All templates, compiled once."""
 
     def __init__(self, shared: Mapping[str, object]) -> None:
-        """Read them; `shared` is what each of them may use."""
+        """Make `shared` available to every template."""
         self._templates = Environment(
             loader=PackageLoader("fencepost.console"),
             autoescape=True,
@@ -45,14 +46,16 @@ class Renderer:
             auto_reload=False,
             finalize=strip_controls,
         )
-        self._templates.globals.update(shared, length=duration, static=static, plainly=without_commands)
+        self._templates.globals.update(
+            shared, duration=duration, static=static, run_time=run_time, replay_command=replay_command, plural=plural
+        )
 
-    def page(self, template: str, facts: Mapping[str, object]) -> str:
+    def page(self, template: str, data: Mapping[str, object]) -> str:
         """Return a whole page, or a fragment."""
-        return self._templates.get_template(template).render(facts, keep=_shown)
+        return self._templates.get_template(template).render(data, keep=_pass_through)
 
-    def parts(self, template: str, facts: Mapping[str, object]) -> dict[str, str]:
-        """Return the live parts of a page by their ids: what its template puts into `live`."""
+    def parts(self, template: str, data: Mapping[str, object]) -> dict[str, str]:
+        """Render a page and return its live regions by element ID."""
         kept: dict[str, str] = {}
 
         def keep(name: str, text: Markup) -> Markup:
@@ -60,12 +63,12 @@ class Renderer:
             kept[name] = str(text)
             return text
 
-        self._templates.get_template(template).render(facts, keep=keep)
+        self._templates.get_template(template).render(data, keep=keep)
         return kept
 
 
 def sse_message(parts: Mapping[str, str]) -> bytes:
-    """Return an event of the stream that puts new text into these parts of the page, and leaves what a person did there."""
+    """Encode a server-sent event that morphs these regions, which preserves user input."""
     partials = (
         f'<hx-partial hx-target="#{name}" hx-swap="innerMorph">{text}</hx-partial>' for name, text in parts.items()
     )
@@ -74,27 +77,29 @@ def sse_message(parts: Mapping[str, str]) -> bytes:
 
 
 def changed_regions(before: Mapping[str, str], now: Mapping[str, str], always: Iterable[str] = ()) -> dict[str, str]:
-    """Return the parts that say something new. An age that grew is not new: the page counts on by itself."""
+    """Return the regions that differ, ignoring ages, which the browser updates itself."""
     return {
-        name: text for name, text in now.items() if name in always or _ageless(before.get(name, "")) != _ageless(text)
+        name: text
+        for name, text in now.items()
+        if name in always or _without_ages(before.get(name, "")) != _without_ages(text)
     }
 
 
 def strip_controls(value: object) -> object:
-    """Return a value without what would turn the rest of a page around, or hide a part of it; templates write nothing else."""
+    """Replace characters that could reorder or hide page content. Applied to every template value."""
     return value.translate(_REPLACEMENTS) if type(value) is str else value
 
 
 @cache
 def static(name: str) -> str:
-    """Return the address of a file below `static/`, which is another one whenever the file is."""
+    """Return a static file's URL, with a content hash for cache busting."""
     digest = hashlib.sha256((STATIC / name).read_bytes()).hexdigest()
     return f"static/{name}?{digest[:12]}"
 
 
-def _ageless(text: str) -> str:
+def _without_ages(text: str) -> str:
     return _AGES.sub(r"\1", text)
 
 
-def _shown(_: str, text: Markup) -> Markup:
+def _pass_through(_: str, text: Markup) -> Markup:
     return text

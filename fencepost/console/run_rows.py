@@ -1,51 +1,57 @@
-"""Runs and skipped ranges as `/v1/runs` lists them, each as one line that a person reads. Pure."""
+"""Table rows for past and upcoming occurrences."""
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime
 from itertools import groupby
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Final
 
-from fencepost.console.members import untaken
-from fencepost.console.words import without_commands
+from fencepost.client import health
+from fencepost.client.records import (
+    AnyRun,
+    blocking_run,
+    duration_s,
+    first_due,
+    is_manual,
+    last_attempt,
+    last_due,
+    occurrence_count,
+    schedule_of,
+)
+from fencepost.models.cluster import StatusForm
+from fencepost.models.runs import RangeForm, RunForm
+from fencepost.models.schedules import ExplainedForm
 from fencepost.runner.management.forms.blocked import WAITING
-from fencepost.runner.management.forms.explain import WHY
-
-Row = Mapping[str, Any]
+from fencepost.runner.management.forms.fact_text import loss_reason
 
 LATE_S: Final = 1.0
-"""From here on it is worth a word."""
-_SKIPPED: Final = MappingProxyType(
+"""Smaller delays are not shown."""
+SKIP_REASONS: Final = MappingProxyType(
     {
-        "dst_gap": "the clock jumped over it",
-        "excluded": "left out by its own calendar",
+        "dst_gap": "skipped by a DST change",
+        "excluded": "excluded by the schedule",
         "frozen": "edited while the cluster was frozen",
         "missed_window": "could not start in time, and was not caught up",
-        "overlap": "an earlier run had not ended",
-        "queue_full": "too many runs waited already",
-        "restored": "may have run before the checkpoint was restored",
-        "shadow": "in shadow: it launches nothing",
-        "superseded": "a later one took its place",
-        "unresolved": "told to stop; nobody confirms that it has",
+        "overlap": "an earlier run had not finished",
+        "queue_full": "the queue was full",
+        "restored": "may have run before the cluster was restored",
+        "shadow": "shadow mode",
+        "superseded": "replaced by a later run",
+        "unresolved": "stop requested but not confirmed",
     }
 )
 
 
 @dataclass(frozen=True, slots=True)
 class RunRow:
-    """One run, or some instants that were skipped for one reason.
+    """A run, or consecutive occurrences skipped for one reason.
 
     Attributes:
-        at: the instant, or the newest one.
-        since: the oldest one; None if there is but one.
-        mark: by which its state is drawn.
-        took_s: how long its last attempt ran; None if that is not on record.
-        began: when the attempt started that runs now; None if none does, or that is not confirmed.
-        late_s: by how much it came late; None if not worth a word.
-        why: in words, what is special about it.
-        term: the product's own word for that; None where the words say it all.
-        blocked_by: the run that was in the way.
+        at: the latest occurrence.
+        since: the earliest; None if there is only one.
+        took_s: duration of the last attempt, if known.
+        began: start of the running attempt, if confirmed.
+        code: the reason code of a skip.
     """
 
     at: str
@@ -54,42 +60,39 @@ class RunRow:
     name: str
     timezone: str
     state: str
-    mark: str
     took_s: float | None
     began: str | None
     late_s: float | None
     worker: str | None
     why: str
-    term: str | None
+    code: str | None
     run_id: str | None
     blocked_by: str | None
 
 
-def run_rows(rows: Iterable[Row], workers: Row | None = None) -> list[RunRow]:
-    """Return the lines of a list, in its order; `workers` is what the owner hears of them, if it was asked."""
-    return [_line(row, workers) for row in rows]
+def run_rows(rows: Iterable[AnyRun], status: StatusForm | None = None) -> list[RunRow]:
+    """Convert runs to rows. With `status`, a Pending run names its pool's problem."""
+    return [_row(row, status) for row in rows]
 
 
-def merge_skips(found: Iterable[RunRow]) -> list[RunRow]:
-    """Return lines with neighbours of one reason as one: however many instants a cause hit, it is one row."""
-    told: list[RunRow] = []
-    for line in found:
-        last = told[-1] if told else None
-        if last and line.run_id is None is last.run_id and _cause(line) == _cause(last):
-            told[-1] = replace(last, count=last.count + line.count, since=line.since or line.at)
+def merge_skips(rows: Iterable[RunRow]) -> list[RunRow]:
+    """Merge adjacent skipped ranges that have the same cause."""
+    merged: list[RunRow] = []
+    for row in rows:
+        last = merged[-1] if merged else None
+        if last and row.run_id is None is last.run_id and _cause(row) == _cause(last):
+            merged[-1] = replace(last, count=last.count + row.count, since=row.since or row.at)
         else:
-            told.append(line)
-    return told
+            merged.append(row)
+    return merged
 
 
 @dataclass(frozen=True, slots=True)
 class UpcomingRow:
-    """One of the next instants, or neighbours that wait or will be skipped for one reason.
+    """A future occurrence, or several up to `until` with the same `skipped` reason.
 
     Attributes:
-        until: the last of them; None if it is but one.
-        skipped: the product's own word for why; None if it will run.
-        more: it stands for those that are not told one by one.
+        more: the row summarizes the occurrences beyond the limit.
     """
 
     at: str
@@ -100,82 +103,78 @@ class UpcomingRow:
     more: bool = False
 
     @property
-    def word(self) -> str:
-        """What is to become of it."""
-        return "Planned" if self.skipped is None else "Waits" if self.skipped in WAITING else "Will be skipped"
+    def label(self) -> str:
+        """The expected outcome."""
+        return "Planned" if self.skipped is None else "Waiting" if self.skipped in WAITING else "Will be skipped"
 
 
-def upcoming_rows(rows: Sequence[Row], most: int | None) -> list[UpcomingRow]:
-    """Return what `/v1/next` explains, the latest first as in a ledger; of those that run, so many one by one."""
-    told: list[UpcomingRow] = []
-    for (skipped, because), same in groupby(rows, key=lambda row: (row["skipped"], row["because"])):
-        group, words = list(same), without_commands(because or "")
+def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[UpcomingRow]:
+    """Return future occurrences, latest first, collapsing the rows beyond `limit` into one."""
+    merged: list[UpcomingRow] = []
+    for (skipped, because), same in groupby(rows, key=lambda row: (row.skipped, row.because)):
+        group, reason = list(same), because or ""
         if skipped is not None:
-            until = group[-1]["at"] if len(group) > 1 else None
-            told.append(UpcomingRow(group[0]["at"], until, len(group), skipped, words))
+            until = group[-1].at if len(group) > 1 else None
+            merged.append(UpcomingRow(group[0].at, until, len(group), skipped, reason))
         else:
-            told += [UpcomingRow(row["at"], None, 1, None, words) for row in group]
-    if most is not None and len(told) > most + 1:
-        rest = told[most:]
-        told = [
-            *told[:most],
+            merged += [UpcomingRow(row.at, None, 1, None, reason) for row in group]
+    if limit is not None and len(merged) > limit + 1:
+        rest = merged[limit:]
+        merged = [
+            *merged[:limit],
             UpcomingRow(
                 rest[0].at, rest[-1].until or rest[-1].at, sum(each.count for each in rest), None, "", more=True
             ),
         ]
-    return told[::-1]
+    return merged[::-1]
 
 
-def _cause(line: RunRow) -> tuple[str | None, str | None, str]:
-    return line.term, line.blocked_by, line.why
+def _cause(row: RunRow) -> tuple[str | None, str | None, str]:
+    return row.code, row.blocked_by, row.why
 
 
-def seconds(began: str, ended: str) -> float:
-    """Return how long it is from one instant to another."""
-    return max(0.0, (datetime.fromisoformat(ended) - datetime.fromisoformat(began)).total_seconds())
+def describe_failure(run: AnyRun) -> str | None:
+    """Return the exit code or HTTP status of a failed run's last attempt, if it has one."""
+    if run.state != "Failed" or (attempt := last_attempt(run)) is None:
+        return None
+    if attempt.exit_code is not None:
+        return f"exit {attempt.exit_code}"
+    return f"HTTP {attempt.http_status}" if attempt.http_status else None
 
 
-def _line(row: Row, workers: Row | None) -> RunRow:
-    last = row["attempts"][-1] if row["attempts"] else {}
-    count, late_s, reason = row.get("count", 1), row.get("late_s") or 0.0, row["reason"]
-    ended = last.get("started_at") and last.get("ended_at")
-    is_attested = row["state"] == "Quiesced"  # then the end on record is when somebody gave their word
+def _row(run: AnyRun, status: StatusForm | None) -> RunRow:
+    attempt, count = last_attempt(run), occurrence_count(run)
+    late_s = 0.0 if isinstance(run, RangeForm) else run.late_s or 0.0
     return RunRow(
-        at=row.get("scheduled_until") or row["scheduled_for"] or row["triggered_at"],
-        since=row["scheduled_for"] if count > 1 else None,
+        at=last_due(run),
+        since=first_due(run) if count > 1 else None,
         count=count,
-        name=f"{row['namespace']}/{row['schedule']}",
-        timezone=row["timezone"],
-        state=row["state"],
-        mark=row["state"].lower(),
-        took_s=seconds(last["started_at"], last["ended_at"]) if ended and not is_attested else None,
-        began=last.get("started_at") if row["state"] == "Active" and not ended else None,
+        name=schedule_of(run),
+        timezone=run.timezone,
+        state=run.state,
+        took_s=None if run.state == "Quiesced" else duration_s(attempt),  # its recorded end is the attestation
+        began=attempt.started_at if attempt and run.state == "Active" and not attempt.ended_at else None,
         late_s=late_s if late_s >= LATE_S else None,
-        worker=last.get("worker") or None,
-        why=", ".join(_why(row, last, workers)),
-        term=reason if reason in _SKIPPED else None,
-        run_id=row["run_id"],
-        blocked_by=row.get("blocked_by"),
+        worker=(attempt and attempt.worker) or None,
+        why=", ".join(_notes(run, status)),
+        code=run.reason if run.reason in SKIP_REASONS else None,
+        run_id=run.run_id,
+        blocked_by=blocking_run(run),
     )
 
 
-def _why(row: Row, last: Row, workers: Row | None) -> Iterator[str]:
-    """Yield what is special about a run, the reason of its state first."""
-    reason, attempts = row["reason"], len(row["attempts"])
-    pool = row.get("pool") if row["state"] == "Pending" else None  # older voters do not say it
-    if pool and (stalled := untaken(pool, workers)):
-        yield stalled
-    if row.get("triggered_at"):
+def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
+    if isinstance(run, RunForm) and run.state == "Pending" and (problem := health.pool_problem(run.pool, status)):
+        yield problem
+    if is_manual(run):
         yield "triggered"
-    if row["state"] == "Failed" and last.get("exit_code") is not None:
-        yield f"exit {last['exit_code']}"
-    elif row["state"] == "Failed" and last.get("http_status"):
-        yield f"HTTP {last['http_status']}"
-    elif row["state"] == "Quiesced":
-        yield "nothing of it is alive; how it ended is not known"
-    elif reason:
-        yield _SKIPPED.get(reason) or WHY.get(reason) or reason.replace("_", " ")
-    if attempts > 1:
-        yield f"after {attempts} attempts" if row["state"] == "Failed" else f"attempt {last['n']}"
-    if row.get("caught_up"):
+    if failure := describe_failure(run):
+        yield failure
+    elif run.state == "Quiesced":
+        yield "confirmed stopped; result unknown"
+    elif run.reason:
+        yield SKIP_REASONS.get(run.reason) or loss_reason(run.reason)
+    if len(run.attempts) > 1:
+        yield f"after {len(run.attempts)} attempts" if run.state == "Failed" else f"attempt {run.attempts[-1].n}"
+    if isinstance(run, RunForm) and run.caught_up:
         yield "caught up"

@@ -1,4 +1,4 @@
-"""`fencepost console`: the web page of a cluster as a process of its own, so that no voter ever waits for it."""
+"""`fencepost console`. It is a separate process, so rendering never delays a voter."""
 
 import asyncio
 import secrets
@@ -21,7 +21,7 @@ from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.runner.ids import uuid7
 
 SHUTDOWN_S: Final = 1.0
-"""Live pages would go on for ever: they are cut off after this, and come back."""
+"""Event streams never finish, so they are closed after this; browsers reconnect."""
 
 _log = structlog.get_logger("fencepost.console")
 
@@ -39,7 +39,7 @@ def run(config: ConsoleConfig) -> int:
 
 
 async def _serve(config: ConsoleConfig) -> None:
-    clock, randomness, told = SystemClock(), SystemRandom(), asyncio.Event()
+    clock, randomness, stopping = SystemClock(), SystemRandom(), asyncio.Event()
     with bound("console", config.listen.host, config.listen.port) as socket:
         port = socket.getsockname()[1]
         async with async_client(config.management_urls, clock.mono_s) as voters:
@@ -47,8 +47,8 @@ async def _serve(config: ConsoleConfig) -> None:
             known = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
             site = Site(
                 config=config,
-                door=Authenticator(voters, *known, clock.wall_ms, f"fencepost-{port}", encrypted),
-                drawing=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
+                auth=Authenticator(voters, *known, clock.wall_ms, f"fencepost-{port}", encrypted),
+                renderer=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
                 wall_ms=clock.wall_ms,
                 fresh_key=lambda: uuid7(clock.wall_ms(), randomness),
             )
@@ -56,13 +56,13 @@ async def _serve(config: ConsoleConfig) -> None:
             await runner.setup()
             try:
                 await web.SockSite(runner, socket, ssl_context=config.tls).start()
-                on_signal(told.set)
+                on_signal(stopping.set)
                 _log.info("serving", address=address(config, port))
-                await told.wait()
+                await stopping.wait()
             finally:
                 await runner.cleanup()
 
 
 def address(config: ConsoleConfig, port: int) -> str:
-    """Return what a person types to get here, on this host."""
+    """Return the console's URL on this host."""
     return f"{'http' if config.tls is None else 'https'}://{config.listen.host}:{port}/"

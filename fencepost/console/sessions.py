@@ -1,4 +1,4 @@
-"""Who has signed in: each with a credential of their own, which is kept in this process's memory alone."""
+"""Sign-in sessions, held only in memory."""
 
 import hashlib
 from collections import OrderedDict
@@ -16,15 +16,14 @@ ZONES: Final = ("utc", "mine", "own")
 
 @dataclass(slots=True, eq=False)
 class Session:
-    """One browser of one person.
+    """One signed-in browser.
 
     Attributes:
-        name: of the credential, as the trail has it.
-        role: of the credential.
-        bounded: the credential is for some namespaces.
-        zone: whose times the pages show: `utc`, `mine`, or `own` for each schedule's.
-        own_zone: time zone of the browser, an IANA name.
-        seen_s: when it was used last, monotonic.
+        name: the credential's name.
+        bounded: the credential is restricted to some namespaces.
+        zone: display time zone: `utc`, `mine` for the browser's, or `own` for each schedule's.
+        own_zone: the browser's IANA time zone.
+        seen_s: monotonic time of the last request.
     """
 
     account: Account
@@ -36,49 +35,49 @@ class Session:
     seen_s: float = 0.0
 
     def choose_zone(self, zone: str) -> None:
-        """Show times in another zone; a word that names none changes nothing."""
+        """Select one of `ZONES`; other values are ignored."""
         self.zone = zone if zone in ZONES else self.zone
 
-    def take_own_zone(self, name: str) -> None:
-        """Keep what the browser calls its time zone, if that is one."""
+    def set_browser_zone(self, name: str) -> None:
+        """Store the browser's time zone, or UTC if it is unknown."""
         self.own_zone = name if name in names() else "UTC"
 
 
 @dataclass(slots=True, eq=False)
 class Sessions:
-    """All of them, by a digest of their cookie; those of one credential share what was asked with it."""
+    """Sessions by cookie digest. Those with the same token share an `Account`, and so its cache."""
 
     mono_s: Callable[[], float]
     token_hex: Callable[[int], str]
-    _found: "OrderedDict[bytes, Session]" = field(default_factory=OrderedDict)
+    _by_digest: "OrderedDict[bytes, Session]" = field(default_factory=OrderedDict)
 
-    def begin(self, session: Session) -> str:
-        """Take a session in and return its cookie; beyond `MAX_SESSIONS`, the one that was unused for longest ends."""
+    def create(self, session: Session) -> str:
+        """Store a session and return its cookie, evicting the least recently used beyond `MAX_SESSIONS`."""
         cookie = self.token_hex(32)
         session.seen_s = self.mono_s()
-        same = (each.account for each in self._found.values() if each.account.token == session.account.token)
+        same = (each.account for each in self._by_digest.values() if each.account.token == session.account.token)
         session.account = next(same, session.account)
-        self._found[_digest(cookie)] = session
-        while len(self._found) > MAX_SESSIONS:
-            self._found.popitem(last=False)
+        self._by_digest[_digest(cookie)] = session
+        while len(self._by_digest) > MAX_SESSIONS:
+            self._by_digest.popitem(last=False)
         return cookie
 
-    def of(self, cookie: str) -> Session | None:
-        """Return the session of a cookie, or None if there is none any more."""
+    def get(self, cookie: str) -> Session | None:
+        """Return a cookie's session and reset its idle timer; None if it is unknown or expired."""
         key, now_s = _digest(cookie), self.mono_s()
-        session = self._found.get(key)
+        session = self._by_digest.get(key)
         if session is None:
             return None
         if now_s - session.seen_s > IDLE_S:
-            del self._found[key]
+            del self._by_digest[key]
             return None
         session.seen_s = now_s
-        self._found.move_to_end(key)
+        self._by_digest.move_to_end(key)
         return session
 
-    def end(self, cookie: str) -> None:
-        """Forget a session, and its credential with it."""
-        self._found.pop(_digest(cookie), None)
+    def delete(self, cookie: str) -> None:
+        """Delete a session and its reference to the token."""
+        self._by_digest.pop(_digest(cookie), None)
 
 
 def _digest(cookie: str) -> bytes:

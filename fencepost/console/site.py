@@ -1,4 +1,4 @@
-"""The console as a web server has it: each address, who may look, and what a browser may do with the answer."""
+"""The console's routes, authentication and security headers."""
 
 import asyncio
 import re
@@ -7,12 +7,13 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
-from typing import Final
+from typing import Any, Final
 from urllib.parse import quote
 
 import structlog
 from aiohttp import web
 
+from fencepost.client import api
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.actions import ACTIONS, Action
 from fencepost.console.context import PageContext
@@ -27,22 +28,20 @@ from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator
 from fencepost.errors import Failure, Unrecognised
 
 UPDATE_INTERVAL_S: Final = 1.0
-"""Pause between two messages of a live page."""
 LOGGED_FRAMES: Final = 6
-"""Lines of code that the log names of a fault; what they worked on may be secret."""
+"""Only the locations of an exception are logged, because its values may be secret."""
 LIVE: Final = "live"
-"""The parameter with which an open page asks for its messages."""
+"""The query parameter that requests a page's event stream."""
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self';"
     " img-src 'self'; form-action 'self'; frame-ancestors 'none'; base-uri 'none'",
     "X-Content-Type-Options": "nosniff",
-    "Referrer-Policy": "same-origin",  # with none at all, a browser would not say which page sent a form
+    "Referrer-Policy": "same-origin",  # with no-referrer, forms would lack their Origin
     "Cross-Origin-Opener-Policy": "same-origin",
     "Cross-Origin-Resource-Policy": "same-origin",
 }
-_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # a file that changes gets another address
+_CACHE_FOREVER: Final = "public, max-age=31536000, immutable"  # static URLs contain a content hash
 _URL_SAFE: Final = "/?&=%:+,~"
-"""What stays as it is in an address that a page goes back to."""
 _ROOT: Final = re.compile(r"\./|(?:\.\./)+")
 _NOT_IN_NAMES: Final = re.compile(r"[^A-Za-z0-9-]")
 _TYPES: Final = {"css": "text/css", "js": "text/javascript", "svg": "image/svg+xml"}
@@ -54,43 +53,37 @@ _SessionHandler = Callable[[web.Request, Session], Awaitable[web.StreamResponse]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Site:
-    """One console.
-
-    Attributes:
-        door: lets people in.
-        wall_ms: this host's clock.
-        fresh_key: returns a new operation key.
-    """
+    """The web application. `fresh_key` generates idempotency keys."""
 
     config: ConsoleConfig
-    door: Authenticator
-    drawing: Renderer
+    auth: Authenticator
+    renderer: Renderer
     wall_ms: Callable[[], int]
     fresh_key: Callable[[], str]
 
     def app(self) -> web.Application:
-        """Return the whole site."""
+        """Build the aiohttp application."""
         app = web.Application()
         app.on_response_prepare.append(_add_security_headers)
         add = app.router.add_route
-        add("GET", "/static/{name}", self._answered(_static))
-        add("POST", "/sign-in", self._answered(self._sign_in))
-        add("POST", "/sign-out", self._answered(self._sign_out))
+        add("GET", "/static/{name}", self._guarded(_static))
+        add("POST", "/sign-in", self._guarded(self._sign_in))
+        add("POST", "/sign-out", self._guarded(self._sign_out))
         add("POST", "/link", self._link)
-        add("GET", "/enter", self._answered(self._enter))
-        add("POST", "/zone", self._for_person(self._zone))
+        add("GET", "/enter", self._guarded(self._enter))
+        add("POST", "/zone", self._authenticated(self._zone))
         for page in PAGES:
-            add("GET", f"/{page.path}", self._for_person(partial(self._page, page)))
+            add("GET", f"/{page.path}", self._authenticated(partial(self._page, page)))
         for file in FILES:
-            add("GET", f"/{file.path}", self._for_person(partial(self._file, file)))
-        for act in ACTIONS:
-            add("GET", f"/act/{act.name}", self._for_person(partial(self._question, act)))
-            add("POST", f"/act/{act.name}", self._for_person(partial(self._act, act)))
-        add("*", "/{nothing:.*}", self._answered(self._nothing))
+            add("GET", f"/{file.path}", self._authenticated(partial(self._file, file)))
+        for action in ACTIONS:
+            add("GET", f"/act/{action.name}", self._authenticated(partial(self._dialog, action)))
+            add("POST", f"/act/{action.name}", self._authenticated(partial(self._submit, action)))
+        add("*", "/{nothing:.*}", self._guarded(self._not_found))
         return app
 
-    def _answered(self, answer: _Handler) -> _Handler:
-        """Return a handler that answers only what the console's own pages ask, and never fails without a word."""
+    def _guarded(self, answer: _Handler) -> _Handler:
+        """Wrap a handler with the cross-site checks and an error page."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
             why = rejection_reason(request.method, request.headers, self.config.public)
@@ -99,42 +92,42 @@ class Site:
             try:
                 return await answer(request)
             except ConnectionError:
-                raise  # nobody is there any more
-            except Exception as error:  # noqa: BLE001 - the one middleware: a fault in a page must not end the console
+                raise  # the browser disconnected
+            except Exception as error:  # noqa: BLE001 - a bug in one page must not stop the console
                 where = [
                     f"{each.filename}:{each.lineno}"
                     for each in traceback.extract_tb(error.__traceback__)[-LOGGED_FRAMES:]
                 ]
-                _log.error("a page failed", path=request.path, error=type(error).__name__, where=where)
-                return self._fault(request, 500, "This page failed inside; the console’s log says where.")
+                _log.error("page failed", path=request.path, error=type(error).__name__, where=where)
+                return self._error_page(request, 500, "Internal error. See the console’s log.")
 
         return handle
 
-    def _for_person(self, answer: _SessionHandler) -> _Handler:
-        """Return a handler for who has signed in; anybody else is asked to."""
+    def _authenticated(self, answer: _SessionHandler) -> _Handler:
+        """Wrap a handler so that it gets the session, or else the sign-in page is shown."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
-            session = self.door.who(request)
+            session = self.auth.session(request)
             if session is None:
-                return self._sign_in_page(request, _relative_url(request), self.door.gone(request))
+                return self._sign_in_page(request, _relative_url(request), self.auth.expiry_message(request))
             try:
                 return await answer(request, session)
-            except Unrecognised as fault:
-                self.door.forget(request)
-                return self._sign_in_page(request, _relative_url(request), str(fault))
+            except Unrecognised as error:
+                self.auth.sign_out(request)
+                return self._sign_in_page(request, _relative_url(request), str(error))
 
-        return self._answered(handle)
+        return self._guarded(handle)
 
     # ---- pages
 
     async def _page(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
         if LIVE in request.query:
             return await self._live(page, request, session)
-        return _html(self.drawing.page(page.template, await self._facts(page, request, session)))
+        return _html(self.renderer.page(page.template, await self._page_data(page, request, session)))
 
     async def _live(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
-        """Tell an open page what has changed, every `UPDATE_INTERVAL_S`, until it goes away."""
-        before = self.drawing.parts(page.template, await self._facts(page, request, session))
+        """Stream a page's changed regions until the browser disconnects."""
+        before = self.renderer.parts(page.template, await self._page_data(page, request, session))
         stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await stream.prepare(request)
         new: Mapping[str, str] = before
@@ -142,18 +135,18 @@ class Site:
             while True:
                 await stream.write(sse_message(new))
                 await asyncio.sleep(UPDATE_INTERVAL_S)
-                parts = self.drawing.parts(page.template, await self._facts(page, request, session))
+                parts = self.renderer.parts(page.template, await self._page_data(page, request, session))
                 new, before = changed_regions(before, parts, always=("fresh",)), parts
         except (ConnectionError, Unrecognised):
-            return stream  # the page comes back, and is told then
+            return stream  # the browser reconnects, and is then asked to sign in
 
     async def _file(self, file: File, request: web.Request, session: Session) -> web.StreamResponse:
-        """Send a file as it comes; one that breaks off never looks whole."""
-        pieces = file.pieces(self._asked(request, session))
+        """Stream a download. A failure aborts the connection, so that a partial file never looks complete."""
+        chunks = file.chunks(self._context(request, session))
         try:
-            first = await anext(pieces, b"")
-        except Failure as fault:
-            return self._fault(request, 503, str(fault))
+            first = await anext(chunks, b"")
+        except Failure as error:
+            return self._error_page(request, 503, str(error))
         name = "-".join(_NOT_IN_NAMES.sub("", each) for each in (*request.match_info.values(), *request.query.values()))
         headers = {
             "Content-Type": "text/plain; charset=utf-8",
@@ -163,26 +156,26 @@ class Site:
         await answer.prepare(request)
         await answer.write(first)
         try:
-            async for piece in pieces:
-                await answer.write(piece)
-        except Failure as fault:
-            raise ConnectionAbortedError(str(fault)) from fault
+            async for chunk in chunks:
+                await answer.write(chunk)
+        except Failure as error:
+            raise ConnectionAbortedError(str(error)) from error
         return answer
 
-    async def _facts(self, page: Page, request: web.Request, session: Session) -> dict[str, object]:
-        """Return what a page's template is given: its own facts, and what stands around every page."""
-        asked = self._asked(request, session)
-        facts, status = await asyncio.gather(page.facts(asked), asked.read("/v1/status"))
+    async def _page_data(self, page: Page, request: web.Request, session: Session) -> dict[str, object]:
+        """Load a page's template data, including the frame."""
+        ctx = self._context(request, session)
+        data, status = await asyncio.gather(page.load(ctx), ctx.read(api.status()))
         now = self._now()
-        around = {"asked": asked, "frame": build_frame(status, now), "here": page.path, "query": request.query}
-        return {**self._everywhere(request), **around, **facts, "times": asked.times}
+        around = {"ctx": ctx, "frame": build_frame(status, now), "here": page.path, "query": request.query}
+        return {**self._common_data(request), **around, **data, "times": ctx.times}
 
-    def _asked(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
+    def _context(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
         params = {**request.query, **request.match_info, **(form or {})}
         return PageContext(session, params, self._now())
 
-    def _everywhere(self, request: web.Request) -> dict[str, object]:
-        """Return what every template is given, whoever looks."""
+    def _common_data(self, request: web.Request) -> dict[str, object]:
+        """Return the template data that needs no session."""
         return {"root": _root(request), "pages": PAGES, "back": _relative_url(request)}
 
     def _now(self) -> datetime:
@@ -190,85 +183,92 @@ class Site:
 
     # ---- changes
 
-    async def _question(self, act: Action, request: web.Request, session: Session) -> web.StreamResponse:
-        """Ask whether something is meant, and give that a key."""
-        asked = self._asked(request, session)
-        facts = {"act": act, "asked": asked, "times": asked.times, "key": self.fresh_key(), "fields": asked.params}
-        return _html(self.drawing.page(act.template, {**self._everywhere(request), **facts, **await act.facts(asked)}))
+    async def _dialog(self, action: Action[Any, Any], request: web.Request, session: Session) -> web.StreamResponse:
+        """Render the confirmation dialog with a new idempotency key."""
+        ctx = self._context(request, session)
+        data = {"action": action, "ctx": ctx, "times": ctx.times, "key": self.fresh_key(), "fields": ctx.params}
+        data |= await action.load(ctx) if action.load else {}
+        return _html(self.renderer.page(f"actions/{action.name}.html", self._common_data(request) | data))
 
-    async def _act(self, act: Action, request: web.Request, session: Session) -> web.StreamResponse:
-        """Ask for a change, and say how that ended: done, not done, or not known."""
+    async def _submit(self, action: Action[Any, Any], request: web.Request, session: Session) -> web.StreamResponse:
+        """Perform a submitted action and render its outcome."""
         form = await _form(request)
         key, credential = form.pop("key", ""), form.pop("credential", None)
-        outcome = await self._outcome(act, form, key, session, credential)
+        outcome = await self._outcome(action, form, key, session, credential)
         if outcome.kind == "not_done":
-            key = self.fresh_key()  # whoever tries again asks anew; the old key may be answered with the old refusal
-        facts = {"act": act, "fields": form, "key": key, "outcome": outcome, "with_credential": credential is not None}
-        facts["asked"] = self._asked(request, session)
-        return _html(self.drawing.page("outcome.html", {**self._everywhere(request), **facts}))
+            key = self.fresh_key()  # the old key could replay the refusal
+        data = {
+            "action": action,
+            "fields": form,
+            "key": key,
+            "outcome": outcome,
+            "with_credential": credential is not None,
+        }
+        data["ctx"] = self._context(request, session)
+        return _html(self.renderer.page("outcome.html", {**self._common_data(request), **data}))
 
     async def _outcome(
-        self, act: Action, form: Mapping[str, str], key: str, session: Session, credential: str | None
+        self, action: Action[Any, Any], form: Mapping[str, str], key: str, session: Session, credential: str | None
     ) -> Outcome:
-        """Ask for a change as the person who has signed in, or by a credential that is for this one change and not kept."""
+        """Perform an action as the signed-in user, or with a `credential` that is used once and not stored."""
         if credential is None:
-            return await perform(act, form, key, session.account)
-        account = self.door.account(credential)
+            return await perform(action, form, key, session.account)
+        account = self.auth.account(credential)
         if account is None:
             return Outcome("not_done", "Not done.", MALFORMED)
         try:
-            return await perform(act, form, key, account)
+            return await perform(action, form, key, account)
         except Unrecognised:
             return Outcome("not_done", "Not done.", UNRECOGNIZED)
 
-    # ---- the person
+    # ---- sessions
 
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
         form = await _form(request)
-        return await self._let_in(request, form.get("token", ""), form.get("zone", ""), form.get("back", ""))
+        return await self._start_session(request, form.get("token", ""), form.get("zone", ""), form.get("back", ""))
 
     async def _link(self, request: web.Request) -> web.StreamResponse:
-        """Answer a program that shows a credential with an address that lets a person in, once.
+        """Exchange a bearer token for a single-use sign-in link.
 
-        No page can have a browser send that header to another site without asking first, and nothing here allows it.
+        A cross-site request with this header needs a CORS preflight, which the console never grants.
         """
         scheme, _, token = request.headers.get("Authorization", "").partition(" ")
         if scheme != "Bearer" or rejection_reason("GET", request.headers, self.config.public) is not None:
             return web.Response(status=403)
-        return web.Response(text=f"enter?code={self.door.links.make(token)}")
+        return web.Response(text=f"enter?code={self.auth.links.make(token)}")
 
     async def _enter(self, request: web.Request) -> web.StreamResponse:
-        token = self.door.links.take(request.query.get("code", ""))
+        token = self.auth.links.take(request.query.get("code", ""))
         if token is None:
-            return self._sign_in_page(request, "", "This address was used already, or is too old.")
-        return await self._let_in(request, token, "", "")
+            return self._sign_in_page(request, "", "This link was already used or has expired.")
+        return await self._start_session(request, token, "", "")
 
-    async def _let_in(self, request: web.Request, token: str, zone: str, back: str) -> web.StreamResponse:
-        let = await self.door.let_in(token, zone)
-        if let.trouble is not None:
-            return self._sign_in_page(request, back, let.trouble, let.invited)
+    async def _start_session(self, request: web.Request, token: str, zone: str, back: str) -> web.StreamResponse:
+        result = await self.auth.sign_in(token, zone)
+        if result.error is not None:
+            return self._sign_in_page(request, back, result.error, result.invited)
         return web.Response(
-            status=303, headers={"Location": f"./{quote(back, safe=_URL_SAFE)}", "Set-Cookie": let.header}
+            status=303, headers={"Location": f"./{quote(back, safe=_URL_SAFE)}", "Set-Cookie": result.header}
         )
 
     async def _sign_out(self, request: web.Request) -> web.StreamResponse:
-        return web.Response(status=303, headers={"Location": "./", "Set-Cookie": self.door.forget(request)})
+        return web.Response(status=303, headers={"Location": "./", "Set-Cookie": self.auth.sign_out(request)})
 
     async def _zone(self, request: web.Request, session: Session) -> web.StreamResponse:
         form = await _form(request)
         session.choose_zone(form.get("zone", ""))
         return web.Response(status=303, headers={"Location": f"./{quote(form.get('back', ''), safe=_URL_SAFE)}"})
 
-    def _sign_in_page(self, request: web.Request, back: str, says: str, invited: str | None = None) -> web.Response:
-        facts = {**self._everywhere(request), "back": back, "says": says, "invited": invited}
-        asks_itself = LIVE in request.query or "HX-Request" in request.headers
-        return _html(self.drawing.page("sign_in.html", facts), status=401 if asks_itself else 200)
+    def _sign_in_page(self, request: web.Request, back: str, detail: str, invited: str | None = None) -> web.Response:
+        data = {**self._common_data(request), "back": back, "detail": detail, "invited": invited}
+        is_background = LIVE in request.query or "HX-Request" in request.headers
+        return _html(self.renderer.page("sign_in.html", data), status=401 if is_background else 200)
 
-    async def _nothing(self, request: web.Request) -> web.StreamResponse:
-        return self._fault(request, 404, "There is no such page.")
+    async def _not_found(self, request: web.Request) -> web.StreamResponse:
+        return self._error_page(request, 404, "Page not found.")
 
-    def _fault(self, request: web.Request, status: int, says: str) -> web.Response:
-        return _html(self.drawing.page("error.html", {**self._everywhere(request), "says": says}), status=status)
+    def _error_page(self, request: web.Request, status: int, detail: str) -> web.Response:
+        return _html(self.renderer.page("error.html", {**self._common_data(request), "detail": detail}), status=status)
 
 
 async def _static(request: web.Request) -> web.StreamResponse:
@@ -288,16 +288,16 @@ async def _add_security_headers(_: web.Request, response: web.StreamResponse) ->
 
 
 def _root(request: web.Request) -> str:
-    """Return the way from the page that a person has in front of them to the console's own address.
+    """Return the relative URL from the displayed page to the console's root, which may be behind a proxy prefix.
 
-    What a page asks for goes into that page, whose script says where it stands: a proxy may have put a path before it.
+    A fragment is inserted into another page, whose script sends that page's value in a header.
     """
-    said = request.headers.get("Console-Root", "")
-    return said if _ROOT.fullmatch(said) else "../" * (request.path.count("/") - 1) or "./"
+    header = request.headers.get("Console-Root", "")
+    return header if _ROOT.fullmatch(header) else "../" * (request.path.count("/") - 1) or "./"
 
 
 def _relative_url(request: web.Request) -> str:
-    """Return what a person has in front of them, relative to the console's own address."""
+    """Return the page's URL relative to the console's root."""
     return str(request.rel_url.without_query_params(LIVE)).removeprefix("/")
 
 

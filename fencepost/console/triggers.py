@@ -1,11 +1,12 @@
-"""When a schedule runs, in words; a rule that has no short ones stands as it is written. Pure."""
+"""Describes triggers in English."""
 
 import re
-from collections.abc import Mapping
 from itertools import pairwise
-from typing import Any, Final
+from typing import Final
 
 from fencepost.console.times import duration
+from fencepost.models.requests import TriggerBody
+from fencepost.models.schedules import ScheduleForm
 
 _DAYS: Final = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")
 _EVERY: Final = {60: "Every minute", 3_600: "Every hour", 86_400: "Every day"}
@@ -13,28 +14,28 @@ _NUMBER: Final = re.compile(r"\d{1,2}")
 _STEP: Final = re.compile(r"\*/(\d{1,2})")
 
 
-def describe_trigger(row: Mapping[str, Any]) -> str:
-    """Return when a schedule runs, as `/v1/schedules` lists it, with its time zone if that matters."""
+def describe_trigger(row: ScheduleForm) -> str:
+    """Describe when a schedule runs, with its time zone if that matters."""
     words = _describe(row)
-    zone = row["timezone"].rpartition("/")[2].replace("_", " ")
-    has_clock = zone != "UTC" and any(letter.isdigit() for letter in words) and not row["every_s"]
+    zone = row.timezone.rpartition("/")[2].replace("_", " ")
+    has_clock = zone != "UTC" and any(letter.isdigit() for letter in words) and not row.every_s
     return f"{words}, {zone}" if has_clock else words
 
 
-def _describe(row: Mapping[str, Any]) -> str:
-    if row.get("triggers"):
-        return ", or ".join(_describe(each) for each in row["triggers"])
-    if row.get("after"):
-        return f"After {row['after']}"
-    if row.get("every_s"):
-        return _EVERY.get(row["every_s"]) or f"Every {duration(row['every_s'])}"
-    if row.get("at"):
-        return "Once" if isinstance(row["at"], str) or len(row["at"]) == 1 else f"{len(row['at'])} times"
-    return describe_cron(row["cron"])
+def _describe(row: ScheduleForm | TriggerBody) -> str:
+    if isinstance(row, ScheduleForm) and row.triggers:
+        return ", or ".join(_describe(each) for each in row.triggers)
+    if isinstance(row, ScheduleForm) and row.after:
+        return f"After {row.after}"
+    if row.every_s:
+        return _EVERY.get(row.every_s) or f"Every {duration(row.every_s)}"
+    if row.at:
+        return "Once" if isinstance(row.at, str) or len(row.at) == 1 else f"{len(row.at)} times"
+    return describe_cron(row.cron or "")
 
 
 def describe_cron(expression: str) -> str:
-    """Return five fields of cron in words: `Mon to Fri at 07:00`; as they are, if they say more than that."""
+    """Describe a simple cron expression, such as `Mon to Fri at 07:00`; return any other unchanged."""
     fields = expression.split()
     if len(fields) != 5:  # noqa: PLR2004 -- with seconds there are six
         return expression
@@ -49,7 +50,7 @@ def describe_cron(expression: str) -> str:
 
 
 def _times_of_day(minute: str, hour: str) -> str | None:
-    """Return the times of a day, or None if they have no short words."""
+    """Describe the minute and hour fields; None if they are too complex."""
     step = _STEP.fullmatch(minute)
     if hour == "*" and (minute == "*" or step):
         return "Every minute" if step is None or step[1] == "1" else f"Every {step[1]} min"
@@ -67,7 +68,7 @@ def _times_of_day(minute: str, hour: str) -> str | None:
 
 
 def _days(weekday: str) -> str | None:
-    """Return days of the week, "" for all; None if they are not written as numbers or names."""
+    """Describe the weekday field: "" for every day, None if it is too complex."""
     if weekday == "*":
         return ""
     names = {name.lower(): n for n, name in enumerate(_DAYS[:7])}

@@ -110,8 +110,8 @@ async def console(
         known = [each(lambda: 0.0, lambda size: randomness.randbytes(size).hex()) for each in (Sessions, SignInLinks)]
         site = Site(
             config=config,
-            door=Authenticator(asked, *known, wall_ms, "fencepost-test", config.encrypted),
-            drawing=_drawing(config.cluster, config.stage, config.colour),
+            auth=Authenticator(asked, *known, wall_ms, "fencepost-test", config.encrypted),
+            renderer=_renderer(config.cluster, config.stage, config.colour),
             wall_ms=wall_ms,
             fresh_key=lambda: uuid7(wall_ms(), randomness),
         )
@@ -126,7 +126,7 @@ async def console(
 
 
 @cache
-def _drawing(cluster, stage, colour):
+def _renderer(cluster, stage, colour):
     """Share compiled templates between tests: compiling them takes longer than a typical test."""
     return Renderer({"cluster": cluster, "stage": stage, "colour": colour})
 

@@ -5,6 +5,7 @@ It is 03:12:40 UTC on 17 December 2026, and everything is the same each time, so
 
 import asyncio
 from collections.abc import Mapping
+from dataclasses import replace as replace_fields
 from datetime import UTC, datetime
 from typing import Any
 
@@ -16,6 +17,7 @@ from fencepost.cli.shell import Shell
 from fencepost.cli.terminal import Terminal
 from fencepost.client.failover import Response
 from fencepost.client.sync import Client, RetryPolicy
+from fencepost.cluster.ports import PeerStatus
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.tables import queries
@@ -138,6 +140,14 @@ def a_bad_night() -> Night:
     return night
 
 
+PEERS = tuple(PeerStatus(f"node{n}", True, 40, str(n) * 32, "voter") for n in (1, 2, 3))
+
+
+def set_peers(node, peers):
+    """Make a fake node report these voters."""
+    node.status = lambda: replace_fields(type(node).status(node), voters=peers)
+
+
 def voters(db: Any) -> tuple[Voter, Voter]:
     """Return the owner and a follower over one checkpoint."""
     planned = [(next_fire_time_of(row).next_ms, row.schedule_id) for row in queries.schedules(db) if row.enabled]
@@ -145,6 +155,8 @@ def voters(db: Any) -> tuple[Voter, Voter]:
     owner, follower = cluster(first=BusyOwner("node1", "node1", soonest=soonest))
     for voter in (owner, follower):
         voter.node.db = db
+        set_peers(voter.node, PEERS)
+        voter.management.timing["contact_s"] = 30.0
         voter.clock.now_ms = NOW_MS
         object.__setattr__(voter.management, "bearers", employing("worker1", "worker2", "worker3"))
     return owner, follower

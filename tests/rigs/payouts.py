@@ -4,13 +4,13 @@ from datetime import UTC, datetime
 from heapq import heappop, heappush
 from typing import Any
 
-from fencepost.cluster.ports import PeerClock, PeerStatus, Status
+from fencepost.cluster.ports import PeerClock
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.schedule_spec import Cron, Every, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol.slots import Places
 from tests.rigs import night
-from tests.rigs.management import FakeNode, Voter, employing
+from tests.rigs.management import Voter, employing
 from tests.rigs.night import Night, ms
 
 WORKERS = ("w1", "w2", "w3", "w4", "w5")
@@ -122,20 +122,7 @@ def voters(*, bad: bool, told: Payouts | None = None) -> tuple[Voter, Voter]:
     found = night.voters((told or a_night(bad=bad)).db)
     here = [name for name in WORKERS if not (bad and name == "w3")]
     for voter in found:
-        voter.node.status = Three(voter.node)  # type: ignore[method-assign]
         voter.node.clocks = lambda: tuple(PeerClock(f"node{n}", night.NOW_MS, 0.0) for n in (1, 2, 3))  # type: ignore[method-assign]
         object.__setattr__(voter.management, "bearers", employing(*WORKERS))
         voter.owner.workers = lambda: [WorkerContact(name, "a4c1e7", 0.8, places=Places(8)) for name in here]
     return found
-
-
-class Three:
-    """Says that three voters are there."""
-
-    def __init__(self, node: FakeNode) -> None:
-        self.of = node.status()
-
-    def __call__(self) -> Status:
-        voters = tuple(PeerStatus(f"node{n}", True, 40, str(n) * 32, "voter") for n in (1, 2, 3))
-        fields = {name: getattr(self.of, name) for name in self.of.__dataclass_fields__}
-        return Status(**{**fields, "voters": voters})

@@ -1,4 +1,4 @@
-"""The pages, in the order in which the menu has them: a module says what one shows, its template says how."""
+"""The pages, in menu order. Each module loads the data for one template."""
 
 from typing import Final
 

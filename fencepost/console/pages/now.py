@@ -1,190 +1,148 @@
-"""Now: can the cluster decide, what needs a human, what did not run and why, what comes next, who changed what."""
+"""The overview page: problems first, then recent, running and upcoming jobs."""
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter
 from datetime import datetime, timedelta
-from typing import Any, Final
+from typing import Final
 
-from fencepost.client.decoding import decode
+from fencepost.client import api, health
 from fencepost.client.problems import cluster_problems, job_problems
+from fencepost.client.records import schedule_of
 from fencepost.console import fence
-from fencepost.console.account import Fetched
-from fencepost.console.causes import count_intentional, group_by_cause, run_time
+from fencepost.console.causes import count_intentional, group_by_cause
 from fencepost.console.changes import changes
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.headline import findings
-from fencepost.console.members import untaken, worker_rows
+from fencepost.console.members import worker_rows
+from fencepost.console.output import failure_lines
+from fencepost.console.pages.page import PageData
 from fencepost.console.run_rows import run_rows
 from fencepost.models.cluster import StatusForm
+from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 
 HOURS: Final = 12
-SPANS_AN_HOUR: Final = 6
-ROWS: Final = {"limit": "100"}
-MOST_CASES: Final = 5
-"""Each is asked about by itself; the rest is on the page of its own."""
-MOST_CHANGES: Final = 8
-WAITS: Final = {"frozen": "waits for the unfreeze", "no_task": "waits for a worker"}
-"""What is not skipped although something keeps it from running."""
-RARE: Final = 2
-"""What ran more often in a night is not worth a row."""
-LOOKS: Final = 3
-"""So often are the schedules that run all the time put aside, to find those that do not."""
-RARE_S: Final = 30.0
-"""How old the answer may be that tells of them: it is the longest of all."""
-ENDED_S: Final = 600.0
-"""What is on record of a run that has ended does not change."""
-
-Row = Mapping[str, Any]
+BUCKETS_PER_HOUR: Final = 6
+ROWS: Final = 100
+MAX_CASES: Final = 5
+"""Unknown runs shown in detail; each costs a request."""
+MAX_CHANGES: Final = 8
+WAITING: Final = {"frozen": "waits for the unfreeze", "no_task": "waits for a worker"}
+INFREQUENT_RUNS: Final = 2
+"""Successes are listed only for schedules with at most this many in `HOURS`."""
+INFREQUENT_PASSES: Final = 3
+HISTORY_REFRESH_S: Final = 30.0
+_SHOWN_SEPARATELY: Final = frozenset({"frozen", "pool_stalled", "unresolved", "unhealthy_schedules"})
 
 
-async def now(asked: PageContext) -> Mapping[str, object]:
-    """Ask for everything that somebody who was woken has to know."""
-    hour = asked.now.replace(minute=0, second=0, microsecond=0)
-    night = {"since": _text(hour - timedelta(hours=HOURS)), **ROWS}
-    parts = await asyncio.gather(
-        _needs(asked),
-        _causes(asked, night),
-        _ran(asked, night),
-        _history(asked, hour),
-        _running(asked),
-        _upcoming(asked),
-        _changes(asked),
+async def now(ctx: PageContext) -> PageData:
+    """Load all sections concurrently. Query times are rounded, so that responses can be cached."""
+    hour = ctx.now.replace(minute=0, second=0, microsecond=0)
+    since = _timestamp(hour - timedelta(hours=HOURS))
+    sections = await asyncio.gather(
+        _problems(ctx), _failures(ctx, since), _successes(ctx, since), _history(ctx, hour), _activity(ctx)
     )
-    return {name: value for part in parts for name, value in part.items()}
+    return {name: value for section in sections for name, value in section.items()}
 
 
-async def _needs(asked: PageContext) -> dict[str, object]:
-    """Return what waits for a human: runs, oldest first, with all that is known of the first ones, and the cluster itself."""
-    status, workers = await asyncio.gather(asked.read("/v1/status"), asked.read("/v1/workers", fresh_s=SLOW_REFRESH_S))
-    unresolved = (status.content or {}).get("unresolved")  # each voter tells that by itself, so it costs nothing
-    unknown = await asked.read("/v1/unknown", ROWS, fresh_s=SLOW_REFRESH_S, since=unresolved)
-    held = sorted((row for row in unknown.rows if not row["released"]), key=lambda row: row["since"] or "")
-    runs = await _shown(asked, (row["run_id"] for row in held[:MOST_CASES]), fresh_s=SLOW_REFRESH_S)
-    cases = [(row, run.content, _attempt(row, run)) for row in held[:MOST_CASES] if (run := runs[row["run_id"]])]
-    stalled = await _stalled(asked, (status.content or {}).get("waiting_pools", ()), workers)
-    # A band tells of a freeze on every page, and of the pools there is more to say.
-    told = {**(status.content or {}), **(workers.content or {}), "frozen": None, "waiting_pools": ()}
-    view = status.content and decode(told, StatusForm)
-    needs = [each.message for each in cluster_problems(view)] if view else []
-    needs += [each.message for each in job_problems(view) if each.code == "notification"] if view else []
-    amiss = [*(f"Runs wait, and {why}." for why in stalled), *needs]
-    members = None
-    if workers.content is not None:
-        members = worker_rows(workers.content, (status.content or {}).get("timing", {}).get("poll_s", 5.0))
+async def _problems(ctx: PageContext) -> PageData:
+    status = await ctx.full_status()
+    unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
+    held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
+    cases = await asyncio.gather(*(_case(ctx, row) for row in held[:MAX_CASES]))
+    stalled = await _stalled_pools(ctx, status) if status else {}
+    found = [*cluster_problems(status), *job_problems(status)] if status else []
+    problems = [problem.message for problem in found if problem.code not in _SHOWN_SEPARATELY]
+    all_problems = [*(f"Runs are waiting, but {reason}." for reason in stalled), *problems]
     return {
-        "backup": (status.content or {}).get("backup"),
-        "workers": workers,
-        "worker_lines": members,
+        "backup": status and status.backup,
+        "worker_lines": worker_rows(status) if status and status.workers is not None else None,
+        "troubled": {schedule.name for schedule in status.troubled} if status else (),
         "unknown": unknown,
         "held": held,
         "cases": cases,
-        "needs": needs,
+        "problems": problems,
         "stalled": stalled,
-        "findings": list(findings(status.content, members, len(held), amiss)) if status.content else [],
+        "findings": list(findings(status, len(held), all_problems)) if status else [],
     }
 
 
-async def _stalled(asked: PageContext, pools: Iterable[str], workers: Fetched) -> dict[str, list[str]]:
-    """Return why no worker takes what waits in some pools, each with the schedules that wait, as NAMESPACE/NAME."""
-    why = {pool: said for pool in pools if (said := untaken(pool, workers.content))}
-    waiting = await asked.read("/v1/runs", {"state": "Pending", **ROWS}, fresh_s=SLOW_REFRESH_S) if why else Fetched()
+async def _case(ctx: PageContext, row: UnknownForm) -> tuple[UnknownForm, ShowForm | None, AttemptInFull | None]:
+    """Add the details of an unconfirmed attempt and its run, if they are available."""
+    run = (await ctx.read(api.run(row.run_id), fresh_s=SLOW_REFRESH_S)).value
+    attempts = run.attempts if run else []
+    return row, run, next((attempt for attempt in attempts if attempt.n == row.attempt), None)
+
+
+async def _stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str, list[str]]:
+    """Map the problem of each pool without a ready worker to the schedules waiting in it."""
+    problems = {pool: problem for pool in status.waiting_pools if (problem := health.pool_problem(pool, status))}
+    if not problems:
+        return {}
+    pending = await ctx.read(api.runs(state="Pending", limit=ROWS), fresh_s=SLOW_REFRESH_S)
+    runs = [row for row in pending.rows if isinstance(row, RunForm)]
     return {
-        said: list(
-            dict.fromkeys(f"{row['namespace']}/{row['schedule']}" for row in waiting.rows if row.get("pool") == pool)
-        )
-        for pool, said in why.items()
+        problem: list(dict.fromkeys(schedule_of(run) for run in runs if run.pool == pool))
+        for pool, problem in problems.items()
     }
 
 
-async def _causes(asked: PageContext, night: Mapping[str, str]) -> dict[str, object]:
-    """Return what did not run or failed, by causes, and the last words of what failed."""
-    status, skipped, failed = await asyncio.gather(
-        asked.read("/v1/status"),
-        asked.read("/v1/runs", {**night, "state": "Skipped"}, fresh_s=SLOW_REFRESH_S),
-        asked.read("/v1/runs", {**night, "state": "Failed"}, fresh_s=SLOW_REFRESH_S),
+async def _failures(ctx: PageContext, since: str) -> PageData:
+    skipped, failed = await asyncio.gather(
+        ctx.read(api.runs(state="Skipped", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
+        ctx.read(api.runs(state="Failed", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
     )
-    found = group_by_cause([*skipped.rows, *failed.rows])
-    ended = [each.run_id for each in found if each.run_id is not None]
-    runs = await _shown(asked, ended[:MOST_CASES], fresh_s=ENDED_S)
-    troubled = {each["name"] for each in (status.content or {}).get("troubled", ())}
+    causes = group_by_cause([*skipped.rows, *failed.rows])
     return {
         "skipped": skipped,
         "failed": failed,
-        "causes": found,
-        "last_words": {run_id: _last_words(run) for run_id, run in runs.items()},
-        "troubled": troubled,
-        "instant_of": run_time,
-        "meant": count_intentional(skipped.rows),
+        "causes": causes,
+        "last_lines": await failure_lines(ctx, causes[:MAX_CASES]),
+        "intentional": count_intentional(skipped.rows),
     }
 
 
-async def _ran(asked: PageContext, night: Mapping[str, str]) -> dict[str, object]:
-    """Return what ended well and runs once or twice a night, such as a backup, and the newest run of all that did."""
-    well = {**night, "state": "Succeeded"}
-    newest = await asked.read("/v1/runs", {**well, "limit": "1"}, fresh_s=SLOW_REFRESH_S)
-    often: set[str] = set()
-    for _ in range(LOOKS):
-        query = {**well, **({"not": ",".join(sorted(often))} if often else {})}
-        heard = await asked.read("/v1/runs", query, fresh_s=RARE_S)
-        names = [f"{row['namespace']}/{row['schedule']}" for row in heard.rows]
-        often |= {name for name in names if names.count(name) > RARE}
-        if heard.next_page is None:
+async def _successes(ctx: PageContext, since: str) -> PageData:
+    """Find the successes of infrequent schedules, such as backups. Each pass excludes the frequent ones seen so far."""
+    newest = await ctx.read(api.runs(state="Succeeded", since=since, limit=1), fresh_s=SLOW_REFRESH_S)
+    frequent: set[str] = set()
+    for _ in range(INFREQUENT_PASSES):
+        call = api.runs(state="Succeeded", since=since, exclude=sorted(frequent), limit=ROWS)
+        fetched = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
+        frequent |= {name for name, count in Counter(map(schedule_of, fetched.rows)).items() if count > INFREQUENT_RUNS}
+        if fetched.next_page is None:
             break
-    ran = [row for row, name in zip(heard.rows, names, strict=True) if names.count(name) <= RARE]
-    return {"succeeded": heard, "ran": ran, "newest": next(iter(newest.rows), None)}
+    ran = [run for run in fetched.rows if schedule_of(run) not in frequent]
+    return {"succeeded": fetched, "ran": ran, "newest": next(iter(newest.rows), None)}
 
 
-async def _history(asked: PageContext, hour: datetime) -> dict[str, object]:
-    """Return the last hours as a fence; the present one is the last."""
-    spans = SPANS_AN_HOUR * (HOURS + 1)
-    query = {"until": _text(hour + timedelta(minutes=59)), "limit": str(spans)}
-    history = await asked.read("/v1/history", query, fresh_s=RARE_S)
+async def _history(ctx: PageContext, hour: datetime) -> PageData:
+    call = api.history(until=_timestamp(hour + timedelta(minutes=59)), limit=BUCKETS_PER_HOUR * (HOURS + 1))
+    history = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
     return {
         "history": history,
         "posts": fence.history_posts(history.rows),
         "history_text": fence.describe_counts(history.rows),
-        "now_x": round(fence.POST_PITCH * SPANS_AN_HOUR * (HOURS + asked.now.minute / 60)),
+        "now_x": round(fence.POST_PITCH * BUCKETS_PER_HOUR * (HOURS + ctx.now.minute / 60)),
     }
 
 
-async def _running(asked: PageContext) -> dict[str, object]:
-    """Return what runs now, the longest first; what nobody has confirmed to be launched comes last."""
-    active = await asked.read("/v1/runs", {"state": "Active", **ROWS}, fresh_s=SLOW_REFRESH_S)
-    return {"running": sorted(run_rows(active.rows), key=lambda line: line.began or "~")}
+async def _activity(ctx: PageContext) -> PageData:
+    """Load the running jobs, the next hour's occurrences and the latest changes."""
+    until = _timestamp(ctx.now.replace(second=0, microsecond=0) + timedelta(hours=1))
+    active, upcoming, events = await asyncio.gather(
+        ctx.read(api.runs(state="Active", limit=ROWS), fresh_s=SLOW_REFRESH_S),
+        ctx.read(api.upcoming(until=until, limit=50), fresh_s=SLOW_REFRESH_S),
+        ctx.read(api.events(changes=True, limit=50), fresh_s=SLOW_REFRESH_S),
+    )
+    return {
+        "running": sorted(run_rows(active.rows), key=lambda row: (row.began is None, row.began or "")),
+        "upcoming": upcoming,
+        "soon": sorted((row for row in upcoming.rows if row.at <= until), key=lambda row: row.at),
+        "waits": WAITING,
+        "events": events,
+        "changes": changes(events.rows)[:MAX_CHANGES],
+    }
 
 
-async def _upcoming(asked: PageContext) -> dict[str, object]:
-    until = _text(asked.now.replace(second=0, microsecond=0) + timedelta(hours=1))
-    upcoming = await asked.read("/v1/upcoming", {"until": until, "limit": "50"}, fresh_s=SLOW_REFRESH_S)
-    soon = sorted((row for row in upcoming.rows if row["at"] <= until), key=lambda row: row["at"])
-    return {"upcoming": upcoming, "soon": soon, "waits": WAITS}
-
-
-async def _changes(asked: PageContext) -> dict[str, object]:
-    """Return who changed what."""
-    events = await asked.read("/v1/events", {"changes": "true", "limit": "50"}, fresh_s=SLOW_REFRESH_S)
-    return {"events": events, "changes": changes(events.rows)[:MOST_CHANGES]}
-
-
-async def _shown(asked: PageContext, run_ids: Iterable[str], fresh_s: float) -> dict[str, Fetched]:
-    """Return all that is on record of some runs, by their ids."""
-    ids = list(dict.fromkeys(run_ids))
-    answers = await asyncio.gather(*(asked.read(f"/v1/runs/{run_id}", fresh_s=fresh_s) for run_id in ids))
-    return dict(zip(ids, answers, strict=True))
-
-
-def _attempt(row: Row, run: Fetched) -> Row | None:
-    """Return the uncertain attempt in full, or None if nobody said more of it."""
-    found: Sequence[Row] = [] if run.content is None else run.content["attempts"]
-    return next((each for each in found if each["n"] == row["attempt"]), None)
-
-
-def _last_words(run: Fetched) -> str:
-    """Return the last line that the last attempt of a run wrote."""
-    tails = [each["tail"].strip() for each in (run.content or {}).get("attempts", ())]
-    return tails[-1].rpartition("\n")[2].strip() if tails else ""
-
-
-def _text(at: datetime) -> str:
-    """Return an instant as voters take it: of a whole minute, so that one answer does for all who look."""
+def _timestamp(at: datetime) -> str:
     return at.strftime("%Y-%m-%dT%H:%M:%SZ")

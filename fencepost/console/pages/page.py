@@ -1,38 +1,32 @@
-"""What a page is."""
+"""Route definitions for pages and downloads."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 from fencepost.console.context import PageContext
 
-Facts = Mapping[str, object]
+PageData = Mapping[str, object]
 
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """One page.
+    """An HTML page.
 
     Attributes:
-        path: after the console's own address, without a slash in front; `{name}` is a parameter.
-        template: below `templates/`.
-        facts: asks for what the template is given; it is called again for each message of the live page.
-        menu: how the menu calls it; None if the page is reached from others.
+        path: relative to the console's root; `{name}` is a parameter.
+        load: returns the template's data; called again for each live update.
+        menu: the menu label; None to omit the page from the menu.
     """
 
     path: str
     template: str
-    facts: Callable[[PageContext], Awaitable[Facts]]
+    load: Callable[[PageContext], Awaitable[PageData]]
     menu: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """Something to keep, as it is.
-
-    Attributes:
-        path: as of a page.
-        pieces: yields its bytes; raises Failure if there are none to have, or no more.
-    """
+    """A download. `chunks` raises Failure if the content is or becomes unavailable."""
 
     path: str
-    pieces: Callable[[PageContext], AsyncIterator[bytes]]
+    chunks: Callable[[PageContext], AsyncIterator[bytes]]

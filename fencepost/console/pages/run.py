@@ -1,98 +1,87 @@
-"""One run: what happened to it, with the evidence, what it wrote, and what can be done."""
+"""The page of one run, and its output fragments."""
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Final
-from urllib.parse import quote
+from typing import Final
 
+from fencepost.client import api, health
+from fencepost.client.records import IN_PROGRESS, permitted_attempts, schedule_of
 from fencepost.console import output
 from fencepost.console.account import Fetched
-from fencepost.console.causes import run_time
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.filters import RERUNNABLE
-from fencepost.console.members import untaken
 from fencepost.console.timeline import timeline, typical_duration
+from fencepost.models.cluster import WorkersForm
+from fencepost.models.runs import ShowForm
 from fencepost.runner.ids import instant_text
 
-USUAL: Final = {"state": "Succeeded", "limit": "20"}
-USUAL_S: Final = 60.0
-LAST: Final = 40
-EARLIER: Final = 400
-"""Lines at once: of the end, and of what was before."""
+DURATION_SAMPLES: Final = 20
+DURATION_REFRESH_S: Final = 60.0
+TAIL_LINES: Final = 40
+EARLIER_LINES: Final = 400
 PAGE_BYTES: Final = 2_000_000
-"""A page that follows an output for longer has enough."""
-OPEN: Final = frozenset({"Pending", "Active", "Cancelling"})
-
-Row = Mapping[str, Any]
+"""A page stops following output after this much."""
 
 
-async def run(asked: PageContext) -> Mapping[str, object]:
-    """Ask for a run, for who has heard of its worker, and how long such runs take.
-
-    An open page stays with the attempt that it was opened with, since that is whose output stands there.
-    """
-    heard, workers = await asyncio.gather(asked.read(_path(asked)), asked.read("/v1/workers"))
-    told: Row | None = heard.content
-    if told is None:
-        return {"heard": heard, "run": None}
-    of = {"schedule": f"{told['namespace']}/{told['schedule']}"}
-    others = await asked.read("/v1/runs", {**of, **USUAL}, fresh_s=USUAL_S)
-    launched = [each["n"] for each in told["attempts"] if each["permit"] is not None]
-    stalled = untaken(told["pool"], workers.content) if told["state"] == "Pending" else None
-    chosen = _number(asked.params.get("top") or asked.params.get("attempt"))
-    attempt = chosen or max(launched, default=1)
+async def run(ctx: PageContext) -> Mapping[str, object]:
+    """Load a run. The `top` parameter pins an open page to the attempt whose output it shows."""
+    fetched, workers = await asyncio.gather(ctx.read(api.run(ctx.params["id"])), ctx.read(api.workers()))
+    details = fetched.value
+    if details is None:
+        return {"fetched": fetched, "run": None}
+    call = api.runs(schedule=schedule_of(details), state="Succeeded", limit=DURATION_SAMPLES)
+    successes = await ctx.read(call, fresh_s=DURATION_REFRESH_S)
+    launched = permitted_attempts(details)
+    stalled = health.pool_problem(details.pool, await ctx.full_status()) if details.state == "Pending" else None
+    attempt = _number(ctx.param("top") or ctx.param("attempt")) or max(launched, default=1)
     return {
-        "heard": heard,
-        "run": told,
-        "steps": timeline(told, stalled),
+        "fetched": fetched,
+        "run": details,
+        "steps": timeline(details, stalled),
         "stalled": stalled,
-        "may_run_again": told["state"] in RERUNNABLE,
+        "may_run_again": details.state in RERUNNABLE,
         "workers": workers,
-        "heard_at": _heard_at(workers, told),
-        "usual": typical_duration(others.rows),
+        "last_contact": _last_contact(workers, details),
+        "usual": typical_duration(successes.rows),
         "launched": launched,
         "attempt": attempt,
         "later": next((n for n in reversed(launched) if n > attempt), None),
         "top": str(attempt),
-        "instant_of": run_time,
     }
 
 
-async def run_output(asked: PageContext) -> Mapping[str, object]:
-    """Ask for some lines of what a run wrote: the last ones, those `before` a byte, or those from `offset` on."""
-    params = asked.params
-    before, offset = (_number(params.get(name)) for name in ("before", "offset"))
-    where = {"offset": str(offset)} if offset is not None else {"before": str(output.END if before is None else before)}
-    heard, told = await asyncio.gather(
-        asked.ask(output.path(asked), {**output.stream(asked), **where}),
-        asked.read(_path(asked), fresh_s=SLOW_REFRESH_S),
+async def run_output(ctx: PageContext) -> Mapping[str, object]:
+    """Load the last lines of output, those `before` a byte, or those from `offset` on."""
+    before, offset = _number(ctx.param("before")), _number(ctx.param("offset"))
+    end, max_lines = (output.END, TAIL_LINES) if before is None else (before, EARLIER_LINES)
+    call = output.output_call(ctx, offset=offset, before=end if offset is None else None)
+    fetched, details = await asyncio.gather(
+        ctx.fetch(call), ctx.read(api.run(ctx.params["id"]), fresh_s=SLOW_REFRESH_S)
     )
-    shown = None
-    if heard.content is not None:
-        shown = (
-            output.read_forward(heard.content, offset)
-            if offset is not None
-            else output.read_backward(
-                heard.content, output.END if before is None else before, LAST if before is None else EARLIER
-            )
-        )
-    since = _number(params.get("since")) or (0 if shown is None else shown.begins)
+    chunk, shown = fetched.value, None
+    if chunk is not None:
+        shown = output.read_backward(chunk, end, max_lines) if offset is None else output.read_forward(chunk, offset)
+    since = _number(ctx.param("since")) or (0 if shown is None else shown.begins)
     return {
-        "heard": heard,
+        "fetched": fetched,
         "shown": shown,
         "earlier": before is not None,
         "onward": offset,
-        "stream": params.get("stream", "out"),
-        "attempt": params.get("attempt") or (heard.content or {}).get("attempt"),
-        "is_open": (told.content or {}).get("state") in OPEN,
-        "launched": any(each["permit"] is not None for each in (told.content or {}).get("attempts", ())),
+        "stream": ctx.params.get("stream", "out"),
+        "attempt": ctx.param("attempt") or (chunk and chunk.attempt),
+        "is_open": details.value and details.value.state in IN_PROGRESS,
+        "launched": details.value is None or permitted_attempts(details.value),  # if unknown, show the error
         "since": since,
         "enough": shown is not None and shown.next - since > PAGE_BYTES,
     }
 
 
-def _path(asked: PageContext) -> str:
-    return f"/v1/runs/{quote(asked.params['id'], safe='')}"
+def _last_contact(workers: Fetched[WorkersForm], run: ShowForm) -> str | None:
+    """Return when the run's worker last polled the owner; None if that is unknown."""
+    if workers.value is None or workers.at_ms is None or not run.attempts:
+        return None
+    worker = next((each for each in workers.value.workers if each.name == run.attempts[-1].worker), None)
+    return None if worker is None else instant_text(workers.at_ms - round(worker.last_contact_s * 1_000))
 
 
 def _number(text: str | None) -> int | None:
@@ -101,11 +90,3 @@ def _number(text: str | None) -> int | None:
         if text is not None and text.isascii() and text.isdigit() and len(text) < len(str(output.END))
         else None
     )
-
-
-def _heard_at(workers: Fetched, run: Row) -> str | None:
-    """Return when the owner last heard of the worker that has a run; None if it is not in contact, or nobody can say."""
-    worker = run["attempts"][-1]["worker"] if run["attempts"] else None
-    told = (workers.content or {}).get("workers", ())
-    silent_s = next((each["last_contact_s"] for each in told if each["name"] == worker), None)
-    return None if silent_s is None or workers.at_ms is None else instant_text(workers.at_ms - round(silent_s * 1_000))

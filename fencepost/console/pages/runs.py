@@ -1,4 +1,4 @@
-"""Runs: the newest first, those that a filter in the address means."""
+"""The runs page."""
 
 import asyncio
 from collections.abc import Mapping
@@ -6,65 +6,63 @@ from datetime import timedelta
 from typing import Final
 from urllib.parse import urlencode
 
+from fencepost.client import api
+from fencepost.client.api import RunOrRange
+from fencepost.client.calls import Read
 from fencepost.console.account import PAGE_WAIT_S, Fetched
-from fencepost.console.causes import run_time
-from fencepost.console.context import SLOW_REFRESH_S, PageContext
+from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, resolve_schedule, run_filter, since_presets
 from fencepost.console.output import failure_lines
 from fencepost.console.run_rows import run_rows
 from fencepost.runner.checkpoint.records import RunState
 
-ROWS: Final = "100"
+ROWS: Final = 100
 FRESH_S: Final = 2.0
 NEWER: Final = 50
-KEPT: Final = ("schedule", "worker", "since", "until", "in", "state")
-"""What of an address makes up the filter."""
+FILTERS: Final = ("schedule", "worker", "since", "until", "in", "state")
 
 
-async def runs(asked: PageContext) -> Mapping[str, object]:
-    """Ask for one page. What came after it was opened is counted, and waits until somebody wants to see it."""
-    params, which = await resolve_schedule(asked)
+async def runs(ctx: PageContext) -> Mapping[str, object]:
+    """Load one page. Runs after it was opened are only counted, so that rows do not move under the reader."""
+    params, candidates = await resolve_schedule(ctx)
     query = run_filter(params)
-    top = params.get("top") or asked.now.strftime("%Y-%m-%dT%H:%M:%SZ")
+    top = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")
     is_newest = not params.get("before") and "until" not in query
     where = {"until": top} if is_newest else {"before": params["before"]} if params.get("before") else {}
-    heard, newer, status, workers = await asyncio.gather(
-        _page(asked, {**query, **where, "limit": ROWS}),
-        _newer(asked, query, top, is_newest),
-        asked.read("/v1/status"),
-        asked.read("/v1/workers", fresh_s=SLOW_REFRESH_S),
+    call = api.runs(limit=ROWS).with_query(**query)
+    fetched, newer, status = await asyncio.gather(
+        _load_rows(ctx, call.with_query(**where)), _count_newer(ctx, call, top, is_newest), ctx.full_status()
     )
-    chosen = {name: params[name] for name in KEPT if params.get(name)}
-    counts_all = not query.keys() - {"state"} and not asked.session.bounded and status.content is not None
+    chosen = {name: params[name] for name in FILTERS if params.get(name)}
+    counts_all = not query.keys() - {"state"} and not ctx.session.bounded
     return {
-        "heard": heard,
-        "which": which,
-        "lines": run_rows(heard.rows, workers.content),
-        "ends": await failure_lines(asked, heard.rows),
+        "fetched": fetched,
+        "candidates": candidates,
+        "lines": run_rows(fetched.rows, status),
+        "last_lines": await failure_lines(ctx, fetched.rows),
         "newer": newer,
         "most_newer": NEWER,
         "top": top,
         "chosen": chosen,
         "address": lambda **more: urlencode({name: value for name, value in (chosen | more).items() if value}),
         "states": [each.value for each in RunState],
-        "counts": status.content["runs"] if counts_all else {},
-        "may_be_open": which is None and chosen.get("state") in {None, *CANCELLABLE},
-        "may_run_again": which is None and chosen.get("state") in RERUNNABLE,
-        "instants": since_presets(asked.now),
-        "instant_of": run_time,
+        "counts": status.runs if status and counts_all else {},
+        "may_be_open": candidates is None and chosen.get("state") in {None, *CANCELLABLE},
+        "may_run_again": candidates is None and chosen.get("state") in RERUNNABLE,
+        "presets": since_presets(ctx.now),
     }
 
 
-async def _page(asked: PageContext, query: Mapping[str, str]) -> Fetched:
-    """Ask for the rows. Each page that is opened asks for its own, and only an open one asks for the same again."""
-    if "top" in asked.params:
-        return await asked.read("/v1/runs", query, fresh_s=FRESH_S)
-    return await asked.ask("/v1/runs", query, PAGE_WAIT_S)
+async def _load_rows(ctx: PageContext, call: Read[list[RunOrRange]]) -> Fetched[list[RunOrRange]]:
+    """Bypass the cache on the first load, whose query is unique; only live updates repeat it."""
+    if "top" in ctx.params:
+        return await ctx.read(call, fresh_s=FRESH_S)
+    return await ctx.fetch(call, PAGE_WAIT_S)
 
 
-async def _newer(asked: PageContext, query: Mapping[str, str], top: str, is_newest: bool) -> int:  # noqa: FBT001 -- one call
-    """Return how many rows have come since the page was opened, `NEWER` at most."""
-    if not is_newest or "top" not in asked.params:
+async def _count_newer(ctx: PageContext, call: Read[list[RunOrRange]], top: str, is_newest: bool) -> int:  # noqa: FBT001 -- one call
+    """Count the rows since the page was opened at `top`, up to `NEWER`."""
+    if not is_newest or "top" not in ctx.params:
         return 0
-    since = (asked.now.fromisoformat(top) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
-    return len((await asked.read("/v1/runs", {**query, "since": since, "limit": str(NEWER)}, fresh_s=FRESH_S)).rows)
+    since = (ctx.now.fromisoformat(top) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")
+    return len((await ctx.read(call.with_query(since=since, limit=NEWER), fresh_s=FRESH_S)).rows)

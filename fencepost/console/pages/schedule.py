@@ -1,69 +1,61 @@
-"""One schedule: what became of every instant, what comes next and why, its definition and who changed it."""
+"""The page of one schedule."""
 
 import asyncio
 from collections.abc import Mapping
-from typing import Any, Final
+from typing import Final
 
-from fencepost.console.account import Fetched
-from fencepost.console.causes import run_time
+from fencepost.client import api, health
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.definition import edits, settings, timeout_s
-from fencepost.console.members import untaken
 from fencepost.console.output import failure_lines
 from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_trigger
+from fencepost.models.requests import ScheduleBody
+from fencepost.models.schedules import ExplainedForm
 
-ROWS: Final = "60"
-NEXT: Final = "10"
+ROWS: Final = 60
+NEXT: Final = 10
 SOON: Final = 3
-"""So many of the next instants stand above the present one, unless somebody wants to see all."""
+"""Upcoming occurrences listed unless the user asks for all."""
 FRESH_S: Final = 2.0
 DEFINITION: Final = ("GET", "/v1/schedules/{namespace}/{name}")
 
-Row = Mapping[str, Any]
 
-
-async def schedule(asked: PageContext) -> Mapping[str, object]:
-    """Ask for all that is known of one schedule."""
-    namespace, name = asked.params["namespace"], asked.params["name"]
-    whole, before = f"{namespace}/{name}", asked.params.get("before", "")
-    found = await asked.read("/v1/schedules", {"schedule": whole}, fresh_s=FRESH_S)
+async def schedule(ctx: PageContext) -> Mapping[str, object]:
+    """Load a schedule's past and future occurrences, settings and change history."""
+    namespace, name = ctx.params["namespace"], ctx.params["name"]
+    full_name, before = f"{namespace}/{name}", ctx.param("before")
+    found = await ctx.read(api.schedules(schedule=full_name), fresh_s=FRESH_S)
     if not found.rows:
-        return {"heard": found, "row": None, "whole": whole}
-    runs, soon, changed, everywhere, defined, workers = await asyncio.gather(
-        asked.read(
-            "/v1/runs", {"schedule": whole, "limit": ROWS, **({"before": before} if before else {})}, fresh_s=FRESH_S
-        ),
-        asked.read(
-            "/v1/next", {"namespace": namespace, "name": name, "n": NEXT, "explain": "true"}, fresh_s=SLOW_REFRESH_S
-        ),
-        asked.read("/v1/events", {"schedule": whole, "limit": "20"}, fresh_s=SLOW_REFRESH_S),
-        asked.read("/v1/events", {"changes": "true", "limit": "100"}, fresh_s=SLOW_REFRESH_S),
-        _definition(asked, whole),
-        asked.read("/v1/workers", fresh_s=SLOW_REFRESH_S),
+        return {"fetched": found, "row": None, "full_name": full_name}
+    runs, soon, changed, all_changes, definition, status = await asyncio.gather(
+        ctx.read(api.runs(schedule=full_name, limit=ROWS, before=before), fresh_s=FRESH_S),
+        ctx.read(api.next_occurrences(full_name, count=NEXT, explain=True), fresh_s=SLOW_REFRESH_S),
+        ctx.read(api.events(schedule=full_name, limit=20), fresh_s=SLOW_REFRESH_S),
+        ctx.read(api.events(changes=True, limit=100), fresh_s=SLOW_REFRESH_S),
+        _definition(ctx, full_name),
+        ctx.full_status(),
     )
-    row, work = found.rows[0], next(iter((defined.content or {}).get("schedules", ())), None)
+    row, explained = found.rows[0], [each for each in soon.rows if isinstance(each, ExplainedForm)]
     return {
-        "heard": found,
+        "fetched": found,
         "row": row,
-        "whole": whole,
+        "full_name": full_name,
         "rule": describe_trigger(row),
         "runs": runs,
-        "lines": merge_skips(run_rows(runs.rows, workers.content)),
-        "untaken": untaken(row["pool"], workers.content),
-        "ends": await failure_lines(asked, runs.rows),
+        "lines": merge_skips(run_rows(runs.rows, status)),
+        "pool_problem": health.pool_problem(row.pool, status),
+        "last_lines": await failure_lines(ctx, runs.rows),
         "next": soon,
-        "ahead": [] if before else upcoming_rows(soon.rows, None if "next" in asked.params else SOON),
+        "ahead": [] if before else upcoming_rows(explained, None if "next" in ctx.params else SOON),
         "changed": changed,
-        "edits": edits(
-            changed.rows, [each for each in everywhere.rows if each["run_id"] and each["schedule"] == whole]
-        ),
-        "pairs": list(settings(row, work)),
-        "timeout_s": timeout_s(work),
-        "instant_of": run_time,
+        "edits": edits(changed.rows, [each for each in all_changes.rows if each.run_id and each.schedule == full_name]),
+        "pairs": list(settings(row, definition)),
+        "timeout_s": timeout_s(definition),
     }
 
 
-async def _definition(asked: PageContext, whole: str) -> Fetched:
-    """Ask what the schedule launches, if this person may know."""
-    return await asked.read(f"/v1/schedules/{whole}", fresh_s=SLOW_REFRESH_S) if asked.may(*DEFINITION) else Fetched()
+async def _definition(ctx: PageContext, full_name: str) -> ScheduleBody | None:
+    """Return the schedule with its target, if the user may read it."""
+    body = (await ctx.read(api.definition(full_name), fresh_s=SLOW_REFRESH_S)).value if ctx.may(*DEFINITION) else None
+    return body.schedules[0] if body and body.schedules else None

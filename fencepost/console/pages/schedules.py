@@ -1,51 +1,49 @@
-"""Schedules: first those that no success has followed some trouble of, then all by name, as many as one can read."""
+"""The schedules page."""
 
 import asyncio
-from collections.abc import Mapping
-from typing import Any, Final
+from collections.abc import Mapping, Sequence
+from typing import Final
 from urllib.parse import urlencode
 
+from fencepost.client import api
 from fencepost.console import fence
-from fencepost.console.account import Fetched
-from fencepost.console.causes import run_time
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.run_rows import run_rows
 from fencepost.console.triggers import describe_trigger
+from fencepost.models.schedules import ScheduleForm
 
-ROWS: Final = "100"
-TROUBLED: Final = "20"
-RECENT: Final = {"recent": str(fence.RECENT_COUNT)}
-ACTIVE: Final = {"state": "Active", "limit": "200"}
-KINDS: Final = {"": "All", "troubled": "Not well", "disabled": "Disabled"}
-
-Row = Mapping[str, Any]
+ROWS: Final = 100
+MAX_UNHEALTHY: Final = 20
+KINDS: Final = {"": "All", "troubled": "Unhealthy", "disabled": "Disabled"}
 
 
-async def schedules(asked: PageContext) -> Mapping[str, object]:
-    """Ask for one page, for how many there are, and on the first one for those in trouble."""
-    match, only, after = (asked.params.get(name, "").strip() for name in ("match", "only", "after"))
+async def schedules(ctx: PageContext) -> Mapping[str, object]:
+    """Load one page of schedules by name. The unfiltered first page lists the unhealthy ones above them."""
+    match, only, after = (ctx.params.get(name, "").strip() for name in ("match", "only", "after"))
     only = only if only in KINDS else ""
     named = {"match": match} if match else {}
-    wanted = {**named, **({"only": only} if only else {}), **({"after": after} if after else {}), **RECENT}
-    heard, counts, troubled, active = await asyncio.gather(
-        asked.read("/v1/schedules", {**wanted, "limit": ROWS}, fresh_s=SLOW_REFRESH_S),
-        asked.read("/v1/schedules/count", named, fresh_s=SLOW_REFRESH_S),
-        _troubled(asked, named, first=not (only or after or match)),
-        asked.read("/v1/runs", ACTIVE, fresh_s=SLOW_REFRESH_S),
+    call = api.schedules(
+        match=match or None, only=only or None, after=after or None, recent=fence.RECENT_COUNT, limit=ROWS
     )
-    counted = counts.content or {}
+    fetched, counts, troubled, active = await asyncio.gather(
+        ctx.read(call, fresh_s=SLOW_REFRESH_S),
+        ctx.read(api.schedule_counts(match=match or None), fresh_s=SLOW_REFRESH_S),
+        _unhealthy(ctx, is_first_page=not (only or after or match)),
+        ctx.read(api.runs(state="Active", limit=200), fresh_s=SLOW_REFRESH_S),
+    )
+    counted = counts.value
     return {
-        "heard": heard,
-        "rows": heard.rows,
-        "troubled": troubled.rows,
+        "fetched": fetched,
+        "rows": fetched.rows,
+        "troubled": troubled,
         "running": {line.name: line for line in run_rows(active.rows)},
         "match": match,
         "only": only,
         "kinds": KINDS,
         "counts": {
-            "": counted.get("schedules"),
-            "troubled": counted.get("troubled"),
-            "disabled": counted.get("disabled"),
+            "": counted and counted.schedules,
+            "troubled": counted and counted.troubled,
+            "disabled": counted and counted.disabled,
         },
         "address": lambda **more: urlencode(
             {name: each for name, each in ({**named, "only": only} | more).items() if each}
@@ -53,12 +51,9 @@ async def schedules(asked: PageContext) -> Mapping[str, object]:
         "rule": describe_trigger,
         "fence_paths": lambda states: fence.paths(tuple(states)),
         "fence_text": fence.describe_recent,
-        "instant_of": run_time,
     }
 
 
-async def _troubled(asked: PageContext, named: Mapping[str, str], *, first: bool) -> Fetched:
-    if not first:
-        return Fetched()
-    query = {**named, "only": "troubled", "limit": TROUBLED, **RECENT}
-    return await asked.read("/v1/schedules", query, fresh_s=SLOW_REFRESH_S)
+async def _unhealthy(ctx: PageContext, *, is_first_page: bool) -> Sequence[ScheduleForm]:
+    call = api.schedules(only="troubled", recent=fence.RECENT_COUNT, limit=MAX_UNHEALTHY)
+    return (await ctx.read(call, fresh_s=SLOW_REFRESH_S)).rows if is_first_page else ()

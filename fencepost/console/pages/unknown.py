@@ -1,76 +1,63 @@
-"""Unknown, and cancels that hang: what waits for a human, what is known of one of them, and what to do about it."""
+"""The recovery page for Unknown runs and unconfirmed cancellations."""
 
 from collections.abc import Mapping
-from typing import Any, Final
-from urllib.parse import quote
+from typing import Final
 
+from fencepost.client import api, health
+from fencepost.client.records import schedule_of
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
-from fencepost.console.evidence import reports
 from fencepost.console.timeline import timeline
+from fencepost.models.cluster import StatusForm
+from fencepost.models.runs import UnknownForm
 
-MOST: Final = {"limit": "500"}
-
-Row = Mapping[str, Any]
+ROWS: Final = 500
 
 
-async def unknown(asked: PageContext) -> Mapping[str, object]:
-    """Ask for all that waits, oldest first, and for the chosen one with its trail; without a choice that is the oldest.
+async def unknown(ctx: PageContext) -> Mapping[str, object]:
+    """Load the unconfirmed attempts and the details of the selected one, by default the oldest.
 
-    An open page stays with the one that it was opened with, and says so once that is settled.
+    The `top` parameter pins an open page to its attempt, so that the attest button never switches to another.
     """
-    status = await asked.read("/v1/status")
-    unresolved = (status.content or {}).get("unresolved")
-    heard = await asked.read("/v1/unknown", MOST, fresh_s=SLOW_REFRESH_S, since=unresolved)
-    held, released = waiting(heard.rows)
-    run_id, attempt = _wanted(asked.params)
-    chosen = _chosen(run_id, attempt, [*held, *released])
-    told: Row | None = None
-    workers = await asked.read("/v1/workers", fresh_s=SLOW_REFRESH_S)
-    if chosen is not None:
-        told = (await asked.read(f"/v1/runs/{quote(chosen['run_id'], safe='')}")).content
-    is_gone = run_id is not None and chosen is None and heard.content is not None
-    facts: dict[str, object] = {
-        "heard": heard,
-        "held": held,
-        "released": released,
-        "gone": await _gone(asked, str(run_id)) if is_gone else None,
+    status = await ctx.full_status()
+    fetched = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
+    rows = sorted(fetched.rows, key=lambda row: (row.released, row.since or ""))
+    run_id, attempt = _requested_attempt(ctx.params)
+    chosen = _find_attempt(run_id, attempt, rows)
+    details = chosen and (await ctx.read(api.run(chosen.run_id))).value
+    data: dict[str, object] = {
+        "fetched": fetched,
+        "held": [row for row in rows if not row.released],
+        "released": [row for row in rows if row.released],
+        "gone": await _load_unlisted(ctx, run_id) if run_id and not chosen and fetched.value is not None else None,
         "chosen": chosen,
-        "reports": [] if chosen is None else reports(chosen["evidence"]),
-        "told": told,
-        "steps": [] if told is None else timeline(told),
-        "is_alive": chosen is not None and _is_in_contact(workers.content, chosen["worker"]),
+        "details": details,
+        "steps": timeline(details) if details else [],
+        "is_alive": status and chosen and _is_in_contact(chosen.worker, status),
     }
-    pinned = f"{chosen['run_id']}/{chosen['attempt']}" if chosen else asked.params.get("top")
-    return {**facts, "top": pinned} if pinned else facts
+    pinned = f"{chosen.run_id}/{chosen.attempt}" if chosen else ctx.param("top")
+    return {**data, "top": pinned} if pinned else data
 
 
-def waiting(rows: list[Row]) -> tuple[list[Row], list[Row]]:
-    """Return what holds a place until somebody resolves it, and what its schedule has let go of; each oldest first."""
-    by_age = sorted(rows, key=lambda row: row["since"] or "")
-    return [row for row in by_age if not row["released"]], [row for row in by_age if row["released"]]
+async def _load_unlisted(ctx: PageContext, run_id: str) -> Mapping[str, object]:
+    """Load a requested run that is already resolved or not yet Unknown, and its schedule."""
+    run = (await ctx.read(api.run(run_id))).value
+    schedules = (await ctx.read(api.schedules(schedule=schedule_of(run)))).rows if run else ()
+    return {"run_id": run_id, "name": run and schedule_of(run), "run": run, "schedule": next(iter(schedules), None)}
 
 
-def _wanted(params: Mapping[str, str]) -> tuple[str | None, str | None]:
-    """Return the run and the attempt that the page is about; None for whichever comes first."""
+def _is_in_contact(name: str | None, status: StatusForm) -> bool:
+    return any(each.name == name and not health.is_out_of_contact(each, status) for each in status.workers or ())
+
+
+def _requested_attempt(params: Mapping[str, str]) -> tuple[str | None, str | None]:
+    """Return the run ID and attempt number in the URL; either may be None."""
     if top := params.get("top"):
         run_id, _, attempt = top.partition("/")
         return run_id, attempt
     return params.get("run"), params.get("attempt")
 
 
-def _chosen(run_id: str | None, attempt: str | None, rows: list[Row]) -> Row | None:
+def _find_attempt(run_id: str | None, attempt: str | None, rows: list[UnknownForm]) -> UnknownForm | None:
     if run_id is None:
         return next(iter(rows), None)
-    return next((row for row in rows if row["run_id"] == run_id and attempt in {None, str(row["attempt"])}), None)
-
-
-async def _gone(asked: PageContext, run_id: str) -> Row:
-    """Return a run that waits for no human, or not yet, and its schedule, as far as the voters tell."""
-    run: Row | None = (await asked.read(f"/v1/runs/{quote(run_id, safe='')}")).content
-    name = "" if run is None else f"{run['namespace']}/{run['schedule']}"
-    found = (await asked.read("/v1/schedules", {"schedule": name})).rows if name else []
-    return {"run_id": run_id, "name": name, "run": run, "schedule": next(iter(found), None)}
-
-
-def _is_in_contact(told: Row | None, worker: str | None) -> bool:
-    return any(each["name"] == worker for each in (told or {}).get("workers", ()))
+    return next((row for row in rows if row.run_id == run_id and attempt in {None, str(row.attempt)}), None)

@@ -1,12 +1,12 @@
 "use strict";
-// Keeps ages true between two messages, says when a page is not live any more, opens questions, and knows the keys.
+// Updates ages between server events, flags a lost connection, opens dialogs and handles keyboard shortcuts.
 (() => {
-  const LIVE_MS = 4000; // longer than the console waits for voters that hang: then it is they who do not answer
+  const LIVE_MS = 4000; // longer than the console waits for voters that hang, so that it is not blamed for them
   const UNITS = [[86400, "d", 3600, "h"], [3600, "h", 60, "min"], [60, "min", 1, "s"]];
   const WORDS = { for: (text) => `for ${text}`, ago: (text) => `${text} ago`, in: (text) => `in ${text}`, old: (text) => `${text} old` };
   const find = (selector) => document.querySelector(selector);
 
-  // The same words as `times.aged` has; a test compares them.
+  // Must match `times.format_age`; a test compares them.
   function length(seconds) {
     const whole = Math.round(seconds);
     for (const [size, unit, partSize, part] of UNITS) {
@@ -26,13 +26,13 @@
 
   window.fencepost = { aged };
 
-  let heard = Date.now();
-  let ahead = 0; // of the console's clock before this one
+  let lastEvent = Date.now();
+  let ahead = 0; // offset of the console's clock from the browser's
 
   function takeClock() {
-    heard = Date.now();
+    lastEvent = Date.now();
     const now = find("#now");
-    if (now) ahead = Number(now.value) - heard;
+    if (now) ahead = Number(now.value) - lastEvent;
   }
 
   function tick() {
@@ -43,7 +43,7 @@
     }
     const lost = find("#lost");
     if (!lost || document.hidden) return;
-    const silent = Date.now() - heard;
+    const silent = Date.now() - lastEvent;
     document.body.classList.toggle("silent", silent > LIVE_MS);
     lost.querySelector("time").textContent = WORDS.ago(length(silent / 1000));
   }
@@ -66,14 +66,14 @@
     }
     setInterval(tick, 1000);
   });
-  document.addEventListener("visibilitychange", () => { heard = Date.now(); });
+  document.addEventListener("visibilitychange", () => { lastEvent = Date.now(); });
   document.addEventListener("keydown", onKey);
   document.addEventListener("htmx:sse:after:message", takeClock);
   document.addEventListener("htmx:config:request", (event) => {
-    event.detail.ctx.request.headers["Console-Root"] = document.body.dataset.root; // what comes goes into this page
+    event.detail.ctx.request.headers["Console-Root"] = document.body.dataset.root; // fragments are inserted into this page
   });
   document.addEventListener("htmx:sse:error", (event) => {
-    if (event.detail.status === 401) location.reload(); // somebody has to sign in again
+    if (event.detail.status === 401) location.reload(); // the session expired
   });
   document.addEventListener("htmx:after:swap", () => {
     const question = find("#question");

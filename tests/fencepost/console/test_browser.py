@@ -22,7 +22,7 @@ async def signed_in(window: object, url: str) -> None:
 async def test_a_person_signs_in_and_sees_what_needs_them() -> None:
     async with console() as site, browser() as chromium, page(chromium, site.url) as window:
         await signed_in(window, site.url)
-        assert " things need a human" in await window.inner_text("#verdict h1")
+        assert " problems need attention" in await window.inner_text("#verdict h1")
         assert "Europe/Berlin" in await window.text_content("#zone")
         assert await grave(window) == []
 

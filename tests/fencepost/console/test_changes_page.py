@@ -7,11 +7,13 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.console.changes import changes
+from fencepost.models.runs import EventForm
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.schedule_spec import Every, PoolSpec
 from tests.rigs import payouts
 from tests.rigs.console import console
 from tests.rigs.management import OPERATOR, VIEWER
+from tests.rigs.responses import build
 from tests.rigs.rows import endpoint
 
 
@@ -33,19 +35,13 @@ async def test_each_change_is_one_line_with_who_when_and_why(told: payouts.Payou
         assert first == "03:03:57 jonas cancelled search/reindex, run of 02:15 “blocks the shop&#39;s search”"
         assert applied.startswith("Tue 00:00 alice applied 14 schedules ops/heartbeat, payouts/fx-rates,")
         assert acquired == "Tue 00:00 node1 took over"
-        assert "jonas made the newest change" in text
+        assert "jonas made the latest change" in text
 
 
 def test_endpoints_are_no_schedules() -> None:
-    line = {
-        "revision": 2,
-        "at": "2026-12-17T03:00:00Z",
-        "actor": "ann",
-        "op": "apply",
-        "evidence": None,
-        "run_id": None,
-    }
-    rows = [line | {"from": None, "to": "created", "why": why} for why in ("a/x", "a/y", "endpoint a/z")]
+    kinds = {"a/x": "schedule", "a/y": "schedule", "endpoint a/z": "endpoint"}
+    rows = [build(EventForm, {"op": "apply", "why": why, "fact": {"code": kind}}) for why, kind in kinds.items()]
+    assert changes([replace(row, fact=None) for row in rows])[0].what == "3 definitions", "an older server"
     assert [each.what for each in changes(rows)] == ["2 schedules and 1 endpoint"]
     assert [each.what for each in changes(rows[1:])] == ["1 schedule and 1 endpoint"]
     assert [each.what for each in changes(rows[2:])] == ["endpoint a/z"]
@@ -70,7 +66,7 @@ async def test_those_of_one_schedule_are_what_changed_its_definition(told: payou
     async with console(payouts.voters(bad=True, told=told)) as site:
         await site.sign_in()
         assert rows(await site.get("changes?schedule=search/reindex")) == ["Tue 00:00 alice applied search/reindex"]
-        assert "Nothing on record." in await site.get("changes?schedule=search/nothing")
+        assert "No changes recorded." in await site.get("changes?schedule=search/nothing")
 
 
 async def test_the_voters_page_the_list(told: payouts.Payouts, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -103,5 +99,5 @@ async def test_nobody_reads_none_where_nobody_could_be_asked(told: payouts.Payou
         await site.sign_in()
         site.voters.away.update({"node1", "node2"})
         text = await site.get("changes")
-        assert "Nobody can say what was changed" in text
-        assert "Nothing on record" not in text
+        assert "The audit log is unavailable" in text
+        assert "No changes recorded" not in text

@@ -1,18 +1,22 @@
 """Cluster: whether it can decide and what it can still lose, who takes work, and the switch that stops everything."""
 
+import asyncio
 import re
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
-from fencepost.cluster.ports import PeerClock
-from fencepost.console.members import bears, voter_rows, worker_rows
+from fencepost.cluster.ports import PeerClock, PeerStatus
+from fencepost.console.members import voter_rows, worker_rows
+from fencepost.models.cluster import StatusForm
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs import payouts
 from tests.rigs.console import console
-from tests.rigs.management import RECOVERY, TENANT, VIEWER, Voter
-from tests.rigs.night import NOW_MS
+from tests.rigs.management import RECOVERY, TENANT, VIEWER, Voter, cluster
+from tests.rigs.night import NOW_MS, screen, set_peers
+from tests.rigs.responses import build
 
 
 @pytest.fixture
@@ -36,12 +40,19 @@ def shown(text: str, part: str) -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", inner[2]).split())
 
 
-@pytest.mark.parametrize(
-    ("there", "loses"), [("vvv", 1), ("vv-", 0), ("v--", -1), ("vvc", 0), ("v", 0), ("vvvvv", 2), ("vvvv-", 1)]
-)
-def test_what_a_cluster_can_still_lose_is_what_leaves_a_majority(there: str, loses: int) -> None:
-    kinds = {"v": {}, "-": {"connected": False, "suffrage": None}, "c": {"suffrage": "catching_up"}}
-    assert bears(status(*(voter(f"node{n}", **kinds[kind]) for n, kind in enumerate(there)))) == loses
+@pytest.mark.parametrize(("states", "tolerated"), [("vvv-c", 0), ("vvv-f", 0), ("vvf", 0), ("vvvv-", 1)])
+async def test_console_and_cli_agree_on_failures_tolerated(states, tolerated):
+    faults = {"v": {}, "-": {"connected": False}, "c": {"suffrage": "catching_up"}, "f": {"low": True, "full": True}}
+    peers = tuple(
+        replace(PeerStatus(f"node{n}", True, 40, "d", "voter"), **faults[state]) for n, state in enumerate(states, 1)
+    )
+    voters = cluster()
+    for each in voters:
+        set_peers(each.node, peers)
+    async with console(voters) as site:
+        await site.sign_in()
+        assert f"tolerated: {tolerated}." in shown(await site.get("cluster"), "verdict")
+    assert f"tolerated: {tolerated}." in await asyncio.to_thread(screen, voters[0], ["status"])
 
 
 def test_of_a_voter_only_what_is_special_is_told() -> None:
@@ -52,37 +63,40 @@ def test_of_a_voter_only_what_is_special_is_told() -> None:
         voter("node4", connected=False, suffrage=None),
         voter("node5", applied_index=8_700, clock_ahead_s=None),
     )
-    first, asked, late, away, unheard = voter_rows(of)
-    assert (first.word, first.log, first.clock, first.remarks) == ("Decides", "up to date", "agrees", ())
-    assert (asked.word, asked.clock) == ("Follows", "")
+    first, asked, late, away, unheard = voter_rows(build(StatusForm, of))
+    assert (first.label, first.log, first.clock, first.remarks) == ("Owner", "up to date", "in sync", ())
+    assert (asked.label, asked.clock) == ("Follower", "")
     assert (late.log, late.clock) == ("7,000 entries behind", "1 min 12 s behind")
-    assert late.remarks == ("it catches up, and does not count yet", "its disk is nearly full")
-    assert (away.word, away.log, away.clock) == ("Away", "not known", "not known")
-    assert (unheard.log, unheard.clock) == ("up to date", "not known")
+    assert late.remarks == ("catching up, not voting yet", "disk nearly full")
+    assert (away.label, away.log, away.clock) == ("Unreachable", "unknown", "unknown")
+    assert (unheard.log, unheard.clock) == ("up to date", "unknown")
 
 
 def test_workers_that_take_nothing_come_first() -> None:
     places = [{"kind": None, "pool": None, "taken": 3, "most": 8}]
     like = {"last_contact_s": 4.0, "drained": None, "takes_nothing": False, "pools": None, "places": places}
     found = worker_rows(
-        {
-            "workers": [
-                {"name": "a", **like},
-                {"name": "b", **like, "last_contact_s": 11.0},
-                {"name": "c", **like, "takes_nothing": True},
-                {"name": "d", **like, "drained": "2026-12-17T03:00:00Z", "last_contact_s": 11.0, "pools": ["gpu"]},
-            ],
-            "unheard": ["e"],
-        },
-        poll_s=5.0,
+        build(
+            StatusForm,
+            {
+                "workers": [
+                    {"name": "a", **like},
+                    {"name": "b", **like, "last_contact_s": 11.0},
+                    {"name": "c", **like, "takes_nothing": True},
+                    {"name": "d", **like, "drained": "2026-12-17T03:00:00Z", "last_contact_s": 11.0, "pools": ["gpu"]},
+                ],
+                "unheard": ["e"],
+                "timing": {"contact_s": 11.0},
+            },
+        )
     )
-    said = [(each.name, each.word, each.silent_s, each.running, each.pools) for each in found]
+    said = [(each.name, each.label, each.silent_s, each.slots, each.pools) for each in found]
     assert said == [
-        ("b", "Silent", 11.0, "3 of 8", ""),
-        ("c", "Takes nothing", None, "3 of 8", ""),
+        ("b", "Out of contact", 11.0, "3 of 8", ""),
+        ("c", "No capacity", None, "3 of 8", ""),
         ("d", "Drained", 11.0, "3 of 8", "gpu"),
-        ("e", "Not heard", None, "", ""),
-        ("a", "Takes work", None, "3 of 8", ""),
+        ("e", "Not seen", None, "", ""),
+        ("a", "Ready", None, "3 of 8", ""),
     ]
 
 
@@ -92,23 +106,23 @@ async def test_the_page_says_what_a_voter_and_the_owner_know(voters: tuple[Voter
     async with console(voters) as site:
         await site.sign_in()
         text = await site.get("cluster")
-        assert shown(text, "verdict") == "The cluster can decide New runs start. It bears the loss of one voter."
-        assert "node1 Decides up to date 1 min 30 s ahead node2 Follows up to date node3 Follows" in shown(
+        assert shown(text, "verdict") == "The cluster has a quorum Owner: node1. Voter failures tolerated: 1."
+        assert "node1 Owner up to date 1 min 30 s ahead node2 Follower up to date node3 Follower" in shown(
             text, "voters"
         )
-        assert "4 of 5 take work" in shown(text, "workers")
-        assert "w3 Not heard since node1 took over" in shown(text, "workers")
+        assert "4 of 5 ready" in shown(text, "workers")
+        assert "w3 Not seen since node1 took over" in shown(text, "workers")
         assert "Last backup 01:" in shown(text, "state")
         voters[0].owner.clock = "clock_stepped"
         voters[0].node.leader = voters[1].node.leader = "node1"
         text = await site.get("cluster")
-        assert shown(text, "verdict").startswith("Nothing is planned: the clocks jumped")
-        assert "Believe the clocks …" in shown(text, "troubles")
+        assert shown(text, "verdict").startswith("Scheduling is paused: the clocks jumped")
+        assert "Accept the clocks …" in shown(text, "troubles")
         (key,) = re.findall(r'name="key" value="([^"]+)"', await site.get("act/accept-clock"))
         assert "Done." in await (await site.post("act/accept-clock", key=key, because="suspended")).text()
         assert isinstance(voters[0].owner.ops[0], ops.AcceptClock)
         site.voters.away.update({"node1", "node2"})
-        assert "node1 Decides" in shown(await site.get("cluster"), "voters"), "the last answer stays"
+        assert "node1 Owner" in shown(await site.get("cluster"), "voters"), "the last answer stays"
 
 
 async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(voters: tuple[Voter, Voter]) -> None:
@@ -117,9 +131,9 @@ async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(vo
     async with console(voters) as site:
         await site.sign_in()
         text = await site.get("cluster")
-        assert shown(text, "verdict").startswith("The cluster cannot decide")
-        assert "Not asked." in shown(text, "workers")
-        assert "Clocks not asked" in shown(text, "state")
+        assert shown(text, "verdict").startswith("The cluster has no owner")
+        assert "Unavailable." in shown(text, "workers")
+        assert "Clocks unavailable" in shown(text, "state")
 
 
 async def test_a_backup_is_old_after_two_days() -> None:
@@ -143,14 +157,14 @@ async def test_a_freeze_has_a_question_of_its_own_and_ends_by_another(voters: tu
         assert "Freeze payouts …" in shown(await site.get("cluster"), "freezing")
         question = await site.get("act/freeze")
         assert "Freeze all of payouts, production?" in question
-        assert "1 run goes on" in question
+        assert "(1 now)" in question
         (key,) = re.findall(r'name="key" value="([^"]+)"', question)
         answer = await site.post("act/freeze", key=key, because="wrong rates")
         assert "Done." in await answer.text()
         (op,) = voters[0].owner.ops
         assert isinstance(op, ops.SetFrozen)
         assert (op.frozen, op.operation.because) == (True, "wrong rates")
-        assert "Let payouts, production, start work again?" in await site.get("act/unfreeze")
+        assert "Unfreeze payouts, production?" in await site.get("act/unfreeze")
 
 
 @pytest.mark.parametrize("who", [VIEWER, RECOVERY, TENANT])
@@ -160,7 +174,7 @@ async def test_who_may_not_stop_everything_sees_no_button_for_it(voters: tuple[V
         text = await site.get("cluster")
         assert "act/freeze" not in text
         assert "act/drain" not in text
-        assert "The cluster can decide" in text
+        assert "The cluster has a quorum" in text
 
 
 async def test_many_workers_are_shown_to_who_asks_for_them(voters: tuple[Voter, Voter]) -> None:
@@ -168,6 +182,6 @@ async def test_many_workers_are_shown_to_who_asks_for_them(voters: tuple[Voter, 
     async with console(voters) as site:
         await site.sign_in()
         text = await site.get("cluster")
-        assert "254 take work" in shown(text, "workers")
+        assert "254 ready" in shown(text, "workers")
         assert text.count("act/drain?") == 100
         assert (await site.get("cluster?all=1")).count("act/drain?") == 254

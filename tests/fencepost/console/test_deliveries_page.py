@@ -8,11 +8,13 @@ from typing import Any
 import pytest
 
 from fencepost.console.endpoint_rows import OFF, UNUSED, endpoint_rows, last_response
+from fencepost.models.deliveries import DeliveryForm, EndpointForm
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.schedule_spec import Every, Retry
 from tests.rigs import night, payouts
 from tests.rigs.console import console
 from tests.rigs.management import VIEWER
+from tests.rigs.responses import build
 from tests.rigs.rows import endpoint as rigged_endpoint
 
 REFUSED = {"succeeded": False, "reason": "http", "exit_code": None, "http_status": 503}
@@ -29,7 +31,7 @@ def told() -> night.Night:
     return story
 
 
-def endpoint(name: str, state: str = "well", **more: Any) -> dict[str, Any]:
+def endpoint(name: str, state: str = "well", **more: Any) -> EndpointForm:
     about = {
         "failures": 0,
         "http_status": None,
@@ -39,7 +41,10 @@ def endpoint(name: str, state: str = "well", **more: Any) -> dict[str, Any]:
         "says": None,
         "used": True,
     }
-    return {"namespace": "media", "name": name, "url": "https://cdn.example", "state": state, **about, **more}
+    return build(
+        EndpointForm,
+        {"namespace": "media", "name": name, "url": "https://cdn.example", "state": state, **about, **more},
+    )
 
 
 def rows(text: str, part: str) -> list[str]:
@@ -59,40 +64,41 @@ def test_endpoints_that_take_nothing_come_first() -> None:
         ],
         datetime(2026, 12, 17, 3, 12, 40, tzinfo=UTC),
     )
-    assert [(each.name, each.word, each.says) for each in found] == [
-        ("media/c", "Off", OFF),
-        ("media/d", "Fails", "5 tries in a row failed"),
-        ("media/a", "Well", None),
-        ("media/b", "Well", "the last try failed with HTTP 503"),
-        ("media/e", "Well", "the last try failed with no answer"),
-        ("media/f", "Not known", UNUSED),
+    assert [(each.name, each.label, each.detail) for each in found] == [
+        ("media/c", "Disabled", OFF),
+        ("media/d", "Failing", "5 tries in a row failed"),
+        ("media/a", "Healthy", None),
+        ("media/b", "Healthy", "the last try failed with HTTP 503"),
+        ("media/e", "Healthy", "the last try failed with no response"),
+        ("media/f", "Unused", UNUSED),
     ]
     assert found[-2].url == "secret cdn-url"
     assert [each.next_try for each in found] == [*[None] * 4, "2026-12-17T03:13:00Z", None], "others are due"
 
 
 def test_how_a_delivery_was_answered_is_told_in_words() -> None:
-    assert last_response({"last_answer": "HTTP 503", "reason": None}) == "HTTP 503"
+    assert last_response(build(DeliveryForm, {"last_answer": "HTTP 503", "reason": None})) == "HTTP 503"
     assert (
-        last_response({"last_answer": None, "reason": "missed_window"}) == "its deadline had passed before it was sent"
+        last_response(build(DeliveryForm, {"last_answer": None, "reason": "missed_window"}))
+        == "its deadline had passed before it was sent"
     )
-    assert last_response({"last_answer": "no_answer", "reason": "x"}) == "no answer"
-    assert last_response({"last_answer": None, "reason": None}) == ""
+    assert last_response(build(DeliveryForm, {"last_answer": "no_answer", "reason": "x"})) == "no answer"
+    assert last_response(build(DeliveryForm, {"last_answer": None, "reason": None})) == ""
 
 
 async def test_the_page_says_what_has_not_arrived_and_why(told: night.Night) -> None:
     async with console(night.voters(told.db), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
         text = await site.get("deliveries")
-        assert "All endpoints are well" in text
+        assert "All endpoints are healthy" in text
         cdn, pager = rows(text, "endpoints")
-        assert cdn.startswith("media/cdn https://ledger.example/… Well the last try failed with HTTP 503. 1 waiting")
-        assert pager.startswith("ops/pager https://ledger.example/… Well 1 waiting")
+        assert cdn.startswith("media/cdn https://ledger.example/… Healthy the last try failed with HTTP 503. 1 waiting")
+        assert pager.startswith("ops/pager https://ledger.example/… Healthy 1 waiting")
         assert rows(text, "deliveries") == [
-            "03:16 Failed media/resize to cdn: HTTP 503 Send again …",
-            "03:14 Failed media/resize to cdn: HTTP 503 Send again …",
-            "03:00 Pending media/thumbnails to cdn: HTTP 503. Its next try is due; given up Fri 03:00",
-            "02:41:07 Pending ops/on-call to pager. Its next try is due; given up Fri 02:41:07",
+            "03:16 Failed media/resize to cdn: HTTP 503 Redeliver …",
+            "03:14 Failed media/resize to cdn: HTTP 503 Redeliver …",
+            "03:00 Pending media/thumbnails to cdn: HTTP 503. Its next try is due; expires Fri 03:00",
+            "02:41:07 Pending ops/on-call to pager. Its next try is due; expires Fri 02:41:07",
         ]
 
 
@@ -103,8 +109,8 @@ async def test_a_delivery_that_is_not_tried_again_says_why() -> None:
     async with console(night.voters(story.db), now_ms=lambda: story.now_ms) as site:
         await site.sign_in()
         assert rows(await site.get("deliveries?state=Pending"), "deliveries") == [
-            "03:00 Pending media/thumbnails to cdn: HTTP 503. No try comes before its deadline; given up Fri 03:00",
-            "02:41:07 Pending ops/on-call to pager. Its endpoint is off; given up Fri 02:41:07",
+            "03:00 Pending media/thumbnails to cdn: HTTP 503. No retry before its deadline; expires Fri 03:00",
+            "02:41:07 Pending ops/on-call to pager. Its endpoint is disabled; expires Fri 02:41:07",
         ]
 
 
@@ -116,7 +122,7 @@ async def test_an_address_says_which_deliveries_are_meant(told: night.Night, mon
         ]
         only = rows(await site.get("deliveries?endpoint=ops/pager"), "deliveries")
         assert [row.split()[0] for row in only] == ["02:41:07"]
-        assert "whatever was sent has arrived" not in await site.get("deliveries?endpoint=ops/nobody")
+        assert "No undelivered" not in await site.get("deliveries?endpoint=ops/nobody")
         monkeypatch.setattr(sys.modules["fencepost.console.pages.deliveries"], "ROWS", "1")
         found, text = list[str](), await site.get("deliveries?state=Failed")
         while older := re.search(r'href="\./(deliveries\?[^"]*before=[^"]*)"', text):
@@ -141,7 +147,7 @@ async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_questi
         later = await site.get("act/redeliver-all?endpoint=media/cdn&since=2026-12-17T03:16:00Z")
         assert "Send 1 delivery to media/cdn again?" in later
         nothing = await site.get("act/redeliver-all?endpoint=ops/pager")
-        assert "Nothing to ops/pager failed or was missed" in nothing
+        assert "No failed or missed deliveries to ops/pager" in nothing
         assert "because" not in nothing
 
 
@@ -162,7 +168,7 @@ async def test_who_may_not_send_sees_no_button_for_it(told: night.Night) -> None
         await site.sign_in(VIEWER)
         text = await site.get("deliveries")
         assert "media/resize" in text
-        assert "Send again" not in text
+        assert "Redeliver" not in text
 
 
 async def test_an_endpoint_that_nothing_was_sent_to_is_not_said_to_be_well() -> None:
@@ -171,17 +177,17 @@ async def test_an_endpoint_that_nothing_was_sent_to_is_not_said_to_be_well() -> 
     async with console(payouts.voters(bad=False, told=story)) as site:
         await site.sign_in()
         text = await site.get("deliveries")
-        assert "Nothing was sent yet</h1>" in text
-        assert "Nothing was sent yet.</p>" in text
-        assert rows(text, "endpoints")[0].startswith("ops/pager https://ledger.example/… Not known no delivery to it")
+        assert "No deliveries yet</h1>" in text
+        assert "No deliveries yet.</p>" in text
+        assert rows(text, "endpoints")[0].startswith("ops/pager https://ledger.example/… Unused")
 
 
 async def test_where_there_is_no_endpoint_nothing_is_listed() -> None:
     async with console(payouts.voters(bad=False)) as site:
         await site.sign_in()
         text = await site.get("deliveries")
-        assert "Nothing is sent anywhere" in text
-        assert "has arrived" not in text
+        assert "No endpoints" in text
+        assert "No undelivered" not in text
         assert "state=Failed" not in text
 
 
@@ -190,5 +196,5 @@ async def test_nobody_reads_none_where_nobody_could_be_asked(told: night.Night) 
         await site.sign_in()
         site.voters.away.update({"node1", "node2"})
         text = await site.get("deliveries")
-        assert "Nobody can say what arrives" in text
-        assert "has arrived" not in text
+        assert "Delivery status is unavailable" in text
+        assert "No undelivered" not in text

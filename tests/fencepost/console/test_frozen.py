@@ -6,14 +6,13 @@ import pytest
 
 from fencepost.console.causes import group_by_cause
 from fencepost.console.run_rows import run_rows
-from fencepost.console.words import without_commands
+from fencepost.models.runs import RangeForm
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.management.api.replies import refusal
-from fencepost.runner.management.forms.refusal_text import _ADVICE
 from tests.rigs import payouts
 from tests.rigs.console import console
 from tests.rigs.management import Voter
+from tests.rigs.responses import build
 
 
 def frozen_for(minutes: int) -> tuple[Voter, Voter]:
@@ -39,7 +38,7 @@ async def test_what_waits_for_the_unfreeze_is_not_said_to_be_skipped() -> None:
         assert "risk/sanctions-list waits for the unfreeze" in soon
         assert "will not run" not in soon
         page = await site.get("schedules/ops/backup-verify")
-        assert "Waits" in text(page, "ledger")
+        assert "Waiting" in text(page, "ledger")
         assert "waits for the unfreeze; then the latest one runs, up to 1 h late" in text(page, "ledger")
         assert "Will be skipped" not in page
 
@@ -49,13 +48,13 @@ async def test_the_question_before_an_unfreeze_lists_what_it_starts() -> None:
         await site.sign_in()
         question = text(await site.get("act/unfreeze"))
         assert "ops/backup-verify of 03:30" in question
-        assert "Do none of this by hand as well." in question
+        assert "Do not also trigger them manually." in question
         assert "sanctions-list" not in question, "it is due at 03:45"
     voters = frozen_for(0)
     voters[0].owner.soonest = []
     async with console(voters) as site:
         await site.sign_in()
-        assert "Nothing that fell due meanwhile is caught up." in text(await site.get("act/unfreeze"))
+        assert "No missed occurrence will be caught up." in text(await site.get("act/unfreeze"))
 
 
 @pytest.mark.parametrize(("act", "more"), [("trigger", ""), ("backfill", "&from=2026-12-16T00:00&to=2026-12-17T00:00")])
@@ -67,11 +66,14 @@ async def test_no_question_promises_a_run_that_the_freeze_refuses(act: str, more
         assert 'class="btn first"' not in question
 
 
-async def test_a_refusal_is_a_whole_sentence_without_its_command() -> None:
-    said = refusal("frozen", {}).detail
-    assert without_commands(said) == "Refused: the cluster is frozen, so no run can start."
-    for advice in _ADVICE.values():
-        assert without_commands(str(advice)) == (advice.summary if advice.command else str(advice))
+async def test_a_refusal_is_shown_without_cli_advice():
+    voters = frozen_for(0)
+    voters[0].owner.answer = OpResult("rejected", "frozen")
+    async with console(voters) as site:
+        await site.sign_in()
+        page = await (await site.post("act/trigger", schedule="ops/heartbeat", key=site.site.fresh_key())).text()
+    assert "frozen" in page
+    assert not re.search("fencepost unfreeze|HTTP 409", page)
 
 
 async def test_a_trigger_whose_run_is_skipped_at_once_is_not_done() -> None:
@@ -81,11 +83,12 @@ async def test_a_trigger_whose_run_is_skipped_at_once_is_not_done() -> None:
         await site.sign_in()
         answer = await site.post("act/trigger", schedule="ops/heartbeat", key=str(site.site.fresh_key()), because="now")
         said = text(await answer.text())
-        assert said.startswith("Not run. An earlier run of it is still open, so this one is skipped.")
+        assert said.startswith("Not run. Skipped")
 
 
 def test_what_the_end_of_a_freeze_leaves_out_is_not_said_to_be_too_late() -> None:
     row = {"namespace": "ops", "schedule": "ping", "schedule_id": "s", "timezone": "UTC", "run_id": None, "count": 1}
     row |= {"scheduled_for": "2026-12-17T02:59:00Z", "reason": "missed_window", "attempts": [], "state": "Skipped"}
+    row = build(RangeForm, row)
     (line,), (cause,) = run_rows([row]), group_by_cause([row])
     assert line.why == cause.why == "could not start in time, and was not caught up"

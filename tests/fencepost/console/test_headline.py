@@ -40,28 +40,28 @@ async def test_a_backup_that_failed_for_good_is_not_hidden_by_a_heartbeat_that_r
     told = payouts.a_night(bad=False)
     async with console(payouts.voters(bad=False, told=told), now_ms=lambda: told.now_ms) as site:
         await site.sign_in()
-        assert (await verdict(site))[1].startswith("Nothing needs a human")
+        assert (await verdict(site))[1].startswith("No action needed")
         fails(told, "ops/backup-verify", "17T03:30:00")
         told.ran_all("17T03:41:00")
         mark, said = await verdict(site)
         assert mark == "failed"
         assert said.startswith("ops/backup-verify failed ")
         fails(told, "risk/sanctions-list", "17T03:45:00")
-        assert " and 1 more schedule is not well" in (await verdict(site))[1]
+        assert " and 1 more schedule is unhealthy" in (await verdict(site))[1]
 
 
 async def test_a_worker_that_fell_silent_takes_no_work() -> None:
     voters = payouts.voters(bad=True)
     async with console(voters) as site:
         await site.sign_in()
-        assert "4 of 5 take work" in words(await site.get())
+        assert "4 of 5 ready" in words(await site.get())
         voters[0].owner.workers = lambda: [WorkerContact("w1", "a4c1e7", 55.0, places=Places(8))]  # type: ignore[method-assign]  # what this owner has heard
         mark, said = await verdict(site)
         assert mark == "human"
-        assert said.startswith("No worker takes work")
-        assert "w1: silent" in said
-        assert "3 things need a human" in said or "2 runs need a human" in said, "what is less bad comes after it"
-        assert "0 of 5 take work" in words(await site.get())
+        assert said.startswith("No worker is ready")
+        assert "w1: out of contact" in said
+        assert "3 problems need attention" in said or "2 runs need attention" in said, "what is less bad comes after it"
+        assert "0 of 5 ready" in words(await site.get())
 
 
 async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_them() -> None:
@@ -76,17 +76,17 @@ async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_
         await site.sign_in()
         mark, said = await verdict(site)
         assert mark == "human"
-        assert said.startswith("1 thing needs a human Runs wait, and no worker serves pool gpu.")
+        assert said.startswith("1 problem needs attention Runs are waiting, but no worker serves pool gpu.")
         needs = (await site.get()).partition('id="needs">')[2].partition("</section>")[0]
-        assert "Runs wait, and no worker serves pool gpu: shop/train ." in words(needs)
+        assert "Runs are waiting, but no worker serves pool gpu: shop/train ." in words(needs)
         assert 'href="./schedules/shop/train"' in needs
-        assert "It does not run: no worker serves pool gpu." in words(await site.get("schedules/shop/train"))
+        assert "Not running: no worker serves pool gpu." in words(await site.get("schedules/shop/train"))
         for path in ("schedules/shop/train", "runs?state=Pending"):
             row = (await site.get(path)).partition(f'id="r-{run_id}"')[2].partition("</tr>")[0]
             assert words(row).endswith("no worker serves pool gpu"), path
         run = words(await site.get(f"runs/{run_id}"))
-        assert "Nothing of it was launched yet: no worker serves pool gpu." in run
-        assert "Waits for a worker: no worker serves pool gpu" in run
+        assert "It has not launched yet: no worker serves pool gpu." in run
+        assert "Waiting for a worker: no worker serves pool gpu" in run
 
 
 async def test_a_frozen_cluster_is_not_well() -> None:
@@ -96,7 +96,7 @@ async def test_a_frozen_cluster_is_not_well() -> None:
         told.do(ops.SetFrozen(told.operation(), frozen=True))
         mark, said = await verdict(site)
         assert mark == "cancelled"
-        assert said.startswith("The cluster is frozen Nothing new starts")
+        assert said.startswith("The cluster is frozen No new runs start")
 
 
 @pytest.mark.parametrize("path", ["", "cluster", "unknown"])
@@ -109,9 +109,9 @@ async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
         now[0] += 48_000
         mark, said = await verdict(site, path)
         assert mark == "unknown"
-        assert said.startswith("No voter answers since 03:12:40")
+        assert said.startswith("No voter has responded since 03:12:40")
         text = words(await site.get(path))
-        assert "The cluster can decide" not in text
+        assert "The cluster has a quorum" not in text
         assert "Starts new runs yes" not in text
 
 
@@ -145,7 +145,7 @@ async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkey
         now[0] += 48_000
         hurry(monkeypatch)
         async with asyncio.timeout(30):
-            assert (await verdict(site))[1].startswith("No voter answers since 03:12:40")
+            assert (await verdict(site))[1].startswith("No voter has responded since 03:12:40")
             assert "the voter may be hung" in await site.get("runs")
 
 

@@ -4,8 +4,10 @@ import re
 
 from fencepost.console.causes import group_by_cause
 from fencepost.console.fence import history_posts as drawn
+from fencepost.models.runs import RangeForm, RunForm, SpanForm
 from tests.rigs import night, payouts
 from tests.rigs.console import console
+from tests.rigs.responses import build
 
 
 def row(name: str, at: str, state: str = "Skipped", **more: object) -> dict[str, object]:
@@ -21,17 +23,17 @@ def rows(text: str, part: str) -> list[str]:
 
 
 def test_a_job_that_is_skipped_every_few_seconds_hides_no_backup_that_failed() -> None:
-    skips = [row("ping", f"03:{n:02}:05", blocked_by=f"r{n}") for n in range(40)]
+    skips = [row("ping", f"03:{n:02}:05", blocked_by=f"r{n}", count=1) for n in range(40)]
     exits = [row("backup", f"0{n}:30:00", "Failed", run_id=f"b{n}", reason="exit") for n in (1, 2)]
     for each, code in zip(exits, (7, 1), strict=True):
         each["attempts"] = [{"exit_code": code}]
-    failed, skipped = group_by_cause([*skips, *exits])
+    failed, skipped = group_by_cause([*build(list[RangeForm], skips), *build(list[RunForm], exits)])
     assert (failed.schedules, failed.count, failed.why, failed.run_id) == (("ops/backup",), 2, "exit 1", "b2")
     assert (skipped.schedules, skipped.count, skipped.blocked_by) == (("ops/ping",), 40, None)
 
 
 def test_ten_minutes_with_a_run_that_is_unknown_show_what_failed_in_them_too() -> None:
-    (both,) = [{post.kind for post in drawn([{"states": {"Unknown": 1, "Failed": 3, "Succeeded": 9}}])}]
+    (both,) = [{post.kind for post in drawn([SpanForm("", {"Unknown": 1, "Failed": 3, "Succeeded": 9})])}]
     assert both == {"unknown", "failed"}
 
 
@@ -41,7 +43,7 @@ async def test_what_runs_now_is_said_wherever_somebody_looks_for_it() -> None:
         now = await site.get()
         assert rows(now, "running") == ["03:11:30 ops/ping for 1 min 10 s"]
         (ping,) = [each for each in rows(now, "next") if "ops/ping" in each]
-        assert ping.endswith("if its run ends first")
+        assert ping.endswith("if its run finishes first")
         listed = rows(await site.get("schedules?match=ops/"), "schedules")
         assert "Active for 1 min 10 s" in next(each for each in listed if "ping" in each)
         assert "Open" in next(each for each in listed if "rotate-keys" in each), "it was triggered, and waits"
@@ -51,7 +53,7 @@ async def test_what_runs_now_is_said_wherever_somebody_looks_for_it() -> None:
 
 async def test_the_first_page_says_when_the_last_backup_was_taken_or_that_there_is_none() -> None:
     for voters, said in (
-        (night.voters(night.a_bad_night().db), "none on record"),
+        (night.voters(night.a_bad_night().db), "none recorded"),
         (payouts.voters(bad=True), "1 h 42 min ago"),
     ):
         async with console(voters) as site:

@@ -45,20 +45,20 @@ async def test_an_open_page_tells_the_truth_while_voters_die(tmp_path: Path) -> 
             await window.goto(url)
             await window.fill("input[name=token]", token)
             await window.keyboard.press("Enter")
-            await shows(window, "#verdict", "Nothing needs a human")
+            await shows(window, "#verdict", "No action needed")
             owner = cluster.wait_for_owner()
-            await shows(window, "#cluster", f"{owner} decides")
+            await shows(window, "#cluster", f"owner: {owner}")
 
             cluster.kill(owner)
             left = [name for name in cluster.voters if name != owner]
             await shows(window, "#cluster", "2 of 3")
-            await shows(window, "#needs", f"{owner} is away")
-            await shows(window, "#verdict", "The cluster can decide")
+            await shows(window, "#needs", f"unreachable: {owner}")
+            await shows(window, "#verdict", "The cluster has a quorum")
             other = await asyncio.to_thread(cluster.wait_for_owner)
             assert other in left
 
             cluster.kill(other)
-            await shows(window, "#bands", "The cluster cannot decide")
+            await shows(window, "#bands", "The cluster has no owner")
 
             cluster.kill(*(name for name in left if name != other))
             await shows(window, "#bands", "Not live")
@@ -66,8 +66,8 @@ async def test_an_open_page_tells_the_truth_while_voters_die(tmp_path: Path) -> 
 
             cluster.start_voters()
             await shows(window, "#fresh", "Live")
-            await shows(window, "#verdict", "Nothing needs a human")
+            await shows(window, "#verdict", "No action needed")
 
             cluster.kill("console")
             await window.wait_for_selector("#lost", state="visible")
-            assert "The console does not answer" in await window.inner_text("#lost")
+            assert "The console is not responding" in await window.inner_text("#lost")

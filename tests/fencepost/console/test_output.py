@@ -6,14 +6,19 @@ from random import Random
 import pytest
 
 from fencepost.console.output import END, LONGEST, Excerpt, last_line, plain, read_backward, read_forward
+from fencepost.models.runs import OutputForm
+from tests.rigs.responses import build
 
 TEXT = b"".join(b"line %d%s\n" % (n, b"." * (n * 7 % 90)) for n in range(400))
 LINES = TEXT.decode().splitlines()
 
 
-def piece(text: bytes, begins: int, ends: int, *, may_grow: bool = False) -> dict[str, object]:
+def piece(text: bytes, begins: int, ends: int, *, may_grow: bool = False) -> OutputForm:
     data = text[begins:ends]
-    return {"offset": begins, "data": b64encode(data).decode(), "next": begins + len(data), "may_grow": may_grow}
+    return build(
+        OutputForm,
+        {"offset": begins, "data": b64encode(data).decode(), "next": begins + len(data), "may_grow": may_grow},
+    )
 
 
 def test_the_last_lines_and_the_earlier_ones_are_all_of_them_once() -> None:

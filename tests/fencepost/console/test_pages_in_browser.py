@@ -28,12 +28,12 @@ async def test_somebody_finds_why_a_run_was_skipped() -> None:
         await window.keyboard.press("Enter")
         await window.click("#schedules >> text=ping")
         await window.wait_for_selector("#ledger")
-        row = window.locator("#ledger tr", has_text="had not ended").first
-        assert "2 instants since 03:12: the run of 03:11:30 had not ended overlap" in " ".join(
+        row = window.locator("#ledger tr", has_text="had not finished").first
+        assert "2 occurrences since 03:12: the run of 03:11:30 had not finished overlap" in " ".join(
             (await row.inner_text()).split()
         )
         await row.locator("a").first.click()
-        await window.wait_for_selector("#verdict >> text=going on for")
+        await window.wait_for_selector("#verdict >> text=running for")
 
 
 async def test_every_page_fits_every_screen_and_everybody() -> None:

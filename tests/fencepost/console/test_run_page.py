@@ -6,13 +6,16 @@ from html import unescape
 
 import pytest
 
+from fencepost.client.decoding import decode
 from fencepost.console.actions import ACTIONS
 from fencepost.console.timeline import timeline, typical_duration
-from fencepost.console.words import without_commands
+from fencepost.models.changes import RunMoved
+from fencepost.models.runs import RunForm, ShowForm
 from fencepost.runner.checkpoint import ops
 from tests.rigs import night
 from tests.rigs.console import console
 from tests.rigs.management import VIEWER, decoded
+from tests.rigs.responses import build
 
 WROTE = b"".join(b"copied part %d\n" % n for n in range(300))
 
@@ -24,8 +27,8 @@ def story() -> night.Night:
 
 async def steps(story: night.Night, run: str) -> list[tuple[str, bool]]:
     owner, _ = night.voters(story.db)
-    told = timeline(decoded(await owner.ask("GET", f"/v1/runs/{story.runs[run]}")))
-    return [(" ".join(filter(None, (each.lead, each.says))), each.known) for each in told]
+    told = timeline(decode(decoded(await owner.ask("GET", f"/v1/runs/{story.runs[run]}")), ShowForm))
+    return [(" ".join(filter(None, (each.title, each.detail))), each.known) for each in told]
 
 
 async def test_a_run_is_told_attempt_by_attempt(story: night.Night) -> None:
@@ -35,10 +38,10 @@ async def test_a_run_is_told_attempt_by_attempt(story: night.Night) -> None:
         "Attempt 1, worker1 permit granted",
         "Started as 17687",
         "Failed exit 3",
-        "Attempt 2, worker2 after a pause of 2 s, permit granted",
+        "Attempt 2, worker2 after a delay of 2 s, permit granted",
         "Started as 17687",
         "Failed exit 3",
-        "Attempt 3, worker2 after a pause of 4 s, permit granted",
+        "Attempt 3, worker2 after a delay of 4 s, permit granted",
         "Started as 17687",
         "Failed exit 75",
     ]
@@ -48,9 +51,9 @@ async def test_a_run_is_told_attempt_by_attempt(story: night.Night) -> None:
 @pytest.mark.parametrize(
     ("run", "last"),
     [
-        ("unknown", "Not known whether it is alive, and how it ended"),
-        ("stuck", "Not known whether it is alive, and how it ended"),
-        ("waiting", "Waits"),
+        ("unknown", "Unconfirmed whether it is still running, and its result"),
+        ("stuck", "Unconfirmed whether it is still running, and its result"),
+        ("waiting", "Waiting"),
     ],
 )
 async def test_what_is_not_on_record_stands_apart_from_what_is(story: night.Night, run: str, last: str) -> None:
@@ -61,7 +64,7 @@ async def test_what_is_not_on_record_stands_apart_from_what_is(story: night.Nigh
 
 async def test_a_cancel_that_nobody_confirmed_never_reads_as_a_stop(story: night.Night) -> None:
     assert [words for words, _ in await steps(story, "stuck")][-3:-1] == [
-        "Told to stop by alice",
+        "Stop requested by alice",
         "Stop not confirmed its worker did not confirm the stop in time",
     ]
 
@@ -69,7 +72,8 @@ async def test_a_cancel_that_nobody_confirmed_never_reads_as_a_stop(story: night
 def test_why_a_worker_cannot_tell_is_quoted_without_its_code() -> None:
     lost = {"at": "2026-12-17T03:00:00Z", "op": "lose", "attempt": 1, "from": "Accepted", "to": "Unknown"}
     lost |= {"why": "cannot_tell", "evidence": "outcome_unknown: its keeper was killed"}
-    step, _ = timeline({"events": [lost], "attempts": [], "state": "Unknown", "endpoint": None, "waits_for": None})
+    lost |= {"fact": {"code": "lost", "reason": "cannot_tell", "message": "its keeper was killed"}}
+    step, _ = timeline(build(ShowForm, {"events": [lost], "state": "Unknown"}))
     assert step.quote == "its keeper was killed"
 
 
@@ -80,15 +84,13 @@ def test_how_long_it_usually_takes_needs_some_runs_and_leaves_out_the_odd_one() 
     assert typical_duration(runs(50, 50, 70, 130, 130)) == "50 s to 2 min"
 
 
-def runs(*took_s: int) -> Iterable[dict[str, object]]:
+def runs(*took_s: int) -> Iterable[RunForm]:
     ended = ((took // 3600, took // 60 % 60, took % 60) for took in took_s)
     at = "2026-12-17T00:00:00Z"
-    return [{"attempts": [{"started_at": at, "ended_at": f"2026-12-17T{h:02}:{m:02}:{s:02}Z"}]} for h, m, s in ended]
-
-
-def test_a_page_has_buttons_and_names_no_commands() -> None:
-    assert without_commands("disabled; `fencepost enable a/b` plans it again") == "disabled"
-    assert without_commands("No such run. (HTTP 404 from http://127.0.0.1:1)") == "No such run."
+    return [
+        build(RunForm, {"attempts": [{"started_at": at, "ended_at": f"2026-12-17T{h:02}:{m:02}:{s:02}Z"}]})
+        for h, m, s in ended
+    ]
 
 
 async def test_the_page_of_a_run_that_failed_says_how_in_its_first_lines(story: night.Night) -> None:
@@ -104,8 +106,8 @@ async def test_the_page_of_a_run_that_failed_says_how_in_its_first_lines(story: 
 
 def test_what_a_cancel_was_answered_stays_true_while_it_stays_on_the_screen() -> None:
     (cancel,) = [each for each in ACTIONS if each.name == "cancel"]
-    said = cancel.told({"state": "Cancelling"})
-    assert "on record" in said
+    said = cancel.describe(build(RunMoved, {"state": "Cancelling"}))
+    assert "recorded" in said
     assert "yet" not in said, "the page behind it may say by then that it has stopped"
 
 
@@ -139,7 +141,7 @@ async def test_only_who_may_read_output_is_offered_it(story: night.Night) -> Non
     async with console(night.voters(story.db)) as site:
         await site.sign_in(VIEWER)
         text = await site.get(f"runs/{story.runs['waiting']}")
-        assert "Not yours to see." in text
+        assert "Permission denied." in text
         assert "Cancel run" not in text
         assert "gave up" not in await site.get(f"runs/{story.runs['failed']}")
 
@@ -202,7 +204,7 @@ async def test_a_run_that_ran_again_counts_no_more_attempts_than_it_may_have() -
         told.do(ops.Rerun(told.operation(), run_id))
         told.launch(run_id)
         assert "<small>2 attempts</small>" in await site.get(f"runs/{run_id}")
-        assert "for the trail, required" in await site.get(f"act/cancel?run_id={run_id}")
+        assert "for the audit log, required" in await site.get(f"act/cancel?run_id={run_id}")
 
 
 async def test_a_file_that_cannot_be_had_is_no_empty_file(story: night.Night) -> None:

@@ -16,7 +16,7 @@ from tests.rigs.management import KEY, NOW_MS, VIEWER, decoded
 DONE, LATE, LOST = (
     Outcome("done", "Done."),
     Outcome("not_done", "Not done.", "The run has ended."),
-    Outcome("unknown", "Not known."),
+    Outcome("unknown", "Outcome unknown."),
 )
 
 
@@ -36,7 +36,10 @@ async def test_the_newest_come_first_each_with_its_reason(story: night.Night) ->
         await site.sign_in()
         found = rows(await site.get("runs"))
         assert found[0].startswith("03:12:35 Pending ops/rotate-keys")
-        assert "03:12:30 Skipped ops/ping 2 instants since 03:12 : the run of 03:11:30 had not ended overlap" in found
+        assert (
+            "03:12:30 Skipped ops/ping 2 occurrences since 03:12 : the run of 03:11:30 had not finished overlap"
+            in found
+        )
         (failed,) = [row for row in found if "Failed" in row]
         assert failed.startswith("02:00 Failed billing/invoices 9 s worker2 exit 75, after 3 attempts")
         assert "gave up" in failed, "what the command said last"
@@ -73,7 +76,7 @@ async def test_a_part_of_a_name_is_enough_or_says_which_ones_it_may_mean(story: 
             assert "No schedule has “nix” in its name." in await site.get(f"{page}?schedule=nix")
         assert "Cancel all" not in await site.get("runs?schedule=media"), "nobody said yet of what"
         site.voters.away.update({"node1", "node2"})
-        assert "Not asked." in await site.get("runs?schedule=other")
+        assert "Unavailable." in await site.get("runs?schedule=other")
 
 
 def test_a_time_is_read_in_the_zone_in_which_it_was_typed() -> None:
@@ -107,7 +110,7 @@ async def test_all_that_match_are_cancelled_and_their_number_stands_in_the_quest
     async with console(voters) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=media/transcode")
-        assert "Cancel all 2 runs that match?" in question
+        assert "Cancel 2 matching runs?" in question
         fields = dict(re.findall(r'name="(run_id|key)" value="([^"]+)"', question))
         answer = await said(site, **fields, because="wrong rates")
         assert "All 2 done." in answer
@@ -129,9 +132,9 @@ async def test_all_that_failed_run_again_but_for_webhooks_which_have_a_page_of_t
         text = await site.get("runs?state=Failed")
         assert "act/rerun-all?state=Failed" in text
         assert "act/rerun-all" not in await site.get("runs"), "only where all that are listed have ended"
-        assert "No run that matches can run again" in await site.get("act/rerun-all?state=Cancelled")
+        assert "No matching run can be rerun" in await site.get("act/rerun-all?state=Cancelled")
         question = await site.get("act/rerun-all?state=Failed")
-        assert "Run all 2 runs again that match?" in question
+        assert "Rerun 2 matching runs?" in question
         fields = dict(re.findall(r'name="(run_id|key)" value="([^"]+)"', question))
         await site.post("act/rerun-all", **fields, because="the bank is back")
         assert {op.run_id for op in voters[0].owner.ops} == {later, told.runs["failed"]}
@@ -152,7 +155,7 @@ async def test_nothing_is_asked_where_nothing_matches_or_somebody_may_not(story:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         question = await site.get("act/cancel-all?schedule=billing/invoices")
-        assert "No run that matches is open" in question
+        assert "No matching run is pending or active" in question
         assert "because" not in question
         await site.sign_in(VIEWER)
         assert "Cancel all" not in await site.get("runs")
@@ -163,7 +166,7 @@ def test_many_changes_end_as_the_least_certain_of_them() -> None:
     assert combine([DONE, LATE, LATE]) == Outcome("done", "1 of 3 done.", "2 not done: The run has ended.")
     assert combine([LATE, LATE]) == Outcome("not_done", "None done.", "2 not done: The run has ended.")
     assert combine([DONE, LOST, LATE]) == Outcome(
-        "unknown", "1 of 3 not known.", "1 done. 1 not done: The run has ended."
+        "unknown", "1 of 3 unknown.", "1 done. 1 not done: The run has ended."
     )
 
 

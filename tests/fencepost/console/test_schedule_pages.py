@@ -6,9 +6,12 @@ import pytest
 
 from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_cron, describe_trigger
+from fencepost.models.runs import RangeForm
+from fencepost.models.schedules import ExplainedForm, ScheduleForm
 from tests.rigs import night
 from tests.rigs.console import Console, console
 from tests.rigs.management import TENANT, VIEWER, cluster, put_schedule, spec
+from tests.rigs.responses import build
 
 RULE = dict.fromkeys(("triggers", "after", "every_s", "at", "cron")) | {"timezone": "Europe/Berlin"}
 
@@ -52,16 +55,16 @@ def test_a_rule_has_words_or_stands_as_it_is_written(expression: str, words: str
 
 
 def test_a_rule_names_its_time_zone_where_that_matters() -> None:
-    assert describe_trigger(RULE | {"cron": "0 7 * * 1-5"}) == "Mon to Fri at 07:00, Berlin"
-    assert describe_trigger(RULE | {"every_s": 5_400}) == "Every 1 h 30 min"
-    assert describe_trigger(RULE | {"after": "close"}) == "After close"
+    assert describe_trigger(build(ScheduleForm, RULE | {"cron": "0 7 * * 1-5"})) == "Mon to Fri at 07:00, Berlin"
+    assert describe_trigger(build(ScheduleForm, RULE | {"every_s": 5_400})) == "Every 1 h 30 min"
+    assert describe_trigger(build(ScheduleForm, RULE | {"after": "close"})) == "After close"
 
 
 async def test_schedules_in_trouble_come_first(story: night.Night) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         page = await site.get("schedules")
-        assert text(page, "states") == "All 8 Not well 3 Disabled 1"
+        assert text(page, "states") == "All 8 Unhealthy 3 Disabled 1"
         assert text(page, "troubled").index("invoices") < text(page, "troubled").index("nightly-backup")
         assert "held since 02:30" in text(page, "troubled")
         assert "At 02:00" in text(page, "troubled")
@@ -90,10 +93,10 @@ async def test_the_ledger_says_why_an_instant_was_skipped_and_the_next_ones_will
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         ledger = text(await site.get("schedules/ops/ping"), "ledger")
-        assert "03:12:30 Skipped 2 instants since 03:12 : the run of 03:11:30 had not ended overlap" in ledger
+        assert "03:12:30 Skipped 2 occurrences since 03:12 : the run of 03:11:30 had not finished overlap" in ledger
         backup = await site.get("schedules/ops/nightly-backup")
         assert "Held since 02:30 ." in text(backup, "verdict")
-        assert "Will be skipped 10 instants until" in text(backup, "ledger")
+        assert "Will be skipped 10 occurrences until" in text(backup, "ledger")
         assert text(backup, "ledger").index("Now") > text(backup, "ledger").index("Will be skipped")
         assert "/opt/jobs/run nightly-backup" in text(backup, "definition")
         assert "alice created it" in text(backup, "edits")
@@ -106,9 +109,9 @@ async def test_a_schedule_goes_on_once_somebody_attested_and_nobody_claims_to_kn
     async with console(night.voters(told.db)) as site:
         await site.sign_in()
         page = await site.get("schedules/ops/nightly-backup")
-        assert "It goes on. How its run of 02:30 ended is not known; nothing of that is alive." in text(page, "verdict")
+        assert "The result of its run of 02:30 is unknown, but it has stopped." in text(page, "verdict")
         assert 'class="mark failed"' not in page.partition('id="verdict"')[2].partition("</header>")[0]
-        assert "02:30 Quiesced worker2 nothing of it is alive; how it ended is not known" in text(page, "ledger"), (
+        assert "02:30 Quiesced worker2 confirmed stopped; result unknown" in text(page, "ledger"), (
             "how long it took is not known either"
         )
 
@@ -127,7 +130,7 @@ async def test_who_may_only_look_sees_no_command_and_no_button(story: night.Nigh
 async def test_a_backfill_says_first_what_it_would_run(story: night.Night) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
-        assert "See what would run" in await site.get("act/backfill?schedule=ops/nightly-backup")
+        assert "Preview" in await site.get("act/backfill?schedule=ops/nightly-backup")
         span = "from=2026-12-15T12:00&to=2026-12-17T03:00&in=UTC"
         question = await site.get(f"act/backfill?schedule=ops/nightly-backup&{span}")
         assert "There is nothing to run" in question
@@ -147,7 +150,7 @@ async def test_a_schedule_is_changed_by_its_name_and_with_a_reason(story: night.
         assert key is not None
         assert "Done." in await said(site, act, schedule="ops/ping", key=key[1], because="quarter end")
         assert site.voters.heard[-1].target == f"{sent}?because=quarter+end"
-        assert site.voters.heard[-1].body == b'{"namespace": "ops", "name": "ping"}'
+        assert site.voters.heard[-1].body == b'{"namespace":"ops","name":"ping"}'
 
 
 async def test_all_that_match_are_disabled_and_their_number_stands_in_the_question(story: night.Night) -> None:
@@ -163,7 +166,7 @@ async def test_all_that_match_are_disabled_and_their_number_stands_in_the_questi
 
 
 def test_neighbours_of_one_reason_are_one_row() -> None:
-    def skipped(at: str, reason: str) -> dict[str, object]:
+    def skipped(at: str, reason: str):
         named = {
             "namespace": "a",
             "schedule": "b",
@@ -172,7 +175,10 @@ def test_neighbours_of_one_reason_are_one_row() -> None:
             "state": "Skipped",
             "attempts": [],
         }
-        return {**named, "scheduled_for": at, "scheduled_until": at, "count": 1, "reason": reason, "blocked_by": None}
+        return build(
+            RangeForm,
+            {**named, "scheduled_for": at, "scheduled_until": at, "count": 1, "reason": reason, "blocked_by": None},
+        )
 
     found = merge_skips(
         run_rows([skipped("3", "frozen"), skipped("2", "frozen"), skipped("1", "overlap"), skipped("0", "frozen")])
@@ -181,8 +187,8 @@ def test_neighbours_of_one_reason_are_one_row() -> None:
 
 
 def test_the_next_instants_are_told_one_by_one_as_long_as_that_says_something() -> None:
-    def planned(at: str, skipped: str | None = None, because: str | None = None) -> dict[str, object]:
-        return {"at": at, "skipped": skipped, "because": because}
+    def planned(at: str, skipped: str | None = None, because: str | None = None):
+        return ExplainedForm(at, at, None, skipped, because)
 
     runs = [planned(str(n)) for n in range(10)]
     assert [(each.at, each.count, each.until) for each in upcoming_rows(runs, 3)] == [
@@ -192,7 +198,7 @@ def test_the_next_instants_are_told_one_by_one_as_long_as_that_says_something() 
         ("0", 1, None),
     ]
     assert len(upcoming_rows(runs, None)) == 10
-    held = [planned(str(n), "blocked", "a run is in the way; `fencepost show r` says more") for n in range(10)]
+    held = [planned(str(n), "blocked", "a run is in the way") for n in range(10)]
     (only,) = upcoming_rows(held, 3)
     assert (only.at, only.until, only.count, only.because) == ("0", "9", 10, "a run is in the way")
 

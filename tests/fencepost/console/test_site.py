@@ -44,10 +44,10 @@ async def test_a_person_signs_in_with_the_credential_of_their_own() -> None:
 @pytest.mark.parametrize(
     ("token", "says"),
     [
-        ("no-such-token-000001", "No voter knows this credential"),
-        ("worker-token-000004", "not for people"),
-        ("", "That is no credential"),
-        ("Grüße, dies ist keiner", "That is no credential"),
+        ("no-such-token-000001", "unknown, expired or revoked"),
+        ("worker-token-000004", "worker or voter credential"),
+        ("", "Invalid token"),
+        ("Grüße, dies ist keiner", "Invalid token"),
     ],
 )
 async def test_who_is_not_let_in_is_told_why(token: str, says: str) -> None:
@@ -72,7 +72,7 @@ async def test_who_pastes_an_invitation_is_told_what_to_do_with_it_and_no_voter_
         assert "<code>cat ~/fencepost/credentials/ben.token</code>" in text
         assert line("viewer") not in text
         assert "not whole" in await (await site.post("sign-in", token=line("viewer")[:-9])).text()
-        assert "not for people" in await (await site.post("sign-in", token=line("worker"))).text()
+        assert "worker or voter credential" in await (await site.post("sign-in", token=line("worker"))).text()
         assert site.voters.heard == []
 
 
@@ -83,7 +83,7 @@ async def test_an_address_lets_its_reader_in_once() -> None:
             address = await answer.text()
         assert "Signed in as <b>vera</b>" in await site.get(address)
         site.http.cookie_jar.clear()
-        assert "was used already" in await site.get(address)
+        assert "already used" in await site.get(address)
         async with site.http.post(f"{site.url}link", headers={"Host": "evil.example", **bearer}) as answer:
             assert answer.status == 403
 
@@ -94,16 +94,16 @@ async def test_signing_out_forgets_the_credential() -> None:
         await site.post("sign-out")
         text = await site.get()
         assert "Sign in" in text
-        assert "has ended" not in text
-        assert not site.site.door.sessions._found
+        assert "session expired" not in text
+        assert not site.site.auth.sessions._by_digest
 
 
 async def test_who_was_signed_out_by_a_restart_is_told() -> None:
     async with console() as site:
-        assert "has ended" not in await site.get()
+        assert "session expired" not in await site.get()
         await site.sign_in()
-        site.site.door.sessions._found.clear()  # as a new process has none
-        assert "Your sign-in has ended: the console was started again" in await site.get("runs")
+        site.site.auth.sessions._by_digest.clear()  # as a new process has none
+        assert "session expired" in await site.get("runs")
 
 
 async def test_a_session_ends_with_its_credential() -> None:
@@ -114,7 +114,7 @@ async def test_a_session_ends_with_its_credential() -> None:
         site.voters.ends.update({each.node.name: LocalEnd(each.management, others) for each in (owner, follower)})
         async with site.http.get(f"{site.url}?live=1") as stream:
             assert stream.status == 401, "an open page asks its reader to sign in"
-        assert not site.site.door.sessions._found
+        assert not site.site.auth.sessions._by_digest
         assert "ops/nightly-backup" not in await site.get()
 
 
@@ -140,7 +140,7 @@ async def test_the_first_page_says_what_needs_a_human_and_what_did_not_run() -> 
     async with console() as site:
         await site.sign_in()
         text = await site.get()
-        assert " things need a human" in text
+        assert " problems need attention" in text
         assert "ops/nightly-backup" in text
         assert "billing/invoices" in text
         assert "exit 75, after 3 attempts" in text
@@ -152,17 +152,17 @@ async def test_what_comes_from_outside_is_text() -> None:
         text = await site.get('?x="><script>alert(2)</script>')
         assert "<script>alert" not in text
         assert not re.search(r"<[^>]+ (style|on[a-z]+)=", text)
-        assert "\ufffd[2J\ufffd[31mfatal\ufffd: gave up" in text, "what a command wrote turns nothing around"
+        assert "<q>fatal\ufffd: gave up" in text, "what a command wrote turns nothing around"
 
 
 async def test_without_an_answer_a_page_never_says_none() -> None:
     async with console() as site:
         await site.sign_in()
         site.voters.away.update({"node1", "node2"})
-        site.site.door.sessions.of(_cookie(site)).account._questions.clear()
+        site.site.auth.sessions.get(_cookie(site)).account._cache.clear()
         text = await site.get()
-        assert "Not asked." in text
-        assert "Nothing needs a human" not in text
+        assert "Unavailable." in text
+        assert "No action needed" not in text
 
 
 async def test_an_answer_that_is_old_says_so() -> None:
@@ -210,7 +210,7 @@ async def test_a_change_has_one_of_three_ends() -> None:
         owner = site.voters.ends["node1"]
         site.voters.losing.add("node2")
         lost = await _text(site, fields)
-        assert "Not known." in lost
+        assert "Outcome unknown." in lost
         assert f'value="{key[1]}"' in lost, "whoever asks again asks for the same change"
         site.voters.away.update({"node1", "node2"})
         assert "Not done." in await _text(site, fields)
@@ -222,7 +222,7 @@ async def test_a_lost_change_is_repeated_at_another_voter() -> None:
         await site.sign_in()
         site.voters.losing.add("node2")
         fields = {"run_id": "019b76da-a800-8000-8000-000000000001", "key": site.site.fresh_key()}
-        assert "Not known." in await _text(site, fields)
+        assert "Outcome unknown." in await _text(site, fields)
         assert "Done." in await _text(site, fields)
 
 

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from fencepost.console.actions import STATEMENT
-from fencepost.console.evidence import reports
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs import night
 from tests.rigs.browser import browser, grave, page
 from tests.rigs.console import Console, console
@@ -99,20 +99,12 @@ async def test_what_its_worker_reported_is_told_in_words_the_newest_first(story:
         "2026-12-17T02:50:00Z lose cannot_tell by worker2/77d0 from its ledger: outcome_unknown: its keeper was killed",
         "2026-12-17T02:55:00Z finish Failed exit_code=1 by worker2/77d0 from another ledger",
     )
-    told = reports("\n".join(lines))
-    assert [(each.at[11:16], each.says) for each in told] == [
-        ("02:55", "its worker said that it had failed"),
-        ("02:50", "its worker cannot tell what became of it: its keeper was killed"),
-        ("02:41", "its worker was started again and cannot observe it any more"),
-    ]
-    assert reports("") == []
     story.db.execute("UPDATE attempts SET evidence = ?, worker = 'worker1'", ("\n".join(lines),))
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
         todo = (await site.get("unknown")).partition('id="todo"')[2]
-    assert todo.index("its keeper was killed") < todo.index("was started again")
+    assert todo.index("its keeper was killed") < todo.index("02:41")
     assert "outcome_unknown" not in todo
-    assert "incarnation" not in todo
 
 
 async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: night.Night) -> None:
@@ -121,8 +113,8 @@ async def test_a_phone_may_begin_what_somebody_types_with_a_capital(story: night
         form = await site.get(f"act/attest?run_id={story.runs['unknown']}&attempt=1&row_revision=1")
     pattern = re.search(r'name="statement" pattern="([^"]+)"', form)
     assert pattern is not None
-    assert all(re.fullmatch(pattern[1], each) for each in (STATEMENT, "Nothing of it is alive ", STATEMENT.upper()))
-    assert re.fullmatch(pattern[1], "something of it is alive") is None
+    assert all(re.fullmatch(pattern[1], each) for each in (STATEMENT, "This run has stopped ", STATEMENT.upper()))
+    assert re.fullmatch(pattern[1], "this run has not stopped") is None
 
 
 async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: night.Night) -> None:
@@ -137,7 +129,7 @@ async def test_recovery_staff_give_their_word_for_the_row_that_they_read(story: 
             "attempt": read.n,
             "row_revision": read.revision,
             "attester": "Rita Meyer",
-            "statement": "nothing of it is alive",
+            "statement": STATEMENT,
             "evidence": f"{GROUND}: power cut, OPS-9",
             "key": fields["key"],
         }
@@ -169,7 +161,7 @@ async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_chan
         assert "Signed in as" in await site.get("unknown"), "a wrong credential signs nobody out"
         site.voters.losing.update({"node1", "node2"})
         lost = await answer(site, word(fields, credential=token))
-        assert "Not known." in lost
+        assert "Outcome unknown." in lost
         assert token not in lost, "a page never holds a credential"
         assert 'name="credential"' in lost
         site.voters.losing.clear()
@@ -180,7 +172,7 @@ async def test_an_operator_needs_a_recovery_credential_which_goes_with_that_chan
 async def test_a_run_that_was_settled_meanwhile_says_so(story: night.Night) -> None:
     async with console(night.voters(story.db)) as site:
         await site.sign_in()
-        assert "This run is settled." in await site.get(f"unknown?run={story.runs['failed']}")
+        assert "This run is resolved." in await site.get(f"unknown?run={story.runs['failed']}")
 
 
 async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys_task(story: night.Night) -> None:
@@ -192,8 +184,8 @@ async def test_a_run_that_still_has_time_to_stop_is_neither_settled_nor_anybodys
         assert f"unknown?run={run_id}" not in await site.get(f"runs/{run_id}")
         said = await site.get(f"unknown?run={run_id}")
         assert "This run is being stopped." in said
-        assert "worker1 has been told, and has not confirmed that yet." in said
-        assert "settled" not in said
+        assert "worker1 has not confirmed the stop yet." in said
+        assert "is resolved" not in said
         story.lose(run_id, why="stop_deadline")
         assert f"unknown?run={run_id}" in await site.get(f"runs/{run_id}")
         assert "act/attest" in await site.get(f"unknown?run={run_id}")
@@ -211,8 +203,8 @@ async def test_an_open_page_says_that_its_case_is_settled_and_offers_no_way_to_a
         story.attest(read.run_id, read.n)
         async with site.http.get(f"{site.url}unknown?live=1&top={top}") as stream:
             said = (await stream.content.readuntil(b"\n\n")).decode()
-        assert "This run is settled." in said
-        assert "ops/nightly-backup goes on at" in said
+        assert "This run is resolved." in said
+        assert "ops/nightly-backup next runs at" in said
         assert "act/attest" not in said, "the next case is not slipped under somebody's hand"
         for part in ("known", "todo", "word"):
             assert f'hx-target="#{part}"' in said, "what stood there before is gone"
@@ -225,7 +217,7 @@ async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story
         await window.goto(f"{site.url}unknown?run={run_id}")
         await window.fill("input[name=token]", TOKENS[OPERATOR].decode())
         await window.click("text=Sign in >> nth=-1")
-        await window.click("text=Attest that nothing is alive")
+        await window.click("text=Confirm this run has stopped")
         await window.click("dialog >> button:has-text('Attest')")
         assert await window.is_visible("input[name=evidence]"), "an empty form is not sent"
         await window.check(f"input[value='{GROUND}']")
@@ -237,3 +229,14 @@ async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story
         await window.click("dialog >> button:has-text('Attest')")
         await window.wait_for_selector("dialog h2:has-text('Done.')")
         assert asked_for(site)["run_id"] == run_id
+
+
+@pytest.mark.parametrize(
+    ("last_contact_s", "advice"), [(1.0, "worker2 is in contact"), (600.0, "Restart worker worker2")]
+)
+async def test_advice_depends_on_the_workers_last_contact(story, last_contact_s, advice):
+    voters = night.voters(story.db)
+    voters[0].owner.workers = lambda: [WorkerContact("worker2", "9be203", last_contact_s)]
+    async with console(voters) as site:
+        await site.sign_in()
+        assert advice in await site.get(f"unknown?run={story.runs['unknown']}")
