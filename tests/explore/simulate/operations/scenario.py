@@ -115,6 +115,8 @@ class Scenario:
 
     async def _post(self, command, body, *, may_refuse=False):
         status, reply = await self.cluster.post(f"/v1/{command}", body)
+        if reply.get("reason") == "stale_plan":  # it raced with pruning, and the refusal says to try again
+            status, reply = await self.cluster.post(f"/v1/{command}", body)
         self._note(f"  {command}: {status} {reply}")
         if status < 300:
             self.oracle.counts[f"accepted {command}"] += not body.get("dry_run")
