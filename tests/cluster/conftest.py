@@ -5,12 +5,12 @@ from contextlib import suppress
 import pytest
 
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.left_open import closed_at_the_end
+from tests.rigs.left_open import closing_databases
 
 
 @pytest.fixture(autouse=True)
 def _files_of_voters() -> Iterator[None]:
-    with closed_at_the_end():
+    with closing_databases():
         yield
 
 

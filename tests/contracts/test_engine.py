@@ -57,7 +57,7 @@ async def test_the_reference_engine_keeps_the_contract(service: Service) -> None
             "X-Schedule-Id": "s",
             "X-Attempt": "1",
         }
-        url, body = f"{service.url}{place}", service.told if method == "POST" else None
+        url, body = f"{service.url}{place}", service.job_body if method == "POST" else None
         async with session.request(method, url, data=body, headers=headers) as answer:
             return answer.status, await answer.text(), answer.headers.get("Location", "")
 

@@ -18,9 +18,9 @@ from tests.processes.crash_rows import cancel_stories as cancel
 from tests.processes.crash_rows import delivery_stories as delivery
 from tests.processes.crash_rows import job_stories as job
 from tests.processes.crash_rows import owner_stories as owner
-from tests.processes.crash_rows import worker_stories as worker
-from tests.processes.crash_rows.hand import Hand
-from tests.processes.crash_rows.yard import Yard, yard_of
+from tests.processes.crash_rows import worker_stories
+from tests.processes.crash_rows.crash_cluster import CrashCluster, crash_cluster
+from tests.processes.crash_rows.crash_worker import CrashWorker
 from tests.rigs.cgroups import CAN_BE_MADE
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
@@ -37,63 +37,63 @@ class Row:
 
 
 WORKERS = (
-    Row("claim-reply", "claim reply lost", "the next poll lists it again", worker.claim_reply_lost),
-    Row("before-asking", "after claim, worker dies before asking", "NotLaunched, then the next attempt", worker.dies_before_asking),
-    Row("permit-reply", "permit reply lost, worker alive", "the same permit, learnt again", worker.permit_reply_lost),
-    Row("new-life", "permit committed, worker restarts before consuming", "Unknown", worker.restarts_before_consuming),
-    Row("expiry", "grant expiry passes before consuming", "forfeit: Failed(not_consumed), tried again", worker.grant_expires),
-    Row("asleep", "the same, while the worker stands still", "the same, even after it was lost", worker.sleeps_on_its_grant),
-    Row("drain", "worker drains before consuming", "the same", worker.drains_before_consuming),
-    Row("consumed", "after consume, before submit", "Unknown", worker.dies_after_consuming),
-    Row("submitting", "during submit, after its keeper has begun", "the result", worker.dies_while_submitting),
-    Row("no-receipt", "submit accepted, receipt not persisted", "the result", worker.dies_before_keeping_the_receipt),
-    Row("outlived", "worker killed while its command runs", "the result", worker.work_outlives_its_worker),
-    Row("unseen", "the same, and the command ends before it is back", "the result", worker.work_ends_while_there_is_no_worker),
-    Row("late", "the same, and it is back after it was given up", "Unknown, Active, the result", worker.comes_back_to_work_that_was_given_up),
+    Row("claim-reply", "claim reply lost", "the next poll lists it again", worker_stories.claim_reply_lost),
+    Row("before-asking", "after claim, worker dies before asking", "NotLaunched, then the next attempt", worker_stories.dies_before_asking),
+    Row("permit-reply", "permit reply lost, worker alive", "the same permit, learnt again", worker_stories.permit_reply_lost),
+    Row("new-life", "permit committed, worker restarts before consuming", "Unknown", worker_stories.restarts_before_consuming),
+    Row("expiry", "grant expiry passes before consuming", "forfeit: Failed(not_consumed), tried again", worker_stories.grant_expires),
+    Row("asleep", "the same, while the worker stands still", "the same, even after it was lost", worker_stories.sleeps_on_its_grant),
+    Row("drain", "worker drains before consuming", "the same", worker_stories.drains_before_consuming),
+    Row("consumed", "after consume, before submit", "Unknown", worker_stories.dies_after_consuming),
+    Row("submitting", "during submit, after its keeper has begun", "the result", worker_stories.dies_while_submitting),
+    Row("no-receipt", "submit accepted, receipt not persisted", "the result", worker_stories.dies_before_keeping_the_receipt),
+    Row("outlived", "worker killed while its command runs", "the result", worker_stories.work_outlives_its_worker),
+    Row("unseen", "the same, and the command ends before it is back", "the result", worker_stories.work_ends_while_there_is_no_worker),
+    Row("late", "the same, and it is back after it was given up", "Unknown, Active, the result", worker_stories.comes_back_to_work_that_was_given_up),
     Row("recalled", "the same, cancelled meanwhile", "Cancelled", cancel.cancelled_between_two_lives),
-    Row("planned", "worker told to end, and to hand over", "Active, then the result", worker.hands_over_and_comes_back),
+    Row("planned", "worker told to end, and to hand over", "Active, then the result", worker_stories.hands_over_and_comes_back),
     Row("awaited", "the same, cancelled meanwhile", "Cancelled, never unresolved", cancel.cancelled_after_a_hand_over),
-    Row("keeper", "the keeper killed while its command runs", "Unknown", worker.keeper_is_killed),
-    Row("both", "worker and keeper killed", "Unknown", worker.keeper_is_killed_with_its_worker),
-    Row("disk", "worker's disk lost", "Unknown", worker.disk_is_lost),
-    Row("twins", "two hosts under one worker name", "the second is refused", worker.two_hosts_under_one_name),
-    Row("report", "finish report lost, on its way and back", "repeated until answered", worker.finish_report_lost),
-    Row("silent", "worker stands still past its contact", "Unknown, until its record comes", worker.silent_while_its_work_ends),
-    Row("cut-off", "worker is cut off past its contact", "Unknown, until its record comes", worker.cut_off_while_its_work_ends),
+    Row("keeper", "the keeper killed while its command runs", "Unknown", worker_stories.keeper_is_killed),
+    Row("both", "worker and keeper killed", "Unknown", worker_stories.keeper_is_killed_with_its_worker),
+    Row("disk", "worker's disk lost", "Unknown", worker_stories.disk_is_lost),
+    Row("twins", "two hosts under one worker name", "the second is refused", worker_stories.two_hosts_under_one_name),
+    Row("report", "finish report lost, on its way and back", "repeated until answered", worker_stories.finish_report_lost),
+    Row("silent", "worker stands still past its contact", "Unknown, until its record comes", worker_stories.silent_while_its_work_ends),
+    Row("cut-off", "worker is cut off past its contact", "Unknown, until its record comes", worker_stories.cut_off_while_its_work_ends),
     Row("cancelled", "cancelled between permit and consume", "Cancelled, never launched", cancel.cancelled_before_it_starts),
-    Row("twice", "worker is told twice to end", "as a crash", worker.told_twice_to_end),
-    Row("on-disk", "result recorded, worker killed before it reports", "the result", worker.killed_before_it_reports),
+    Row("twice", "worker is told twice to end", "as a crash", worker_stories.told_twice_to_end),
+    Row("on-disk", "result recorded, worker killed before it reports", "the result", worker_stories.killed_before_it_reports),
     Row("unheard", "cancelled while the worker is cut off", "unresolved, until confirmed", cancel.cancelled_while_cut_off),
     Row("stop-lost", "cancelled, and the worker killed first", "Cancelled", cancel.cancelled_and_killed_before_it_hears),
 )  # fmt: skip
 DELIVERIES = (
-    Row("hook-claim", "claim reply lost", "the next poll lists it again", worker.claim_reply_lost),
-    Row("hook-asking", "worker dies before asking", "NotLaunched, then the next attempt", worker.dies_before_asking),
-    Row("hook-permit", "permit reply lost, worker alive", "the same permit, learnt again", worker.permit_reply_lost),
+    Row("hook-claim", "claim reply lost", "the next poll lists it again", worker_stories.claim_reply_lost),
+    Row("hook-asking", "worker dies before asking", "NotLaunched, then the next attempt", worker_stories.dies_before_asking),
+    Row("hook-permit", "permit reply lost, worker alive", "the same permit, learnt again", worker_stories.permit_reply_lost),
     Row("hook-consumed", "after consume, before it is sent", "sent again", delivery.dies_after_consuming),
     Row("hook-sent", "while the endpoint has it", "sent again", delivery.dies_while_the_endpoint_has_it),
     Row("hook-answered", "after a 2xx that is not on disk", "sent again", delivery.dies_after_the_answer),
     Row("hook-on-disk", "2xx recorded, worker killed before it reports", "sent once", delivery.killed_before_it_reports),
-    Row("hook-report", "report of a 2xx lost, on its way and back", "repeated until answered", worker.finish_report_lost),
+    Row("hook-report", "report of a 2xx lost, on its way and back", "repeated until answered", worker_stories.finish_report_lost),
     Row("hook-stop", "cancelled while the endpoint has it", "Cancelled", delivery.cancelled_while_the_endpoint_has_it),
 )  # fmt: skip
 JOBS = (
     Row("job-consumed", "after consume, before a job is submitted", "Unknown: its engine does not know it", job.dies_before_submitting),
     Row("job-receipt", "job accepted, receipt not persisted", "the result", job.dies_before_keeping_the_receipt),
-    Row("job-outlived", "worker killed while a job runs", "the result", worker.work_outlives_its_worker),
-    Row("job-unseen", "the same, and the job ends before it is back", "the result", worker.work_ends_while_there_is_no_worker),
+    Row("job-outlived", "worker killed while a job runs", "the result", worker_stories.work_outlives_its_worker),
+    Row("job-unseen", "the same, and the job ends before it is back", "the result", worker_stories.work_ends_while_there_is_no_worker),
     Row("job-recalled", "the same, cancelled meanwhile", "Cancelled", cancel.cancelled_between_two_lives),
     Row("job-engine", "a remote engine killed while its job runs", "what it says: Failed, tried again", job.engine_is_killed),
     Row("job-silent", "a remote engine stands still, and its job is cancelled", "Unknown; stopped once it answers", job.cancelled_while_its_engine_is_silent),
 )  # fmt: skip
 if host.machine() is not None and os.geteuid() == 0:  # what a new boot takes here: the rights to look like one
     reboot = Row(
-        "reboot", "worker's host started again", "Quiesced, where a proof counts", worker.host_is_started_again
+        "reboot", "worker's host started again", "Quiesced, where a proof counts", worker_stories.host_is_started_again
     )
     WORKERS = (*WORKERS, reboot)
 if CAN_BE_MADE and host.machine() is not None:
     service = Row(
-        "service", "worker, keeper and command killed at once", "as a reboot", worker.all_of_a_service_is_killed
+        "service", "worker, keeper and command killed at once", "as a reboot", worker_stories.all_of_a_service_is_killed
     )
     WORKERS = (*WORKERS, service)
 OWNERS = (
@@ -118,8 +118,8 @@ def test_every_crash_of_a_worker_leaves_what_the_design_says(tmp_path: Path) -> 
     """All rows at once: each has a worker, a pool and a schedule of its own."""
     rows = (*WORKERS, *DELIVERIES, *JOBS)
     names = [row.name for row in rows]
-    with yard_of(tmp_path, names, voters=1) as yard, ThreadPoolExecutor(len(names)) as pool:
-        told = [(row, pool.submit(shown, row, yard.hands[row.name])) for row in rows]
+    with crash_cluster(tmp_path, names, voters=1) as harness, ThreadPoolExecutor(len(names)) as pool:
+        told = [(row, pool.submit(shown, row, harness.workers[row.name])) for row in rows]
         wrong = [f"{row.crash} -> {row.left}: {fault!r}" for row, story in told if (fault := story.exception())]
         assert not wrong, "\n".join(wrong)
 
@@ -133,18 +133,18 @@ def test_an_owner_that_nobody_could_follow_leaves_what_the_design_says(tmp_path:
     one_after_the_other(tmp_path, ALONE, ["stopped", "late"], voters=1)
 
 
-def shown(row: Row, hand: Hand, *around: Yard) -> None:
+def shown(row: Row, worker: CrashWorker, *around: CrashCluster) -> None:
     """Tell the row's story; its worker makes no work for those that come after it."""
     try:
-        row.story(*around, hand)
+        row.story(*around, worker)
     finally:
-        hand.kill()
+        worker.kill()
 
 
 def one_after_the_other(folder: Path, rows: Sequence[Row], more: list[str], voters: int) -> None:
-    with yard_of(folder, [*(row.name for row in rows), *more], voters=voters) as yard:
+    with crash_cluster(folder, [*(row.name for row in rows), *more], voters=voters) as harness:
         for row in rows:
             try:
-                shown(row, yard.hands[row.name], yard)
+                shown(row, harness.workers[row.name], harness)
             except AssertionError as fault:
                 raise AssertionError(f"{row.crash} -> {row.left}: {fault}") from fault

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.rigs.certificates import House
+from tests.rigs.certificates import ClusterCA
 from tests.rigs.processes import ROOT, Cluster, events, free_base_port, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(180)]
@@ -54,12 +54,12 @@ def nginx(folder: Path, site: str) -> Iterator[Path]:
 
 
 def test_a_worker_works_through_nginx_and_renews_its_certificate_there(tmp_path: Path) -> None:
-    cluster, house, port = Cluster(tmp_path, voters=1, tls=True), House(), free_base_port(1)
+    cluster, issuer, port = Cluster(tmp_path, voters=1, tls=True), ClusterCA(), free_base_port(1)
     cluster.program = [sys.executable, "-m", "tests.rigs.short_lives"]
     own = tmp_path / "nginx"
     own.mkdir()
-    (own / "ca.pem").write_bytes(house.ca)
-    (own / "own.pem").write_bytes(house.certified("node1.example"))
+    (own / "ca.pem").write_bytes(issuer.ca)
+    (own / "own.pem").write_bytes(issuer.certified("node1.example"))
     site = replaced(
         (ROOT / "deploy" / "nginx" / "fencepost.conf").read_text(),
         ("127.0.0.1:7201;", f"127.0.0.1:{cluster.base + 101};"),

@@ -19,7 +19,7 @@ import pytest
 from fencepost.worker.engine import host
 from tests.rigs.processes import ROOT, Cluster, wait_for
 from tests.rigs.side_effects import LINE, UNTIL_LET_GO, instants_between, launches, let_go
-from tests.rigs.stdin import Desk
+from tests.rigs.stdin import StdinRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 
@@ -66,7 +66,7 @@ def readable() -> Iterator[str]:
 class Page:
     """Follows the page's commands in one cluster, as somebody would who reads it at night."""
 
-    def __init__(self, cluster: Cluster, desk: Desk) -> None:
+    def __init__(self, cluster: Cluster, desk: StdinRunner) -> None:
         self.cluster, self.desk = cluster, desk
         self.known: dict[str, str] = {}
         self.followed: list[str] = []
@@ -190,7 +190,7 @@ def test_the_page_is_true(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> No
     for name in cluster.voters:
         path = cluster.dir / f"{name}.toml"
         path.write_text(path.read_text() + "\n[timing]\ncontact_s = 1.5\n")
-    desk = Desk(cluster, "node1")
+    desk = StdinRunner(cluster, "node1")
     try:
         cluster.start(*[name for name in cluster.voters if name != "node1"])
         wait_for("every voter to be ready", lambda: {cluster.is_ready(name) for name in cluster.voters} == {True})

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.rigs.processes import ENVIRON
-from tests.rigs.system_calls import STRACE, SYNCS, not_here, read_calls
+from tests.rigs.system_calls import STRACE, SYNCS, read_calls, skip_unless_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
 
@@ -52,9 +52,9 @@ def acts_by_step(folder: Path) -> dict[str, list[str]]:
     try:
         done = subprocess.run(command, env=ENVIRON, capture_output=True, text=True, timeout=60, check=False)
     except FileNotFoundError:
-        not_here("strace is not installed")
+        skip_unless_ci("strace is not installed")
     if "ptrace" in done.stderr or not trace.exists():
-        not_here(f"strace may not trace: {done.stderr.strip()}")
+        skip_unless_ci(f"strace may not trace: {done.stderr.strip()}")
     assert done.returncode == 0, done.stderr
     acts: dict[str, list[str]] = {}
     step = ""

@@ -11,7 +11,7 @@ import pytest
 
 from tests.rigs.processes import Cluster, wait_for
 from tests.rigs.side_effects import LINE, command_schedule
-from tests.rigs.stdin import Desk
+from tests.rigs.stdin import StdinRunner
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(120)]
 
@@ -23,21 +23,21 @@ def ended_well(answer: dict[str, Any]) -> Any:
     return answer["answer"]
 
 
-def held(desk: Desk) -> int:
+def held(desk: StdinRunner) -> int:
     """Return how many bytes of answers wait in an output pipe."""
     return int(struct.unpack("i", fcntl.ioctl(desk.output, termios.FIONREAD, b"\0" * 4))[0])
 
 
-def run_in(desk: Desk, state: str, run_id: str) -> Any:
+def run_in(desk: StdinRunner, state: str, run_id: str) -> Any:
     shown = ended_well(desk.ask(f"show {run_id} --config {OPERATOR}"))
     return shown if shown["state"] == state else None
 
 
 def test_lines_on_standard_input_enter_the_same_loop_and_never_half_do_anything(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
-    desks: dict[str, Desk] = {}
+    desks: dict[str, StdinRunner] = {}
     try:
-        desks |= {name: Desk(cluster, name) for name in cluster.voters}
+        desks |= {name: StdinRunner(cluster, name) for name in cluster.voters}
         wait_for("every voter to be ready", lambda: {cluster.is_ready(name) for name in cluster.voters} == {True})
         owner = cluster.wait_for_owner()
         other, third = (name for name in cluster.voters if name != owner)

@@ -14,7 +14,7 @@ import pytest
 
 from tests.rigs.processes import Cluster, fresh_key, running_cluster, wait_for
 from tests.rigs.side_effects import LINE, command_schedule
-from tests.rigs.system_calls import STRACE, SYNCS, Call, judge, not_here, read_calls
+from tests.rigs.system_calls import STRACE, SYNCS, Call, judge, read_calls, skip_unless_ci
 
 pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
 KINDS = {"acknowledgement", "term", "vote", "commit", "answer", "answer backed"}
@@ -33,10 +33,10 @@ def traced(cluster: Cluster) -> Iterator[dict[str, Path]]:
                 try:
                     tracers[name] = subprocess.Popen(command, stderr=stderr)
                 except FileNotFoundError:
-                    not_here("strace is not installed")
+                    skip_unless_ci("strace is not installed")
             wait_for("strace to attach", lambda said=said: said.read_text())
             if "attached" not in said.read_text():
-                not_here(f"strace may not attach: {said.read_text().strip()}")
+                skip_unless_ci(f"strace may not attach: {said.read_text().strip()}")
         yield traces
     finally:
         for tracer in tracers.values():

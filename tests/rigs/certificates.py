@@ -14,7 +14,7 @@ def now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
-class House:
+class ClusterCA:
     """A cluster's certificate authority."""
 
     def __init__(self) -> None:
@@ -28,14 +28,16 @@ class House:
         )
         return made + key
 
-    def contexts(self, name: str, role: Role = "voter", *, by: "House | None" = None, later_ms: int = 0) -> Contexts:
+    def contexts(
+        self, name: str, role: Role = "voter", *, by: "ClusterCA | None" = None, later_ms: int = 0
+    ) -> Contexts:
         """Return TLS contexts that trust this CA and present a certificate issued by `by` (default: this CA)."""
         made = Contexts(self.ca)
         made.present((by or self).certified(name, role, later_ms=later_ms), b"")
         return made
 
 
-def shake_hands(caller: ssl.SSLContext, listener: ssl.SSLContext, meant: str) -> None:
+def complete_handshake(caller: ssl.SSLContext, listener: ssl.SSLContext, meant: str) -> None:
     """Complete a TLS handshake in memory, raising either side's error."""
     up, down = ssl.MemoryBIO(), ssl.MemoryBIO()
     ends = [

@@ -33,7 +33,7 @@ class HostClock:
 
 
 opened = ExitStack()
-"""The engines of a test, which the fixture `nothing_left` closes."""
+"""The engines of a test, which the fixture `kill_leftovers` closes."""
 
 
 def engine(folder: Path, limits: Limits = LIMITS, users: Collection[str] = ()) -> CommandEngine:
@@ -120,7 +120,7 @@ def living(folder: Path) -> list[host.Process]:
     return host.find_related(folder.name, 1, keeper=keeper, leader=None)
 
 
-def end_all(folder: Path) -> None:
+def kill_all(folder: Path) -> None:
     """Kill the commands of `folder` and its subfolders, and close the engines."""
     for place in (folder, *folder.iterdir()):
         for each in living(place):

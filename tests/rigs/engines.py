@@ -232,7 +232,7 @@ class Remote:
             yield engine
 
     def claim(self) -> Claim:
-        return remote_engines.job(self.service.url, self.service.told)
+        return remote_engines.job(self.service.url, self.service.job_body)
 
     def impossible(self) -> Claim:
         return remote_engines.job(self.service.url, "no JSON")

@@ -6,7 +6,7 @@ from concurrent.futures import Executor, Future
 from typing import Any
 
 
-class LaterExecutor(Executor):
+class ManualExecutor(Executor):
     """Keeps jobs in order; one runs at a time, when `run_next` is called."""
 
     def __init__(self) -> None:

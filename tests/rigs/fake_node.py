@@ -59,7 +59,7 @@ class FakeNode:
 
     Attributes:
         fail: returns the error for the next proposal only.
-        unbearable: selects operations that always fail the leader's trial application.
+        fails_trial: selects operations that always fail the leader's trial application.
         flowing: proposals block while this event is clear.
         others: the peers listed in its status.
     """
@@ -73,7 +73,7 @@ class FakeNode:
         self.cluster_version = ops.VERSION
         self.peers: list[VirtualClock] = []
         self.others: list[PeerStatus] = []
-        self.unbearable: Callable[[ops.Op], bool] = lambda _: False
+        self.fails_trial: Callable[[ops.Op], bool] = lambda _: False
         self.refused = 0
         self.resigned: list[str] = []
         self.distrusted: list[str] = []
@@ -109,7 +109,7 @@ class FakeNode:
         if self.fail is not None:
             fail, self.fail = self.fail, None
             raise fail(command)
-        if any(self.unbearable(op) for op in ops.decode(command).ops):
+        if any(self.fails_trial(op) for op in ops.decode(command).ops):
             self.refused += 1
             raise NotApplied(Why.FAILED_TRIAL, "no such column")
         return self.log.append(command)

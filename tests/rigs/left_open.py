@@ -19,7 +19,7 @@ class Known(sqlite3.Connection):
 
 
 @contextmanager
-def closed_at_the_end() -> Iterator[None]:
+def closing_databases() -> Iterator[None]:
     """On exit, close every SQLite connection that was opened in the block and is still open."""
     opened, connect = WeakSet[Known](), sqlite3.connect
 

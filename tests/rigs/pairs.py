@@ -123,7 +123,7 @@ def tried(*commands: words.Command, n: int = 1, now_ms: int = NOW_MS) -> Attempt
     return attempt
 
 
-def a_try(state: AttemptState, n: int = 1) -> Attempt:
+def delivery_attempt(state: AttemptState, n: int = 1) -> Attempt:
     """Return a delivery attempt in `state`."""
     return replace(in_state(state, n), timeout_ms=TIMEOUT_MS)
 

@@ -22,7 +22,7 @@ from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.cluster.storage.disk_space import unlimited_space
 from fencepost.cluster.storage.raft_db import LogStore
-from tests.rigs.executor import LaterExecutor
+from tests.rigs.executor import ManualExecutor
 from tests.rigs.state_machine import Appends
 
 CLUSTER = "11111111-2222-4333-8444-555555555555"
@@ -92,7 +92,7 @@ class Bench:
         seed: int = 1,
         bounds: Bounds = DEFAULT_BOUNDS,
     ) -> None:
-        self.executor, self.bounds = LaterExecutor(), bounds
+        self.executor, self.bounds = ManualExecutor(), bounds
         self.clock, self.identity, self.home = ManualClock(), identity(voters=voters), home
         self.machine, self._seed = machine or Appends(), seed
         self.free_bytes = unlimited_space()

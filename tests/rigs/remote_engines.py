@@ -91,7 +91,7 @@ class Service:
         return self._process is not None and self.begun() > 0 and not Path(f"{self.place}.over").exists()
 
     @property
-    def told(self) -> str:
+    def job_body(self) -> str:
         """The body that its jobs are submitted with."""
         return json.dumps({"place": str(self.place)})
 

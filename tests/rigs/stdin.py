@@ -7,7 +7,7 @@ from typing import Any
 from tests.rigs.processes import ENVIRON, FENCEPOST, Cluster
 
 
-class Desk:
+class StdinRunner:
     """A voter process with piped standard input and output. It logs to the usual cluster log file."""
 
     def __init__(self, cluster: Cluster, name: str) -> None:

@@ -22,7 +22,7 @@ LIMITS = ("queue_limit", "max_concurrent", "max_runs", "keep")
 PAUSES = {"backoff": "ms", "factor": "milli", "max": "ms"}
 
 
-class Telling:
+class ScenarioRunner:
     """Runs a scenario on one checkpoint, naming runs r1, r2, … in order of appearance."""
 
     def __init__(self) -> None:
@@ -282,7 +282,7 @@ STORIES = sorted((Path(__file__).parents[1] / "runner" / "checkpoint" / "stories
 
 def told(text: str) -> str:
     """Run a scenario and return its text with the actual results filled in."""
-    telling, blocks = Telling(), []
+    telling, blocks = ScenarioRunner(), []
     for block in text.strip().split("\n\n"):
         asked = block.split("\n----")[0]
         words = [line for line in asked.splitlines() if not line.startswith("#")]

@@ -270,7 +270,7 @@ def _judge_answers(disk: Disk, calls: list[Call], told: list[Told], port: int, f
             _note(found, "answer backed", backed, f"at line {call.began}: no follower acknowledged it")
 
 
-def not_here(why: str) -> None:
+def skip_unless_ci(why: str) -> None:
     """Skip the test, or fail it in CI."""
     if os.environ.get("CI") == "true":
         pytest.fail(f"CI must be able to trace: {why}")

@@ -17,7 +17,7 @@ class Proxy:
         self._flows = {dialer: asyncio.Event(), target: asyncio.Event()}
         self._cut = False
         self._writers: set[asyncio.StreamWriter] = set()
-        self.mend()
+        self.heal()
 
     async def run(self) -> None:
         """Serve until cancelled."""
@@ -37,7 +37,7 @@ class Proxy:
         for writer in self._writers:
             writer.transport.abort()
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Let everything through."""
         self._cut = False
         for flow in self._flows.values():

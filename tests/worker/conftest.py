@@ -5,7 +5,7 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from tests.rigs.clock import VirtualLoop
-from tests.rigs.commands import end_all
+from tests.rigs.commands import kill_all
 from tests.rigs.worker import World
 
 
@@ -25,10 +25,10 @@ def folder() -> Iterator[Path]:
 
 
 @pytest.fixture
-async def nothing_left(folder: Path) -> AsyncIterator[None]:
+async def kill_leftovers(folder: Path) -> AsyncIterator[None]:
     """Kill commands left by a failed test, so that they cannot affect other tests."""
     yield
-    end_all(folder)
+    kill_all(folder)
 
 
 @pytest.fixture

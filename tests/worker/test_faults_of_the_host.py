@@ -65,7 +65,7 @@ HOST = Host()
 
 
 @pytest.mark.processes
-@pytest.mark.usefixtures("nothing_left")
+@pytest.mark.usefixtures("kill_leftovers")
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")  # with the defect goes what it leaves
 async def test_each_call_to_the_host_may_fail_once_and_the_engine_says_so_by_its_contract(folder: Path) -> None:
     async def commands(place: Path, refused: Site | None = None) -> list[str]:

@@ -14,7 +14,7 @@ from fencepost.cluster.http.access import Access, Reach
 from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS, Limits
-from tests.rigs.certificates import YEAR_MS, House
+from tests.rigs.certificates import YEAR_MS, ClusterCA
 from tests.rigs.peer_links import until
 
 TOKENS = {name: f"tok-{name * 3}" for name in ("worker1", "cluster", "invited")}
@@ -22,8 +22,8 @@ ROLES = {"worker1": "worker", "cluster": "cluster", "invited": "invited"}
 
 
 @pytest.fixture(scope="module")
-def house() -> House:
-    return House()
+def issuer() -> ClusterCA:
+    return ClusterCA()
 
 
 @asynccontextmanager
@@ -60,51 +60,51 @@ async def ask(port: int, who: str, tls: ssl.SSLContext | None) -> tuple[int, str
             return 0, type(fault).__name__
 
 
-def without_certificate(house: House) -> ssl.SSLContext:
-    made = ssl.create_default_context(cadata=house.ca.decode())
+def without_certificate(issuer: ClusterCA) -> ssl.SSLContext:
+    made = ssl.create_default_context(cadata=issuer.ca.decode())
     made.minimum_version = ssl.TLSVersion.TLSv1_3
     return made
 
 
-async def test_no_stranger_chooses_how_dear_a_handshake_is(house: House) -> None:
-    async with listening(house.contexts("node1").for_workers) as port:
+async def test_no_stranger_chooses_how_dear_a_handshake_is(issuer: ClusterCA) -> None:
+    async with listening(issuer.contexts("node1").for_workers) as port:
         for curve, is_taken in (("secp384r1", False), ("secp521r1", False), ("prime256v1", True)):
-            caller = without_certificate(house)
+            caller = without_certificate(issuer)
             caller.set_ecdh_curve(curve)
             status, _ = await ask(port, "invited", caller)
             assert (status != 0) == is_taken, curve
 
 
-async def test_a_bearer_counts_only_with_the_certificate_that_names_it(house: House) -> None:
+async def test_a_bearer_counts_only_with_the_certificate_that_names_it(issuer: ClusterCA) -> None:
     own, others, voters = (
-        house.contexts(name, role).calling  # type: ignore[arg-type] - the roles are right
+        issuer.contexts(name, role).calling  # type: ignore[arg-type] - the roles are right
         for name, role in (("worker1", "worker"), ("worker2", "worker"), ("worker1", "voter"))
     )
-    async with listening(house.contexts("node1").for_workers) as port:
+    async with listening(issuer.contexts("node1").for_workers) as port:
         assert await ask(port, "worker1", own) == (200, "hello")
-        for tls, came in ((others, "worker worker2"), (voters, "voter worker1"), (without_certificate(house), "none")):
+        for tls, came in ((others, "worker worker2"), (voters, "voter worker1"), (without_certificate(issuer), "none")):
             status, said = await ask(port, "worker1", tls)
             assert status == 403
             assert "the certificate of worker1" in said
             assert came in said
         assert (await ask(port, "cluster", voters))[0] == 200, "voters share a bearer"
         assert (await ask(port, "cluster", own))[0] == 403
-        assert (await ask(port, "invited", without_certificate(house)))[0] == 200, "who joins has none yet"
+        assert (await ask(port, "invited", without_certificate(issuer)))[0] == 200, "who joins has none yet"
 
 
-async def test_voters_turn_strangers_away_before_they_say_a_word(house: House) -> None:
-    async with listening(house.contexts("node1").for_voters) as port:
-        assert (await ask(port, "cluster", without_certificate(house)))[0] == 0
-        assert (await ask(port, "cluster", house.contexts("node2").calling))[0] == 200
+async def test_voters_turn_strangers_away_before_they_say_a_word(issuer: ClusterCA) -> None:
+    async with listening(issuer.contexts("node1").for_voters) as port:
+        assert (await ask(port, "cluster", without_certificate(issuer)))[0] == 0
+        assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 200
 
 
-async def test_a_listener_for_anybody_asks_for_no_certificate(house: House) -> None:
-    async with listening(house.contexts("node1").for_anybody) as port:
-        assert (await ask(port, "worker1", without_certificate(house)))[0] == 200
+async def test_a_listener_for_anybody_asks_for_no_certificate(issuer: ClusterCA) -> None:
+    async with listening(issuer.contexts("node1").for_anybody) as port:
+        assert (await ask(port, "worker1", without_certificate(issuer)))[0] == 200
 
 
-async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go_on(house: House) -> None:
-    contexts, own = house.contexts("node1"), house.contexts("worker1", "worker").calling
+async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go_on(issuer: ClusterCA) -> None:
+    contexts, own = issuer.contexts("node1"), issuer.contexts("worker1", "worker").calling
     request = f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKENS['worker1']}\r\n\r\n".encode()
     async with listening(contexts.for_workers) as port, AsyncExitStack() as callers:
 
@@ -114,7 +114,7 @@ async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go
             return reader, writer, writer.get_extra_info("peercert")["serialNumber"]
 
         reader, writer, first = await dialled()
-        contexts.present(house.certified("node1"), b"")
+        contexts.present(issuer.certified("node1"), b"")
         assert (await dialled())[2] != first
         writer.write(request)
         async with asyncio.timeout(10):
@@ -132,52 +132,52 @@ async def test_a_new_certificate_is_shown_to_new_callers_and_open_connections_go
         ("bare", "it presented no certificate: configure [tls]"),
     ],
 )
-async def test_why_there_is_no_tls_is_said_once(house: House, caller: str, words: str) -> None:
-    other = House()
+async def test_why_there_is_no_tls_is_said_once(issuer: ClusterCA, caller: str, words: str) -> None:
+    other = ClusterCA()
     tls = {
-        "ended": lambda: house.contexts("node2", later_ms=-2 * YEAR_MS).calling,
-        "early": lambda: house.contexts("node2", later_ms=YEAR_MS).calling,
-        "foreign": lambda: house.contexts("node2", by=other).calling,
+        "ended": lambda: issuer.contexts("node2", later_ms=-2 * YEAR_MS).calling,
+        "early": lambda: issuer.contexts("node2", later_ms=YEAR_MS).calling,
+        "foreign": lambda: issuer.contexts("node2", by=other).calling,
         "distrustful": lambda: other.contexts("node2").calling,
         "plain": lambda: None,
-        "bare": lambda: without_certificate(house),
+        "bare": lambda: without_certificate(issuer),
     }[caller]()
     with structlog.testing.capture_logs() as lines:
-        async with listening(house.contexts("node1").for_voters) as port:
+        async with listening(issuer.contexts("node1").for_voters) as port:
             for _ in range(3):
                 assert (await ask(port, "cluster", tls))[0] == 0
             await until(lambda: lines)
-            assert (await ask(port, "cluster", house.contexts("node2").calling))[0] == 200
+            assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 200
     assert [(line["caller"], line["why"].startswith(words)) for line in lines] == [("127.0.0.1", True)], lines
 
 
-async def test_who_speaks_tls_at_a_plain_listener_is_told_of_once(house: House) -> None:
+async def test_who_speaks_tls_at_a_plain_listener_is_told_of_once(issuer: ClusterCA) -> None:
     with structlog.testing.capture_logs() as lines:
         async with listening(None) as port:
             for _ in range(3):
-                assert (await ask(port, "cluster", house.contexts("node2").calling))[0] == 0
+                assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 0
             assert (await ask(port, "cluster", None))[0] == 200
     assert [line["why"][:45] for line in lines] == ["the client uses TLS, but this listener uses plain HTTP"[:45]]
 
 
-async def test_whoever_only_looks_whether_somebody_listens_is_no_news(house: House) -> None:
+async def test_whoever_only_looks_whether_somebody_listens_is_no_news(issuer: ClusterCA) -> None:
     with structlog.testing.capture_logs() as lines:
-        async with listening(house.contexts("node1").for_voters) as port:
+        async with listening(issuer.contexts("node1").for_voters) as port:
             for _ in range(5):
                 _, writer = await asyncio.open_connection("127.0.0.1", port)
                 writer.close()
                 await writer.wait_closed()
-            assert (await ask(port, "cluster", house.contexts("node2").calling))[0] == 200
+            assert (await ask(port, "cluster", issuer.contexts("node2").calling))[0] == 200
     assert lines == []
 
 
 async def test_whoever_has_shaken_hands_gives_way_to_nobody_who_does(
-    house: House, monkeypatch: pytest.MonkeyPatch
+    issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(aiohttp_server, "MAX_HANDSHAKES", 1)
-    own = house.contexts("worker1", "worker").calling
+    own = issuer.contexts("worker1", "worker").calling
     request = f"GET / HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer {TOKENS['worker1']}\r\n\r\n".encode()
-    async with listening(house.contexts("node1").for_workers) as port, AsyncExitStack() as callers:
+    async with listening(issuer.contexts("node1").for_workers) as port, AsyncExitStack() as callers:
         dialled = []
         for _ in range(3):
             reader, writer = await asyncio.open_connection("127.0.0.1", port, ssl=own, server_hostname="node1")
@@ -193,21 +193,21 @@ async def test_whoever_has_shaken_hands_gives_way_to_nobody_who_does(
 
 @pytest.mark.parametrize(("connections", "shaking"), [(20, 4_096), (4_096, 20)])
 async def test_a_thousand_half_handshakes_hold_up_nobody(
-    house: House, monkeypatch: pytest.MonkeyPatch, connections: int, shaking: int
+    issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch, connections: int, shaking: int
 ) -> None:
     """No more of them are open than the listener bears: the oldest gives way, long before its time is up."""
     monkeypatch.setattr(aiohttp_server, "MAX_HANDSHAKES", shaking)
     monkeypatch.setattr(tls_protocol, "HANDSHAKE_S", 3_600)
     monkeypatch.setattr(aiohttp_server, "HEAD_S", 3_600)
     hello = ssl.MemoryBIO()
-    begun = house.contexts("node2").calling.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node1")
+    begun = issuer.contexts("node2").calling.wrap_bio(ssl.MemoryBIO(), hello, server_hostname="node1")
     with pytest.raises(ssl.SSLWantReadError):
         begun.do_handshake()
     half = hello.read()[:100]
-    own = house.contexts("worker1", "worker").calling
+    own = issuer.contexts("worker1", "worker").calling
     async with (
         AsyncExitStack() as strangers,
-        listening(house.contexts("node1").for_workers, Limits(connections=connections)) as port,
+        listening(issuer.contexts("node1").for_workers, Limits(connections=connections)) as port,
     ):
         readers = []
         for number in range(1_000):

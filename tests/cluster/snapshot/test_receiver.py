@@ -9,7 +9,7 @@ from fencepost.cluster.messages import PieceKept
 from fencepost.cluster.snapshot import receiver
 from fencepost.cluster.snapshot.copy import INCOMING, InvalidCopy
 from fencepost.cluster.snapshot.receiver import SnapshotReceiver
-from tests.rigs.executor import LaterExecutor
+from tests.rigs.executor import ManualExecutor
 from tests.rigs.raft import identity
 
 WHOLE = bytes(range(100))
@@ -26,7 +26,7 @@ class Desk:
     """A receiver whose checks say what the test says."""
 
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.executor, self.sound, self.path = LaterExecutor(), True, home / INCOMING
+        self.executor, self.sound, self.path = ManualExecutor(), True, home / INCOMING
         monkeypatch.setattr(receiver, "check_copy", self._check)
         self.receiving = SnapshotReceiver(home, identity(), 1, self.executor)
 

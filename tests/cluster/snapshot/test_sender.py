@@ -7,7 +7,7 @@ from fencepost.cluster.snapshot import sender
 from fencepost.cluster.snapshot.compaction import Bounds
 from fencepost.cluster.snapshot.copy import Copy
 from fencepost.cluster.snapshot.sender import SnapshotSender
-from tests.rigs.executor import LaterExecutor
+from tests.rigs.executor import ManualExecutor
 from tests.rigs.raft import Bench, ManualClock
 
 BOUNDS = Bounds(piece_bytes=10, window_pieces=2, stall_s=5.0)
@@ -18,7 +18,7 @@ class Office:
     """A sender whose copies are 45 bytes and end at entry 30."""
 
     def __init__(self, home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.clock, self.executor, self.copies, self.fails = ManualClock(), LaterExecutor(), 0, False
+        self.clock, self.executor, self.copies, self.fails = ManualClock(), ManualExecutor(), 0, False
         monkeypatch.setattr(sender, "make_copy", self._make)
         self.sending = SnapshotSender(home / "checkpoint.db", self.clock, self.executor, BOUNDS)
         self.sent: list[tuple[str, Piece]] = []
@@ -184,7 +184,7 @@ def test_a_copy_that_cannot_be_read_any_more_stops_nobody(office: Office, tmp_pa
 def test_a_leader_whose_bytes_have_changed_sends_nothing_and_says_why(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     bench.replica.close()
-    executor = LaterExecutor()
+    executor = ManualExecutor()
     sending = SnapshotSender(tmp_path / "checkpoint.db", ManualClock(), executor, BOUNDS)
     path = tmp_path / "checkpoint.db"
     content = bytearray(path.read_bytes())

@@ -3,22 +3,22 @@
 import pytest
 import structlog
 
-from tests.rigs.certificates import YEAR_MS, House
+from tests.rigs.certificates import YEAR_MS, ClusterCA
 from tests.rigs.peer_links import FakeVoter, serving, until
 
 
 @pytest.fixture(scope="module")
-def house() -> House:
-    return House()
+def issuer() -> ClusterCA:
+    return ClusterCA()
 
 
-async def test_two_voters_link_and_a_new_certificate_ends_no_link(house: House) -> None:
+async def test_two_voters_link_and_a_new_certificate_ends_no_link(issuer: ClusterCA) -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
-    first, second = house.contexts("node1"), house.contexts("node2")
+    first, second = issuer.contexts("node1"), issuer.contexts("node2")
     async with serving(one, tls=first) as url, serving(two, urls={"node1": url}, tls=second):
         assert await one.seen("connected") == await two.seen("connected")
         for contexts, name in ((first, "node1"), (second, "node2")):
-            contexts.present(house.certified(name), b"")
+            contexts.present(issuer.certified(name), b"")
         for frame in (b"one", b"two"):
             one.links[0].send(frame)
             assert await two.seen("received") == frame
@@ -27,12 +27,12 @@ async def test_two_voters_link_and_a_new_certificate_ends_no_link(house: House) 
         await two.seen("connected")
 
 
-async def test_the_address_of_another_voter_gets_neither_bearer_nor_hello(house: House) -> None:
+async def test_the_address_of_another_voter_gets_neither_bearer_nor_hello(issuer: ClusterCA) -> None:
     one, two = FakeVoter("node1"), FakeVoter("node3")
     with structlog.testing.capture_logs() as lines:
         async with (
-            serving(one, tls=house.contexts("node1")) as url,
-            serving(two, urls={"node2": url}, tls=house.contexts("node3")),
+            serving(one, tls=issuer.contexts("node1")) as url,
+            serving(two, urls={"node2": url}, tls=issuer.contexts("node3")),
         ):
             await until(lambda: [line for line in lines if line["event"] == "no link"])
     (said,) = [line for line in lines if line["event"] == "no link"]
@@ -40,12 +40,12 @@ async def test_the_address_of_another_voter_gets_neither_bearer_nor_hello(house:
     assert "certificate is not valid for 'node2'" in said["why"]
 
 
-async def test_a_voter_speaks_for_itself_alone(house: House) -> None:
+async def test_a_voter_speaks_for_itself_alone(issuer: ClusterCA) -> None:
     one, two = FakeVoter("node1"), FakeVoter("node2")
     with structlog.testing.capture_logs() as lines:
         async with (
-            serving(one, tls=house.contexts("node1")) as url,
-            serving(two, urls={"node1": url}, tls=house.contexts("node3")),
+            serving(one, tls=issuer.contexts("node1")) as url,
+            serving(two, urls={"node1": url}, tls=issuer.contexts("node3")),
         ):
             await until(lambda: [line for line in lines if line["event"] == "no link"])
     assert "node2 presented the certificate of voter node3" in {line.get("why", "")[9:] for line in lines}
@@ -60,17 +60,17 @@ async def test_a_voter_speaks_for_itself_alone(house: House) -> None:
         ("plain", "it does not use TLS: configure [tls]"),
     ],
 )
-async def test_why_a_peer_is_not_spoken_with_is_said_once(house: House, listener: str, words: str) -> None:
+async def test_why_a_peer_is_not_spoken_with_is_said_once(issuer: ClusterCA, listener: str, words: str) -> None:
     there = {
-        "ended": house.contexts("node1", later_ms=-2 * YEAR_MS),
-        "foreign": house.contexts("node1", by=House()),
+        "ended": issuer.contexts("node1", later_ms=-2 * YEAR_MS),
+        "foreign": issuer.contexts("node1", by=ClusterCA()),
         "plain": None,
     }[listener]
     one, two = FakeVoter("node1"), FakeVoter("node2")
     with structlog.testing.capture_logs() as lines:
         async with serving(one, tls=there) as url:
             urls = {"node1": url.replace("http:", "https:")}
-            async with serving(two, urls=urls, tls=house.contexts("node2")):
+            async with serving(two, urls=urls, tls=issuer.contexts("node2")):
                 await until(lambda: [line for line in lines if line["event"] == "client protocol error"])
                 await until(lambda: [line for line in lines if line["event"] == "no link"])
     assert [line["why"].startswith(words) for line in lines if line["event"] == "no link"] == [True], lines

@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from tests.explore.changed_bytes.verdict import Fate, Verdict
 from tests.rigs import rows
 from tests.rigs.checkpoint import CLUSTER, Book, hook
-from tests.rigs.executor import LaterExecutor
+from tests.rigs.executor import ManualExecutor
 from tests.rigs.raft import FakeLink, ManualClock, identity
 
 LATER = 12
@@ -101,7 +101,7 @@ class Voter:
     """A voter that was started on a folder."""
 
     def __init__(self, folder: Path, voters: int, bounds: Bounds) -> None:
-        self.clock, self.executor, who = ManualClock(), LaterExecutor(), identity(voters=voters)
+        self.clock, self.executor, who = ManualClock(), ManualExecutor(), identity(voters=voters)
         with patch.object(node, "ThreadPoolExecutor", lambda **_: self.executor):
             self._node = node.Node.open(
                 folder,

@@ -11,7 +11,7 @@ from unittest.mock import patch
 
 from fencepost.cluster.errors import Applied
 from fencepost.cluster.storage import fsync, wal
-from tests.rigs.left_open import closed_at_the_end
+from tests.rigs.left_open import closing_databases
 
 RAFT, RAFT_WAL = "raft.db", "raft.db-wal"
 CHECKPOINT, CHECKPOINT_WAL = "checkpoint.db", "checkpoint.db-wal"
@@ -237,7 +237,7 @@ def files_watched() -> Iterator[None]:
         return done
 
     with (
-        closed_at_the_end(),
+        closing_databases(),
         patch.object(fsync, "sync_file", told(fsync.sync_file, "file synced")),
         patch.object(fsync, "sync_folder", told(fsync.sync_folder, "folder synced")),
         patch.object(wal, "backfill", told(wal.backfill, "WAL copied", before="copying a WAL")),

@@ -22,7 +22,7 @@ from tests.explore.raft_faults.disk import Disk
 from tests.explore.raft_faults.network import End, Network
 from tests.explore.raft_faults.order import Order
 from tests.explore.raft_faults.recording import Answered, Event, History, Sent
-from tests.rigs.executor import LaterExecutor
+from tests.rigs.executor import ManualExecutor
 from tests.rigs.state_machine import Appends, appended, last_position
 
 IO_ERROR = "disk I/O error"
@@ -61,7 +61,7 @@ class Process:
         self._flushed_s = 0.0
         self.checked = 1
         self.readers: list[set[str]] = []  # commands that each pending barrier read must see
-        self.executor = LaterExecutor()
+        self.executor = ManualExecutor()
         self._starts = True  # it may finish an installation out of the reserve
         disk = world.disks[name]
         self.machine = machine = Appends()

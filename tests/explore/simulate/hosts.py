@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from tests.explore.simulate.loop import Life, Loop
-from tests.rigs.executor import LaterExecutor
+from tests.rigs.executor import ManualExecutor
 
 EPOCH_MS = 1_700_000_000_000  # wall clock at virtual second 0
 
@@ -29,7 +29,7 @@ class HostClock:
         return EPOCH_MS + round(1000 * (self._loop.now_s + self.skew_s))
 
 
-class HostExecutor(LaterExecutor):
+class HostExecutor(ManualExecutor):
     """Does jobs a little later, one at a time, unless its process has ended."""
 
     def __init__(self, loop: Loop, life: Life, delay_s: Callable[[], float]) -> None:

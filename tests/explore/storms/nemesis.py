@@ -36,7 +36,7 @@ class Nemesis:
 
     async def heal(self) -> None:
         """Heal the network, and resume or restart every voter."""
-        self._rig.network.mend()
+        self._rig.network.heal()
         for voter in self._rig.voters.values():
             voter.go_on()
             await voter.start()
@@ -101,4 +101,4 @@ class Nemesis:
                 if cut.startswith("cut"):
                     part(*reversed(pair))
             await asyncio.sleep(dice.uniform(0.5, 5) * TIMING.raft_max_s)  # how long it lasts
-            network.mend()
+            network.heal()

@@ -47,7 +47,7 @@ class Network(Protocol):
         """Partition two voters until healed, resetting their connections if possible."""
         ...
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Let everything through again. Idempotent."""
         ...
 
@@ -70,7 +70,7 @@ class Loopback:
 
     sever = silence
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         """Do nothing: nothing is ever cut."""
 
 
@@ -97,9 +97,9 @@ class Proxied(Loopback):
         for proxy in self._between(one, other):
             proxy.cut()
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         for proxy in self.proxies.values():
-            proxy.mend()
+            proxy.heal()
 
     def _between(self, one: str, other: str) -> tuple[Proxy, Proxy]:
         return self.proxies[one, other], self.proxies[other, one]
@@ -152,7 +152,7 @@ class Namespaces:
         self.silence(one, other)
         self.silence(other, one)
 
-    def mend(self) -> None:
+    def heal(self) -> None:
         for one, other in self._silenced:
             ip("-n", self._spaces[one], "neighbour", "delete", self.listen[other][0], "dev", "eth0")
         self._silenced.clear()

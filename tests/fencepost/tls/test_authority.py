@@ -12,7 +12,7 @@ from cryptography.hazmat.primitives.asymmetric import rsa
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from fencepost.tls.authority import LIFETIME, Authority, Certificate, Role, Unusable, certificates_in, new_request
-from tests.rigs.certificates import shake_hands
+from tests.rigs.certificates import complete_handshake
 
 DAY_MS = 86_400_000
 NOW_MS = 1_700_000_000_000
@@ -57,7 +57,7 @@ def test_voters_trust_each_other_under_their_names_and_hosts(
         tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], issued(authority, "node1", "voter", hosts, now_ms)
     )
     caller = context(tmp_path, ssl.PROTOCOL_TLS_CLIENT, authority[0], issued(authority, "node2", now_ms=now_ms))
-    shake_hands(caller, listener, meant)
+    complete_handshake(caller, listener, meant)
 
 
 def test_a_voter_is_no_other_voter(tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int) -> None:
@@ -67,7 +67,7 @@ def test_a_voter_is_no_other_voter(tmp_path: Path, authority: tuple[bytes, bytes
         for purpose, own in zip((ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT), both, strict=True)
     )
     with pytest.raises(ssl.SSLCertVerificationError, match="Hostname mismatch"):
-        shake_hands(caller, listener, "node3")
+        complete_handshake(caller, listener, "node3")
 
 
 def test_a_worker_calls_and_never_answers_for_a_voter(
@@ -76,9 +76,9 @@ def test_a_worker_calls_and_never_answers_for_a_voter(
     worker = issued(authority, "node1", "worker", now_ms=now_ms)
     voter = issued(authority, "node1", now_ms=now_ms)
     calling = context(tmp_path, ssl.PROTOCOL_TLS_CLIENT, authority[0], worker)
-    shake_hands(calling, context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], voter), "node1")
+    complete_handshake(calling, context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], voter), "node1")
     with pytest.raises(ssl.SSLCertVerificationError, match="purpose"):
-        shake_hands(calling, context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], worker), "node1")
+        complete_handshake(calling, context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], worker), "node1")
 
 
 def test_another_clusters_certificate_is_foreign(tmp_path: Path, authority: tuple[bytes, bytes], now_ms: int) -> None:
@@ -86,7 +86,7 @@ def test_another_clusters_certificate_is_foreign(tmp_path: Path, authority: tupl
     listener = context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], issued(authority, "node1", now_ms=now_ms))
     caller = context(tmp_path, ssl.PROTOCOL_TLS_CLIENT, authority[0], issued(stranger, "node2", now_ms=now_ms))
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(caller, listener, "node1")
+        complete_handshake(caller, listener, "node1")
 
 
 @pytest.mark.parametrize("apart", [timedelta(hours=-23), timedelta(hours=23)])
@@ -96,7 +96,7 @@ def test_clocks_may_be_hours_apart(
     there_ms = now_ms + int(apart.total_seconds() * 1_000)
     listener = context(tmp_path, ssl.PROTOCOL_TLS_SERVER, authority[0], issued(authority, "node1", now_ms=there_ms))
     caller = context(tmp_path, ssl.PROTOCOL_TLS_CLIENT, authority[0], issued(authority, "node2", now_ms=now_ms))
-    shake_hands(caller, listener, "node1")
+    complete_handshake(caller, listener, "node1")
 
 
 def test_a_certificate_tells_its_name_and_end() -> None:

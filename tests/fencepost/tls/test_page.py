@@ -12,7 +12,7 @@ from fencepost.admin import init
 from fencepost.config.files import load_node, load_worker
 from fencepost.tls.authority import Authority, certificates_in, new_request
 from fencepost.tls.contexts import Contexts
-from tests.rigs.certificates import now_ms, shake_hands
+from tests.rigs.certificates import complete_handshake, now_ms
 from tests.rigs.configuration import layout, numbers
 
 PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "tls.md").read_text()
@@ -76,7 +76,7 @@ def test_hosts_one_step_apart_connect_throughout_a_ca_rotation(tmp_path, first_c
         run(step)
         after = restart()
         for worker, voter in (after, (before[0], after[1]), (after[0], before[1])):
-            shake_hands(worker, voter, "node1")
+            complete_handshake(worker, voter, "node1")
         before = after
     with pytest.raises(ssl.SSLCertVerificationError):
-        shake_hands(after[0], original[1], "node1")
+        complete_handshake(after[0], original[1], "node1")

@@ -12,7 +12,7 @@ from fencepost.tls.contexts import Contexts
 from fencepost.tls.renewal import NotIssued, Renewal, is_due
 from fencepost.tls.voter import VoterTls
 from fencepost.tls.worker import renewal_of, save_certificate
-from tests.rigs.certificates import House, now_ms, shake_hands
+from tests.rigs.certificates import ClusterCA, complete_handshake, now_ms
 from tests.rigs.peer_links import until
 
 
@@ -42,8 +42,8 @@ def test_it_is_renewed_in_the_first_third_of_its_life_or_after_a_clock_was_set_r
 async def test_a_voter_follows_its_clock(monkeypatch: pytest.MonkeyPatch) -> None:
     """It starts with a clock of years ago, which is set right later."""
     monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.001)
-    house, ahead_ms = House(), [-3 * 365 * 86_400_000]
-    tls = VoterTls(house.ca, house.key, name="node1", hosts=["10.0.0.1"], now_ms=lambda: now_ms() + ahead_ms[0])
+    issuer, ahead_ms = ClusterCA(), [-3 * 365 * 86_400_000]
+    tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=["10.0.0.1"], now_ms=lambda: now_ms() + ahead_ms[0])
     await tls.renewal.renew()
     assert tls.renewal.shown is not None
     assert tls.renewal.shown.ends_ms < now_ms()
@@ -55,19 +55,19 @@ async def test_a_voter_follows_its_clock(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 async def test_a_worker_keeps_what_it_is_given_for_its_next_start(tmp_path: Path) -> None:
-    house, path = House(), tmp_path / "worker1.pem"
-    path.write_bytes(old := house.certified("worker1", "worker"))
-    tls = VoterTls(house.ca, house.key, name="node1", hosts=[], now_ms=now_ms)
+    issuer, path = ClusterCA(), tmp_path / "worker1.pem"
+    path.write_bytes(old := issuer.certified("worker1", "worker"))
+    tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=now_ms)
 
     async def issue(request: bytes) -> bytes:
         return tls.issue_to_worker("worker1", request)
 
-    own = renewal_of(path, old, Contexts(house.ca), issue, now_ms)
+    own = renewal_of(path, old, Contexts(issuer.ca), issue, now_ms)
     await own.renew()
     assert path.read_bytes() != old
     assert stat.S_IMODE(path.stat().st_mode) == 0o600
     assert certificates_in(path.read_bytes()) == (own.shown,)
-    renewal_of(path, path.read_bytes(), Contexts(house.ca), issue, now_ms)
+    renewal_of(path, path.read_bytes(), Contexts(issuer.ca), issue, now_ms)
 
 
 def test_what_is_kept_replaces_the_file_and_leaves_nothing_else(tmp_path: Path) -> None:
@@ -77,14 +77,14 @@ def test_what_is_kept_replaces_the_file_and_leaves_nothing_else(tmp_path: Path) 
 
 
 async def test_a_folder_that_takes_no_file_costs_the_next_start_alone(tmp_path: Path) -> None:
-    house, path = House(), tmp_path / "gone" / "worker1.pem"
-    old = house.certified("worker1", "worker")
-    tls = VoterTls(house.ca, house.key, name="node1", hosts=[], now_ms=now_ms)
+    issuer, path = ClusterCA(), tmp_path / "gone" / "worker1.pem"
+    old = issuer.certified("worker1", "worker")
+    tls = VoterTls(issuer.ca, issuer.key, name="node1", hosts=[], now_ms=now_ms)
 
     async def issue(request: bytes) -> bytes:
         return tls.issue_to_worker("worker1", request)
 
-    own = renewal_of(path, old, Contexts(house.ca), issue, now_ms)
+    own = renewal_of(path, old, Contexts(issuer.ca), issue, now_ms)
     before = own.shown
     with structlog.testing.capture_logs() as lines:
         await own.renew()
@@ -102,7 +102,7 @@ async def test_why_it_is_not_renewed_is_said_once_until_that_changes(monkeypatch
         raise NotIssued(why)
 
     with structlog.testing.capture_logs() as lines:
-        running = asyncio.create_task(Renewal(Contexts(House().ca), issue, now_ms=now_ms).run())
+        running = asyncio.create_task(Renewal(Contexts(ClusterCA().ca), issue, now_ms=now_ms).run())
         await until(lambda: next(reasons, None) is None)
         running.cancel()
         await asyncio.wait([running])
@@ -113,15 +113,15 @@ async def test_of_clocks_that_are_days_apart_it_is_told_and_nothing_is_renewed_i
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(renewal, "CHECK_INTERVAL_S", 0.0)
-    house, asked = House(), []
+    issuer, asked = ClusterCA(), []
 
     async def issue(request: bytes) -> bytes:
         asked.append(request)
         two_days_on_ms = now_ms() + 2 * 86_400_000
-        return Authority(house.ca, house.key).issue(request, name="worker1", role="worker", now_ms=two_days_on_ms)
+        return Authority(issuer.ca, issuer.key).issue(request, name="worker1", role="worker", now_ms=two_days_on_ms)
 
     with structlog.testing.capture_logs() as lines:
-        running = asyncio.create_task(Renewal(Contexts(house.ca), issue, now_ms=now_ms).run())
+        running = asyncio.create_task(Renewal(Contexts(issuer.ca), issue, now_ms=now_ms).run())
         await until(lambda: lines)
         for _ in range(10):
             await asyncio.sleep(0)
@@ -131,11 +131,11 @@ async def test_of_clocks_that_are_days_apart_it_is_told_and_nothing_is_renewed_i
 
 
 def test_a_certificate_without_its_key_changes_nothing() -> None:
-    house = House()
-    contexts = house.contexts("node1")
-    for other in (house.certified("node1").partition(b"-----BEGIN PRIVATE")[0], b"\n"):
+    issuer = ClusterCA()
+    contexts = issuer.contexts("node1")
+    for other in (issuer.certified("node1").partition(b"-----BEGIN PRIVATE")[0], b"\n"):
         with pytest.raises(Unusable, match="cannot be used"):
             contexts.present(other, b"" if other == b"\n" else new_request()[0])
-    shake_hands(contexts.calling, house.contexts("node2").for_voters, "node2")
+    complete_handshake(contexts.calling, issuer.contexts("node2").for_voters, "node2")
     with pytest.raises(Unusable, match="no readable PEM certificate"):
         Contexts(b"")

@@ -38,10 +38,10 @@ class Links:
             if {speaker, listener} == set(ends):
                 self._loop.call_soon_threadsafe(proxy.hold, speaker)
 
-    def mend(self, name: str) -> None:
+    def heal(self, name: str) -> None:
         """Let a voter reach all others again."""
         for proxy in self._of(name):
-            self._loop.call_soon_threadsafe(proxy.mend)
+            self._loop.call_soon_threadsafe(proxy.heal)
 
     def close(self) -> None:
         """Drop all connections and stop the thread."""

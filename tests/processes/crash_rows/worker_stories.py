@@ -4,317 +4,317 @@ import os
 import signal
 from contextlib import suppress
 
-from tests.processes.crash_rows.door import claims, finishes, grants
-from tests.processes.crash_rows.hand import Hand, attempts, moves
+from tests.processes.crash_rows.admission_proxy import claims, finishes, grants
+from tests.processes.crash_rows.crash_worker import CrashWorker, attempts, moves
 from tests.rigs.cgroups import delegated
 from tests.rigs.processes import wait_for
 
 SUCCEEDED = ("Succeeded", None)
 
 
-def left_unknown(hand: Hand, run_id: str, *evidence: str) -> None:
+def left_unknown(worker: CrashWorker, run_id: str, *evidence: str) -> None:
     """Wait until the run is Unknown with the given evidence, and assert that it was not retried."""
-    shown = hand.until(
+    shown = worker.until(
         run_id, "Unknown", lambda run: all(words in run["attempts"][0]["evidence"] for words in evidence)
     )
     assert [state for state, _ in attempts(shown)] == ["Unknown"], "an Unknown attempt must not be retried"
 
 
-def claim_reply_lost(hand: Hand) -> None:
-    lost = hand.door.losing("poll", "reply", claims)
-    hand.start()
-    run_id = hand.trigger()
+def claim_reply_lost(worker: CrashWorker) -> None:
+    lost = worker.proxy.losing("poll", "reply", claims)
+    worker.start()
+    run_id = worker.trigger()
     lost.wait()
-    hand.let_go()
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
-    assert hand.effects() == [1]
+    worker.let_go()
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED]
+    assert worker.effects() == [1]
 
 
-def dies_before_asking(hand: Hand) -> None:
-    ask = hand.door.gate("permits", "request")
-    hand.start()
-    run_id = hand.trigger()
+def dies_before_asking(worker: CrashWorker) -> None:
+    ask = worker.proxy.gate("permits", "request")
+    worker.start()
+    run_id = worker.trigger()
     ask.wait()
-    hand.kill()
+    worker.kill()
     ask.drop()
-    hand.until_attempt(run_id, "NotLaunched")
-    hand.let_go()
-    hand.start()
-    shown = hand.until(run_id, "Succeeded")
+    worker.until_attempt(run_id, "NotLaunched")
+    worker.let_go()
+    worker.start()
+    shown = worker.until(run_id, "Succeeded")
     *fenced, last = attempts(shown)
     assert {state for state, _ in fenced} == {"NotLaunched"}, (
         "a dead worker may receive more claims until the contact timeout"
     )
     assert (last, moves(shown, "admit")) == (SUCCEEDED, 1)
-    assert hand.effects() == [len(fenced) + 1]
+    assert worker.effects() == [len(fenced) + 1]
 
 
-def permit_reply_lost(hand: Hand) -> None:
-    lost = hand.door.losing("permits", "reply", grants)
-    hand.start()
-    run_id = hand.trigger()
+def permit_reply_lost(worker: CrashWorker) -> None:
+    lost = worker.proxy.losing("permits", "reply", grants)
+    worker.start()
+    run_id = worker.trigger()
     lost.wait()
-    hand.let_go()
-    shown = hand.until(run_id, "Succeeded")
-    first, *repeats = hand.door.answers("permits")
+    worker.let_go()
+    shown = worker.until(run_id, "Succeeded")
+    first, *repeats = worker.proxy.answers("permits")
     assert repeats, "it asked once more"
     assert {answer["token"] for answer in repeats} == {first["token"]}
-    assert (attempts(shown), moves(shown, "admit"), hand.effects()) == ([SUCCEEDED], 1, [1])
+    assert (attempts(shown), moves(shown, "admit"), worker.effects()) == ([SUCCEEDED], 1, [1])
 
 
-def restarts_before_consuming(hand: Hand) -> None:
-    reply = hand.door.gate("permits", "reply", grants)
-    hand.start()
-    run_id = hand.trigger()
+def restarts_before_consuming(worker: CrashWorker) -> None:
+    reply = worker.proxy.gate("permits", "reply", grants)
+    worker.start()
+    run_id = worker.trigger()
     reply.wait()
-    hand.kill()
+    worker.kill()
     reply.drop()
-    hand.start()
-    left_unknown(hand, run_id, "reserved_only")
-    assert hand.effects() == [], "a permit is never inherited, or reissued"
+    worker.start()
+    left_unknown(worker, run_id, "reserved_only")
+    assert worker.effects() == [], "a permit is never inherited, or reissued"
 
 
-def grant_expires(hand: Hand) -> None:
-    hand.drops_grants_after(2.0)
-    reply = hand.door.gate("permits", "reply", grants)
-    hand.start()
-    run_id = hand.trigger()
+def grant_expires(worker: CrashWorker) -> None:
+    worker.drops_grants_after(2.0)
+    reply = worker.proxy.gate("permits", "reply", grants)
+    worker.start()
+    run_id = worker.trigger()
     reply.wait()
-    hand.until_attempt(run_id, "Failed")
+    worker.until_attempt(run_id, "Failed")
     reply.let_through()
-    _tried_again(hand, run_id)
+    _tried_again(worker, run_id)
 
 
-def sleeps_on_its_grant(hand: Hand) -> None:
+def sleeps_on_its_grant(worker: CrashWorker) -> None:
     """The permit arrives while the worker is suspended and expires before it resumes."""
-    hand.drops_grants_after(2.0)
-    reply = hand.door.gate("permits", "reply", grants)
-    hand.start()
-    run_id = hand.trigger()
+    worker.drops_grants_after(2.0)
+    reply = worker.proxy.gate("permits", "reply", grants)
+    worker.start()
+    run_id = worker.trigger()
     reply.wait()
-    hand.signal(signal.SIGSTOP)
-    hand.until(run_id, "Unknown")
+    worker.signal(signal.SIGSTOP)
+    worker.until(run_id, "Unknown")
     reply.let_through()
-    hand.signal(signal.SIGCONT)
-    _tried_again(hand, run_id)
+    worker.signal(signal.SIGCONT)
+    _tried_again(worker, run_id)
 
 
-def drains_before_consuming(hand: Hand) -> None:
-    reply = hand.door.gate("permits", "reply", grants)
-    hand.start()
-    run_id = hand.trigger()
+def drains_before_consuming(worker: CrashWorker) -> None:
+    reply = worker.proxy.gate("permits", "reply", grants)
+    worker.start()
+    run_id = worker.trigger()
     reply.wait()
-    hand.signal(signal.SIGTERM)
-    assert hand.ended() == 0
+    worker.signal(signal.SIGTERM)
+    assert worker.ended() == 0
     reply.drop()
-    hand.start()
-    _tried_again(hand, run_id)
+    worker.start()
+    _tried_again(worker, run_id)
 
 
-def _tried_again(hand: Hand, run_id: str) -> None:
-    hand.let_go()
-    shown = hand.until(run_id, "Succeeded")
+def _tried_again(worker: CrashWorker, run_id: str) -> None:
+    worker.let_go()
+    shown = worker.until(run_id, "Succeeded")
     first, *more, last = attempts(shown)
     assert (first, last) == (("Failed", "not_consumed"), SUCCEEDED)
     assert set(more) <= {first, ("NotLaunched", "worker_asked")}, "a busy machine may be late once more"
-    assert hand.effects() == [len(more) + 2]
+    assert worker.effects() == [len(more) + 2]
 
 
-def dies_after_consuming(hand: Hand) -> None:
-    run_id = _halted_at(hand, "consumed")
-    hand.kill()
-    hand.start()
-    left_unknown(hand, run_id, "consumed_without_receipt")
-    assert hand.effects() == []
+def dies_after_consuming(worker: CrashWorker) -> None:
+    run_id = _halted_at(worker, "consumed")
+    worker.kill()
+    worker.start()
+    left_unknown(worker, run_id, "consumed_without_receipt")
+    assert worker.effects() == []
 
 
-def dies_while_submitting(hand: Hand) -> None:
+def dies_while_submitting(worker: CrashWorker) -> None:
     """The worker dies after the engine has started the job."""
-    _taken_up(hand, _halted_at(hand, "submitting"))
+    _taken_up(worker, _halted_at(worker, "submitting"))
 
 
-def dies_before_keeping_the_receipt(hand: Hand) -> None:
-    _taken_up(hand, _halted_at(hand, "submitted"))
+def dies_before_keeping_the_receipt(worker: CrashWorker) -> None:
+    _taken_up(worker, _halted_at(worker, "submitted"))
 
 
-def _halted_at(hand: Hand, place: str) -> str:
-    hand.start(special=place)
-    run_id = hand.trigger()
-    hand.halted()
+def _halted_at(worker: CrashWorker, place: str) -> str:
+    worker.start(special=place)
+    run_id = worker.trigger()
+    worker.halted()
     return run_id
 
 
-def _taken_up(hand: Hand, run_id: str) -> None:
+def _taken_up(worker: CrashWorker, run_id: str) -> None:
     """Kill the worker while its command runs, and assert that the next incarnation reports the outcome."""
-    hand.launched()
-    hand.kill()
-    hand.start()
-    hand.until_attempt(run_id, "Accepted")
-    hand.let_go()
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
-    assert hand.effects() == [1]
+    worker.launched()
+    worker.kill()
+    worker.start()
+    worker.until_attempt(run_id, "Accepted")
+    worker.let_go()
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED]
+    assert worker.effects() == [1]
 
 
-def work_outlives_its_worker(hand: Hand) -> None:
-    _taken_up(hand, hand.running())
+def work_outlives_its_worker(worker: CrashWorker) -> None:
+    _taken_up(worker, worker.running())
 
 
-def work_ends_while_there_is_no_worker(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.kill()
-    hand.let_go()
-    wait_for("its end", hand.ended_by_itself)
-    hand.start()
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
-    assert hand.effects() == [1]
+def work_ends_while_there_is_no_worker(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.kill()
+    worker.let_go()
+    wait_for("its end", worker.ended_by_itself)
+    worker.start()
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED]
+    assert worker.effects() == [1]
 
 
-def comes_back_to_work_that_was_given_up(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.kill()
-    assert attempts(hand.until(run_id, "Unknown")) == [("Unknown", "worker_out_of_contact")]
-    hand.start()
-    assert attempts(hand.until(run_id, "Active")) == [("Accepted", None)], "the worker must report that it reattached"
-    hand.let_go()
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
-    assert hand.effects() == [1]
+def comes_back_to_work_that_was_given_up(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.kill()
+    assert attempts(worker.until(run_id, "Unknown")) == [("Unknown", "worker_out_of_contact")]
+    worker.start()
+    assert attempts(worker.until(run_id, "Active")) == [("Accepted", None)], "the worker must report that it reattached"
+    worker.let_go()
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED]
+    assert worker.effects() == [1]
 
 
-def hands_over_and_comes_back(hand: Hand) -> None:
+def hands_over_and_comes_back(worker: CrashWorker) -> None:
     """After a handover, the run stays Active beyond the contact timeout."""
-    run_id = hand.running("--hand-over")
-    hand.signal(signal.SIGTERM)
-    assert hand.ended() == 0
-    wait_for("the contact timeout to pass", hand.is_given_up)
-    assert hand.shown(run_id)["state"] == "Active"
-    hand.start()
-    hand.let_go()
-    shown = hand.until(run_id, "Succeeded")
+    run_id = worker.running("--hand-over")
+    worker.signal(signal.SIGTERM)
+    assert worker.ended() == 0
+    wait_for("the contact timeout to pass", worker.is_out_of_contact)
+    assert worker.shown(run_id)["state"] == "Active"
+    worker.start()
+    worker.let_go()
+    shown = worker.until(run_id, "Succeeded")
     assert (attempts(shown), moves(shown, "lose")) == ([SUCCEEDED], 0)
     assert "hand_over: the worker shut down gracefully" in shown["attempts"][0]["evidence"]
-    assert hand.effects() == [1]
+    assert worker.effects() == [1]
 
 
-def host_is_started_again(hand: Hand) -> None:
+def host_is_started_again(worker: CrashWorker) -> None:
     """Every process on the host dies, as in a power failure."""
-    hand.believes_proofs()
-    run_id = hand.running()
-    command = hand.command(run_id)
-    hand.kill()
-    hand.kill_keeper(run_id)
+    worker.enable_proofs()
+    run_id = worker.running()
+    command = worker.command(run_id)
+    worker.kill()
+    worker.kill_keeper(run_id)
     os.kill(command, signal.SIGKILL)
-    hand.start("rebooted")
-    shown = hand.until(run_id, "Quiesced")
+    worker.start("rebooted")
+    shown = worker.until(run_id, "Quiesced")
     assert attempts(shown) == [("Quiesced", "proved_quiet")]
     assert "the host has rebooted" in shown["attempts"][0]["evidence"]
-    hand.let_go()
-    assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "the schedule must resume"
-    assert hand.effects() == [1, 1]
+    worker.let_go()
+    assert attempts(worker.until(worker.trigger(), "Succeeded")) == [SUCCEEDED], "the schedule must resume"
+    assert worker.effects() == [1, 1]
 
 
-def all_of_a_service_is_killed(hand: Hand) -> None:
+def all_of_a_service_is_killed(worker: CrashWorker) -> None:
     """Worker, keeper and command at once, as by `systemctl kill`: the next start finds its cgroup empty."""
-    hand.believes_proofs()
-    with delegated(hand.worker) as unit:
-        hand.mark.symlink_to(unit)
-        hand.start("delegated", "--own-cgroup")
-        run_id = hand.trigger()
-        hand.until_attempt(run_id, "Accepted")
-        hand.launched()
+    worker.enable_proofs()
+    with delegated(worker.worker_name) as unit:
+        worker.mark.symlink_to(unit)
+        worker.start("delegated", "--own-cgroup")
+        run_id = worker.trigger()
+        worker.until_attempt(run_id, "Accepted")
+        worker.launched()
         (unit / "cgroup.kill").write_text("1")
-        hand.ended()
-        hand.start("delegated", "--own-cgroup")
-        shown = hand.until(run_id, "Quiesced")
+        worker.ended()
+        worker.start("delegated", "--own-cgroup")
+        shown = worker.until(run_id, "Quiesced")
         assert attempts(shown) == [("Quiesced", "proved_quiet")]
         assert "cgroup is empty" in shown["attempts"][0]["evidence"]
-        hand.let_go()
-        assert attempts(hand.until(hand.trigger(), "Succeeded")) == [SUCCEEDED], "the schedule must resume"
-        assert hand.effects() == [1, 1]
+        worker.let_go()
+        assert attempts(worker.until(worker.trigger(), "Succeeded")) == [SUCCEEDED], "the schedule must resume"
+        assert worker.effects() == [1, 1]
 
 
-def keeper_is_killed(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.kill_keeper(run_id)
-    left_unknown(hand, run_id, "the supervisor", "died")
-    assert (hand.effects(), hand.ended_by_itself()) == ([1], False)
+def keeper_is_killed(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.kill_keeper(run_id)
+    left_unknown(worker, run_id, "the supervisor", "died")
+    assert (worker.effects(), worker.ended_by_itself()) == ([1], False)
 
 
-def keeper_is_killed_with_its_worker(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.kill()
-    hand.kill_keeper(run_id)
-    hand.start()
-    left_unknown(hand, run_id, "the supervisor", "died")
-    assert (hand.effects(), hand.ended_by_itself()) == ([1], False)
+def keeper_is_killed_with_its_worker(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.kill()
+    worker.kill_keeper(run_id)
+    worker.start()
+    left_unknown(worker, run_id, "the supervisor", "died")
+    assert (worker.effects(), worker.ended_by_itself()) == ([1], False)
 
 
-def disk_is_lost(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.kill()
-    hand.lose_disk()
-    hand.start()
-    left_unknown(hand, run_id)
-    assert hand.effects() == [1]
+def disk_is_lost(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.kill()
+    worker.lose_disk()
+    worker.start()
+    left_unknown(worker, run_id)
+    assert worker.effects() == [1]
 
 
-def two_hosts_under_one_name(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.start_twin()
-    wait_for("the second one to be refused", lambda: any(each.status == 409 for each in hand.door.exchanges))
-    hand.let_go()
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
-    assert hand.effects() == [1]
+def two_hosts_under_one_name(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.start_twin()
+    wait_for("the second one to be refused", lambda: any(each.status == 409 for each in worker.proxy.exchanges))
+    worker.let_go()
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED]
+    assert worker.effects() == [1]
 
 
-def finish_report_lost(hand: Hand) -> None:
-    run_id = hand.running()
-    on_its_way = hand.door.losing("reports", "request", finishes)
-    on_its_way_back = hand.door.losing("reports", "reply", finishes)
-    hand.let_go()
+def finish_report_lost(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    on_its_way = worker.proxy.losing("reports", "request", finishes)
+    on_its_way_back = worker.proxy.losing("reports", "reply", finishes)
+    worker.let_go()
     on_its_way.wait()
     on_its_way_back.wait()
-    shown = hand.until(run_id, "Succeeded")
-    wait_for("its repetition", lambda: sum(finishes(each.asked, each.reply) for each in hand.door.exchanges) > 1)
-    assert (attempts(shown), moves(hand.shown(run_id), "finish"), hand.effects()) == ([SUCCEEDED], 1, [1])
+    shown = worker.until(run_id, "Succeeded")
+    wait_for("its repetition", lambda: sum(finishes(each.asked, each.reply) for each in worker.proxy.exchanges) > 1)
+    assert (attempts(shown), moves(worker.shown(run_id), "finish"), worker.effects()) == ([SUCCEEDED], 1, [1])
 
 
-def silent_while_its_work_ends(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.signal(signal.SIGSTOP)
-    assert attempts(hand.until(run_id, "Unknown")) == [("Unknown", "worker_out_of_contact")]
-    hand.let_go()
-    hand.signal(signal.SIGCONT)
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED], "the ledger's durable record resolves it, once"
-    assert hand.effects() == [1]
+def silent_while_its_work_ends(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.signal(signal.SIGSTOP)
+    assert attempts(worker.until(run_id, "Unknown")) == [("Unknown", "worker_out_of_contact")]
+    worker.let_go()
+    worker.signal(signal.SIGCONT)
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED], "the ledger's durable record resolves it, once"
+    assert worker.effects() == [1]
 
 
-def cut_off_while_its_work_ends(hand: Hand) -> None:
-    run_id = hand.running()
-    hand.door.open = False
-    hand.until(run_id, "Unknown")
-    hand.let_go()
-    hand.door.open = True
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
-    assert hand.effects() == [1]
+def cut_off_while_its_work_ends(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    worker.proxy.open = False
+    worker.until(run_id, "Unknown")
+    worker.let_go()
+    worker.proxy.open = True
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED]
+    assert worker.effects() == [1]
 
 
-def told_twice_to_end(hand: Hand) -> None:
-    run_id = hand.running()
-    while hand.ended(0.1) is None:
+def told_twice_to_end(worker: CrashWorker) -> None:
+    run_id = worker.running()
+    while worker.ended(0.1) is None:
         with suppress(ProcessLookupError):  # it may have just exited
-            hand.signal(signal.SIGTERM)
-    assert hand.ended() == 1, "work was running: the first signal alone would have waited for it"
-    _taken_up(hand, run_id)
+            worker.signal(signal.SIGTERM)
+    assert worker.ended() == 1, "work was running: the first signal alone would have waited for it"
+    _taken_up(worker, run_id)
 
 
-def killed_before_it_reports(hand: Hand) -> None:
+def killed_before_it_reports(worker: CrashWorker) -> None:
     """The outcome is in the ledger but has not been reported."""
-    run_id = hand.running()
-    hand.door.open = False
-    hand.let_go()
-    wait_for("the ledger to record the outcome", lambda: hand.ledger_states() == ["ended"])
-    hand.kill()
-    hand.door.open = True
-    hand.start()
-    assert attempts(hand.until(run_id, "Succeeded")) == [SUCCEEDED]
-    assert hand.effects() == [1]
+    run_id = worker.running()
+    worker.proxy.open = False
+    worker.let_go()
+    wait_for("the ledger to record the outcome", lambda: worker.ledger_states() == ["ended"])
+    worker.kill()
+    worker.proxy.open = True
+    worker.start()
+    assert attempts(worker.until(run_id, "Succeeded")) == [SUCCEEDED]
+    assert worker.effects() == [1]

@@ -220,7 +220,7 @@ def test_restore_of_a_waiting_run_makes_an_attempt_without_a_claim(attempts: tup
 
 @pytest.mark.parametrize("state", [A.CLAIMED, A.ADMITTED, A.ACCEPTED, A.CANCELLING])
 def test_a_restore_lets_a_delivery_go_on_and_gives_it_time(state: A) -> None:
-    before = delivery(pairs.a_try(state), cancelled=state is A.CANCELLING)
+    before = delivery(pairs.delivery_attempt(state), cancelled=state is A.CANCELLING)
     after, standing = moved(before, RESTORE, now_ms=50_000)
     stays = {A.CANCELLING: (R.CANCELLING, A.CANCELLING)}.get(state, (R.ACTIVE, A.ADMITTED))
     assert (standing.state, after.attempts[0].state) == stays

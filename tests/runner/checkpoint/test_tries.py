@@ -21,8 +21,8 @@ def answer(status: int = 200, **changes: object) -> Finish:
 
 
 def test_a_try_may_be_answered_for_a_minute_and_its_time_limit() -> None:
-    assert may_be_answered_until_ms(pairs.a_try(A.ADMITTED)) == pairs.ANSWERED_BY_MS
-    assert may_be_answered_until_ms(pairs.a_try(A.CLAIMED)) is None
+    assert may_be_answered_until_ms(pairs.delivery_attempt(A.ADMITTED)) == pairs.ANSWERED_BY_MS
+    assert may_be_answered_until_ms(pairs.delivery_attempt(A.CLAIMED)) is None
     assert may_be_answered_until_ms(pairs.in_state(A.ADMITTED)) is None, "nobody knows the time of a command"
 
 
@@ -31,7 +31,7 @@ def test_a_try_may_be_answered_for_a_minute_and_its_time_limit() -> None:
     ("state", "becomes"), [(A.ADMITTED, A.FAILED), (A.ACCEPTED, A.FAILED), (A.CANCELLING, A.CANCELLED)]
 )
 def test_a_lost_try_stays_until_its_time_is_over(state: A, becomes: A, lost: words.Command) -> None:
-    before = pairs.a_try(state)
+    before = pairs.delivery_attempt(state)
     early, decision = step(before, lost, pairs.facts(), now_ms=pairs.ANSWERED_BY_MS - 1)
     assert (decision, early and early.state) == (words.Kept(Reason.MAY_BE_ANSWERED), state)
     after, decision = step(before, lost, pairs.facts(), now_ms=pairs.ANSWERED_BY_MS)
@@ -43,7 +43,9 @@ def test_a_lost_try_stays_until_its_time_is_over(state: A, becomes: A, lost: wor
 
 @pytest.mark.parametrize("proof_counts", [False, True])
 def test_a_host_s_proof_ends_a_try_at_once(*, proof_counts: bool) -> None:
-    after, _ = step(pairs.a_try(A.ACCEPTED), pairs.quiet(), pairs.facts(proof_counts=proof_counts), now_ms=1_001)
+    after, _ = step(
+        pairs.delivery_attempt(A.ACCEPTED), pairs.quiet(), pairs.facts(proof_counts=proof_counts), now_ms=1_001
+    )
     assert after is not None
     assert (after.state, after.reason) == (A.FAILED, "no_answer")
 

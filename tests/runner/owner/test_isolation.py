@@ -35,7 +35,7 @@ def set_aside(logs: list[Any]) -> list[tuple[str, str]]:
 def test_the_caller_of_the_one_operation_that_cannot_be_applied_is_told_and_all_others_are_served() -> None:
     async def story() -> None:
         one = voter()
-        one.node.unbearable = lambda op: isinstance(op, ops.Trigger) and op.operation.key == "t13"
+        one.node.fails_trial = lambda op: isinstance(op, ops.Trigger) and op.operation.key == "t13"
         async with running(one):
             await one.apply(tick(every_s=3_600))
             async with asyncio.TaskGroup() as group:
@@ -64,13 +64,13 @@ def test_an_own_operation_that_cannot_be_applied_is_named_once_and_left_out_for_
         async with running(one):
             await one.apply(tick("bad"), tick("good"))
             bad = next(row for row in one.log.commands[1].ops[0].schedules if row.name == "bad").schedule_id
-            one.node.unbearable = lambda op: isinstance(op, ops.Materialise) and op.schedule_id == bad
+            one.node.fails_trial = lambda op: isinstance(op, ops.Materialise) and op.schedule_id == bad
             with capture_logs() as logs:
                 await asyncio.sleep(30)
             assert set_aside(logs) == [("Materialise", bad)]
             assert one.node.refused <= 3, "not in every turn"
             assert {row.schedule for row in one.runs()} == {"good"}
-            one.node.unbearable = lambda _: False
+            one.node.fails_trial = lambda _: False
             await asyncio.sleep(QUARANTINE_S)
             assert {row.schedule for row in one.runs()} == {"good", "bad"}, "and then it is tried again"
 
@@ -82,13 +82,13 @@ def test_an_edit_of_a_schedule_whose_past_cannot_be_put_on_record_is_not_done() 
         one = voter()
         async with running(one):
             await one.apply(tick())
-            one.node.unbearable = materialises
+            one.node.fails_trial = materialises
             await asyncio.sleep(5)
             disable = ops.SetEnabled(operation("d1"), "demo", "tick", enabled=False)
             refused = await outcome(one, disable)
             assert isinstance(refused, NotApplied)
             assert "could not be recorded" in str(refused)
-            one.node.unbearable = lambda _: False
+            one.node.fails_trial = lambda _: False
             assert (await one.runner.submit(disable)).kind == "done"
             instants = [row.scheduled_for_ms for row in one.runs() if isinstance(row, Run)]
             assert instants, "what fell due before the edit is there"
@@ -102,7 +102,7 @@ def test_a_claim_that_cannot_be_applied_takes_no_slot_from_the_next_run() -> Non
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
             first = await triggered(one, "ta", "a")
-            one.node.unbearable = lambda op: isinstance(op, ops.ClaimOp) and op.run_id == first
+            one.node.fails_trial = lambda op: isinstance(op, ops.ClaimOp) and op.run_id == first
             second = await triggered(one, "tb", "b")
             claim = await FakeWorker(one, slots=1).claim()
             assert claim.binding.run_id == second
@@ -121,7 +121,7 @@ def test_a_workers_word_that_cannot_be_applied_leaves_the_others_of_its_list_ans
                 await triggered(one, f"t{name}", name)
                 claims.append(await worker.launched())
             bad = claims[0].binding.run_id
-            one.node.unbearable = lambda op: isinstance(op, ops.ReportOp) and op.report.run_id == bad
+            one.node.fails_trial = lambda op: isinstance(op, ops.ReportOp) and op.report.run_id == bad
             said = Reports(1, worker.next_number(), [worker.finish(claim) for claim in claims])
             answers = await one.admission.reports(worker.principal, said)
             assert isinstance(answers, Answers)
@@ -137,7 +137,7 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
     async def story() -> None:
         one = voter()
         async with running(one):
-            one.node.unbearable = lambda op: isinstance(op, ops.Trigger)
+            one.node.fails_trial = lambda op: isinstance(op, ops.Trigger)
             batch = [ops.Trigger(operation(f"t{n}"), "demo", "tick") for n in range(400)]
             assert one.runner.owned is not None
             one.runner.owned.most = len(batch)  # all in one turn
@@ -148,7 +148,7 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
             assert {why.why for why in whys if isinstance(why, NotApplied)} == {Why.FAILED_TRIAL, Why.QUEUE_FULL}
             assert one.node.refused == MAX_REFUSED
             assert one.node.resigned == [], "many small commands are no sign of being stuck"
-            one.node.unbearable = lambda _: False
+            one.node.fails_trial = lambda _: False
             assert (await one.apply(tick())).kind == "done"
 
     simulate(story)

@@ -21,7 +21,7 @@ from tests.rigs.commands import ended, engine, fifo, handles, keepers, output, s
 from tests.rigs.receiver import keep_secret
 from tests.rigs.worker import claim
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("nothing_left")]
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
 
 async def test_success_with_its_output_and_environment(folder: Path) -> None:

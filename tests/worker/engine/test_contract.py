@@ -12,7 +12,7 @@ from fencepost.worker.protocol import kind_of
 from tests.rigs.commands import HostClock
 from tests.rigs.engines import RIGS, Rig
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("nothing_left")]
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
 
 @pytest.fixture(params=RIGS)

@@ -20,7 +20,7 @@ from fencepost.worker.outcome import Outcome
 from tests.rigs import commands
 from tests.rigs.tasks import submit, until
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("nothing_left", "application")]
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers", "application")]
 
 
 @pytest.fixture

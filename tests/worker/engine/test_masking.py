@@ -46,7 +46,7 @@ def test_ordinary_output_is_not_delayed():
 
 
 @pytest.mark.processes
-@pytest.mark.usefixtures("nothing_left")
+@pytest.mark.usefixtures("kill_leftovers")
 async def test_a_secret_printed_in_two_writes_reaches_no_file(folder):
     keep_secret(folder, "db", "hunter2")
     script = 'printf "is hun"; until [ -s "$OUT" ]; do sleep 0.01; done; printf "ter2 h"; echo "$PW $PLAIN" >&2; exit 2'

@@ -39,7 +39,7 @@ from tests.rigs.commands import (
 )
 from tests.rigs.worker import claim
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("nothing_left")]
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
 KILLED = """
 import asyncio, os, signal, sys

@@ -18,7 +18,7 @@ from fencepost.worker.engine.record import Limits
 from fencepost.worker.outcome import Outcome
 from tests.rigs.commands import beside, engine, fifo, is_alive, living, output, pid_from, shell, start, up
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("nothing_left")]
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
 SESSION = "setsid env -i sh -c 'echo $$ > {so_far}; exec sleep 303' >/dev/null 2>&1 &"
 """Leaves session, group, environment and output, and says its pid once it has."""

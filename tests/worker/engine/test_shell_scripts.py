@@ -11,7 +11,7 @@ import pytest
 from fencepost.worker.engine.base import Refused
 from tests.rigs.commands import HOST_ENV, ended, engine, output, shell
 
-pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("nothing_left")]
+pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can switch users")

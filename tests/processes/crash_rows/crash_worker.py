@@ -12,12 +12,12 @@ from threading import Lock
 from typing import TYPE_CHECKING, Any
 
 from fencepost.worker.engine import host
-from tests.processes.crash_rows.door import Door
-from tests.processes.crash_rows.nursery import ended, start
+from tests.processes.crash_rows.admission_proxy import AdmissionProxy
+from tests.processes.crash_rows.fork_server import ended, start
 from tests.rigs.processes import HANG_S, wait_for
 
 if TYPE_CHECKING:
-    from tests.processes.crash_rows.yard import Yard
+    from tests.processes.crash_rows.crash_cluster import CrashCluster
     from tests.rigs.hooks import Request
 
 CONTACT_S = 6.0
@@ -25,28 +25,28 @@ _ONE_AT_A_TIME = Lock()
 WORKERS_TIMING = "poll_wait_s = 1.0\npoll_pause_s = 0.05\nbackoff_first_s = 0.05\nbackoff_most_s = 0.3\ndenied_repeat_s = 0.3\nengine_missing_s = 0.5\nengine_silent_s = 8.0"
 
 
-class Hand:
+class CrashWorker:
     """A scenario's worker process and proxy. Its pool and schedule are both called `name`."""
 
-    def __init__(self, yard: "Yard", number: int, name: str) -> None:
+    def __init__(self, harness: "CrashCluster", number: int, name: str) -> None:
         self.name = name
-        self.worker = f"worker{number}"
-        self.door = Door(yard.admission_urls)
+        self.worker_name = f"worker{number}"
+        self.proxy = AdmissionProxy(harness.admission_urls)
         self.process: BaseProcess | None = None
-        self._yard = yard
-        self.data = yard.cluster.dir / "data" / self.worker
-        self._effects = yard.folder / f"{name}.effects"
-        self.config = self._written(self.worker, self.data)
+        self._harness = harness
+        self.data = harness.cluster.dir / "data" / self.worker_name
+        self._effects = harness.folder / f"{name}.effects"
+        self.config = self._written(self.worker_name, self.data)
 
     def drops_grants_after(self, grant_expiry_s: float) -> None:
         """Set the permit expiry. Call before `start`."""
-        self.config = self._written(self.worker, self.data, grant_expiry_s)
+        self.config = self._written(self.worker_name, self.data, grant_expiry_s)
 
     def _written(self, file: str, data: Path, grant_expiry_s: float = HANG_S) -> Path:
-        path = self._yard.cluster.dir / f"{file}.{self.name}.toml"
+        path = self._harness.cluster.dir / f"{file}.{self.name}.toml"
         path.write_text(
-            f'name = "{self.worker}"\npools = ["{self.name}"]\nslots = 4\ndata_dir = "{data}"\n'
-            f'admission_urls = ["http://127.0.0.1:{self.door.port}"]\ncredential = "credentials/{self.worker}.token"\n'
+            f'name = "{self.worker_name}"\npools = ["{self.name}"]\nslots = 4\ndata_dir = "{data}"\n'
+            f'admission_urls = ["http://127.0.0.1:{self.proxy.port}"]\ncredential = "credentials/{self.worker_name}.token"\n'
             'networks = ["127.0.0.0/8"]\n'
             f"[timing]\n{WORKERS_TIMING}\ngrant_expiry_s = {grant_expiry_s}\n"
         )
@@ -66,11 +66,11 @@ class Hand:
 
     def start_twin(self) -> None:
         """Start a process with the same name and credential, and a ledger of its own."""
-        self._started(self._written("twin", self.data.with_name(f"{self.worker}.twin")))
+        self._started(self._written("twin", self.data.with_name(f"{self.worker_name}.twin")))
 
     def _started(self, config: Path, special: str | None = None, *options: str) -> BaseProcess:
         process = start("worker", config, self.log, special, self.mark, *options)
-        self._yard.children.append(process)
+        self._harness.children.append(process)
         return process
 
     def lose_disk(self) -> None:
@@ -79,7 +79,7 @@ class Hand:
 
     def signal_engine(self, number: signal.Signals) -> None:
         """Send a signal to the service that runs its jobs."""
-        self._yard.services[self.name].signal(number)
+        self._harness.services[self.name].signal(number)
 
     def signal(self, number: signal.Signals) -> None:
         assert self.process is not None
@@ -99,27 +99,27 @@ class Hand:
 
     @property
     def log(self) -> Path:
-        return self._yard.folder / f"{self.name}.log"
+        return self._harness.folder / f"{self.name}.log"
 
     @property
     def mark(self) -> Path:
         """The file that the worker creates on reaching its crash point."""
-        return self._yard.folder / f"{self.name}.mark"
+        return self._harness.folder / f"{self.name}.mark"
 
-    def is_given_up(self) -> bool:
+    def is_out_of_contact(self) -> bool:
         """Return whether the worker has been out of contact for longer than the contact timeout."""
-        workers = (self._yard.get("/v1/status") or {}).get("workers", ())
-        return any(each["name"] == self.worker and each["last_contact_s"] > CONTACT_S + 1 for each in workers)
+        workers = (self._harness.get("/v1/status") or {}).get("workers", ())
+        return any(each["name"] == self.worker_name and each["last_contact_s"] > CONTACT_S + 1 for each in workers)
 
     def halted(self) -> None:
         """Wait until the worker reaches its crash point."""
         wait_for(f"{self.name} to reach its crash point", self.mark.exists)
 
-    def believes_proofs(self) -> None:
+    def enable_proofs(self) -> None:
         """Set the schedule's `on_unknown` policy to `prove`."""
-        text = self._yard.schedules(self.name)
+        text = self._harness.schedules(self.name)
         with _ONE_AT_A_TIME:  # scenarios share one schedule file
-            self._yard.cluster.apply(text.replace('every = "1d"', 'every = "1d"\non_unknown = "prove"'))
+            self._harness.cluster.apply(text.replace('every = "1d"', 'every = "1d"\non_unknown = "prove"'))
 
     def command(self, run_id: str) -> int:
         """Return the command's PID as reported by the worker."""
@@ -134,18 +134,18 @@ class Hand:
 
     def trigger(self) -> str:
         """Start a run; returns its id."""
-        return self._yard.trigger(self.name)
+        return self._harness.trigger(self.name)
 
     def cancel(self, run_id: str) -> None:
-        self._yard.post("/v1/cancel", {"run_id": run_id})
+        self._harness.post("/v1/cancel", {"run_id": run_id})
 
     def let_go(self) -> None:
         """Allow this scenario's jobs to finish."""
-        (self._yard.folder / f"{self.name}.go").touch()
+        (self._harness.folder / f"{self.name}.go").touch()
 
     def ended_by_itself(self) -> bool:
         """Return whether a launched job ran to completion."""
-        return (self._yard.folder / f"{self.name}.ended").exists()
+        return (self._harness.folder / f"{self.name}.ended").exists()
 
     def ledger_states(self) -> list[str]:
         """Return the state of each row of its ledger, as it is on disk."""
@@ -158,28 +158,28 @@ class Hand:
 
     def refuse(self, *statuses: int) -> None:
         """Queue HTTP statuses for the endpoint's next responses."""
-        self._yard.refusals[self.name] += statuses
+        self._harness.refusals[self.name] += statuses
 
     def kill_engine(self) -> None:
         """Kill (SIGKILL) the service that runs its jobs, and start it again."""
-        service = self._yard.services[self.name]
+        service = self._harness.services[self.name]
         service.kill()
         service.start()
 
     def requests(self) -> list["Request"]:
         """Return the requests that the endpoint received."""
-        return self._yard.hooks.received[f"/{self.name}"]
+        return self._harness.hooks.received[f"/{self.name}"]
 
     def tenant_effects(self) -> int:
         """Return how many effects its webhooks had on the tenant's side."""
-        return [path for path, _ in self._yard.hooks.effects()].count(f"/{self.name}")
+        return [path for path, _ in self._harness.hooks.effects()].count(f"/{self.name}")
 
     def launched(self, count: int = 1) -> None:
         wait_for(f"launch {count} of {self.name}", lambda: len(self.effects()) >= count)
 
     def shown(self, run_id: str) -> dict[str, Any]:
         """Fetch a run's details."""
-        return dict(wait_for("an answer", lambda: self._yard.get(f"/v1/runs/{run_id}")))
+        return dict(wait_for("an answer", lambda: self._harness.get(f"/v1/runs/{run_id}")))
 
     def until(self, run_id: str, state: str, look: Callable[[dict[str, Any]], bool] = bool) -> dict[str, Any]:
         """Wait until a run is in `state` and satisfies `look`; return its details."""

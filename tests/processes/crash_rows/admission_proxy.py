@@ -82,7 +82,7 @@ class Exchange:
     reply: Body
 
 
-class Door:
+class AdmissionProxy:
     """A proxy in front of the voters' admission listeners.
 
     Attributes:

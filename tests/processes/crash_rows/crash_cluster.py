@@ -12,9 +12,9 @@ from multiprocessing.process import BaseProcess
 from pathlib import Path
 from typing import Any
 
-from tests.processes.crash_rows.hand import CONTACT_S, Hand
+from tests.processes.crash_rows.crash_worker import CONTACT_S, CrashWorker
+from tests.processes.crash_rows.fork_server import ended, start
 from tests.processes.crash_rows.links import Links
-from tests.processes.crash_rows.nursery import ended, start
 from tests.rigs.hooks import SECRET, Hooks, Request
 from tests.rigs.processes import HANG_S, Cluster, fresh_key, wait_for
 from tests.rigs.receiver import keep_secret
@@ -24,7 +24,7 @@ LONGEST_S = 1.5
 VOTERS_TIMING = f"claim_s = 6.0\ncontact_s = {CONTACT_S}\nrepeat_s = 0.3\nstop_grace_s = 1.0\nstop_deadline_s = 2.0"
 
 
-class Yard:
+class CrashCluster:
     """A cluster with one worker per scenario."""
 
     def __init__(self, folder: Path, names: list[str], voters: int) -> None:
@@ -48,7 +48,7 @@ class Yard:
         keep_secret(self.cluster.dir, "key", SECRET, "test")
         keep_secret(self.cluster.dir, "engine", f"Bearer {TOKEN}", "test")
         self.services = {name: Service(folder, name) for name in names if name.startswith("job")}
-        self.hands = {name: Hand(self, number, name) for number, name in enumerate(names, 1)}
+        self.workers = {name: CrashWorker(self, number, name) for number, name in enumerate(names, 1)}
 
     def _answer(self, path: str, request: Request) -> int | None:
         """Respond to a webhook with the next queued refusal, or succeed once the scenario releases it."""
@@ -113,10 +113,10 @@ class Yard:
         """Trigger a scenario's schedule and return the run ID."""
         return str(self.post("/v1/trigger", {"namespace": "test", "name": name})["run_id"])
 
-    def one_shot(self, hand: Hand, at_ms: int) -> None:
+    def one_shot(self, worker: CrashWorker, at_ms: int) -> None:
         """Change a scenario's schedule to fire once, at `at_ms`."""
         at = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat()
-        self.cluster.apply(self.schedules(hand.name).replace('every = "1d"', f'at = "{at}"'))
+        self.cluster.apply(self.schedules(worker.name).replace('every = "1d"', f'at = "{at}"'))
 
     def schedules(self, *names: str) -> str:
         """Return TOML with a pool and schedule per scenario. Each job records its attempt and waits to be released.
@@ -124,7 +124,7 @@ class Yard:
         Names starting with `hook` get a webhook, those starting with `job` a remote job, and the rest a command.
         """
         text = ""
-        for name in names or self.hands:
+        for name in names or self.workers:
             if name.startswith("hook"):
                 text += self._webhook(name)
                 continue
@@ -160,7 +160,7 @@ name = "{name}"
 every = "1d"
 pool = "{name}"
 retry = {{ attempts = 3, backoff = "100ms" }}
-remote = {{ endpoint = "{name}", body = '{service.told}' }}
+remote = {{ endpoint = "{name}", body = '{service.job_body}' }}
 """
 
     def _webhook(self, name: str) -> str:
@@ -240,13 +240,13 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
 
     def close(self) -> None:
         """Kill all processes and close the proxies."""
-        for hand in self.hands.values():
-            hand.let_go()
+        for worker in self.workers.values():
+            worker.let_go()
         for child in self.children:
             child.kill()
             ended(child, HANG_S)
-        for hand in self.hands.values():
-            hand.door.close()
+        for worker in self.workers.values():
+            worker.proxy.close()
         for service in self.services.values():
             service.kill()
         self.links.close()
@@ -254,14 +254,14 @@ webhook = {{ endpoint = "{name}", body = '{{"for": "ž {name}"}}' }}
 
 
 @contextmanager
-def yard_of(folder: Path, names: list[str], voters: int) -> Iterator[Yard]:
+def crash_cluster(folder: Path, names: list[str], voters: int) -> Iterator[CrashCluster]:
     """Start the voters and apply the schedules; clean up on exit."""
-    yard = Yard(folder, names, voters)
+    harness = CrashCluster(folder, names, voters)
     try:
-        yard.start(*yard.cluster.voters)
-        yard.cluster.apply(yard.schedules())
-        for service in yard.services.values():
+        harness.start(*harness.cluster.voters)
+        harness.cluster.apply(harness.schedules())
+        for service in harness.services.values():
             service.start()
-        yield yard
+        yield harness
     finally:
-        yard.close()
+        harness.close()
