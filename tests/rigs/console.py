@@ -1,4 +1,4 @@
-"""The console on a real port, over voters in memory: a bad night by default, and somebody who has signed in."""
+"""Serves the console on a real port, backed by in-memory voters."""
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
@@ -40,13 +40,13 @@ CONFIG = ConsoleConfig(
 
 @dataclass(frozen=True, slots=True)
 class MemoryVoters(AsyncClient):
-    """Voters without a network.
+    """A client that calls voters in memory.
 
     Attributes:
-        ends: by name.
-        away: names of those that nobody can connect to.
-        losing: names of those that do as they are told, and whose answer is lost.
-        hanging: names of those that take a request and never answer.
+        ends: transports by voter name.
+        away: voters that refuse connections.
+        losing: voters that execute a request but lose the response.
+        hanging: voters that accept a request and never respond.
     """
 
     ends: dict[str, LocalEnd] = field(default_factory=dict)
@@ -71,11 +71,9 @@ class MemoryVoters(AsyncClient):
 
 @dataclass
 class Console:
-    """One console.
+    """A running console and an HTTP session for it. `url` has a trailing slash.
 
-    Attributes:
-        url: with a slash at its end.
-        clock: of the console and of its voters, milliseconds since the epoch.
+    Tests inject faults through `voters`.
     """
 
     url: str
@@ -101,7 +99,7 @@ class Console:
 async def console(
     voters: tuple[Voter, Voter] | None = None, config: ConsoleConfig = CONFIG, now_ms: Callable[[], int] | None = None
 ) -> AsyncIterator[Console]:
-    """Serve a console; it is 03:12:40 on a bad night unless voters are given."""
+    """Serve a console for `voters`, by default the incident scenario in `night.py`."""
     owner, follower = voters or night.voters(night.a_bad_night().db)
     wall_ms, randomness = now_ms or owner.clock.wall_ms, Random(7)
     ends = {each.node.name: LocalEnd(each.management, BEARERS) for each in (owner, follower)}
@@ -132,7 +130,7 @@ def _renderer(cluster, stage, colour):
 
 
 def _counting() -> Callable[[], float]:
-    """Return a monotonic clock on which every look is long after the one before: each question goes to the voters."""
+    """Return a monotonic clock that advances 10 s per call, so cached responses always expire."""
     at: list[Any] = [0.0]
 
     def mono_s() -> float:

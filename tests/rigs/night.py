@@ -1,6 +1,6 @@
-"""A bad night on a real checkpoint: three namespaces and every state that an operator meets, read through the command line.
+"""An incident scenario on a real checkpoint, with three namespaces and every state that an operator sees.
 
-It is 03:12:40 UTC on 17 December 2026, and everything is the same each time, so that what commands print can be kept.
+The time is fixed at 03:12:40 UTC on 17 December 2026, so command output can be compared with snapshots.
 """
 
 import asyncio
@@ -37,7 +37,7 @@ W1, W2 = "worker1/a4c1e7", "worker2/9be203"
 
 
 def ms(text: str) -> int:
-    """Return an instant of December 2026, such as `17T02:30:00`."""
+    """Convert a day and time in December 2026, such as `17T02:30:00`, to Unix milliseconds."""
     return round(datetime.fromisoformat(f"2026-12-{text}+00:00").timestamp() * 1_000)
 
 
@@ -45,12 +45,12 @@ NOW_MS = ms("17T03:12:40")
 
 
 class Night(Book):
-    """The checkpoint, and words to tell what happened."""
+    """A checkpoint with helpers for building the scenario."""
 
     def __init__(self) -> None:
         super().__init__(now_ms=ms("15T00:00:00"))
         self.ids: dict[str, str] = {}
-        self.runs: dict[str, str] = {}  # some, by what a story calls them
+        self.runs: dict[str, str] = {}  # selected run IDs by label
         self.acquire()
         self.apply(
             self.named("billing/invoices", Cron("0 2 * * *"), retry=Retry(attempts=3)),
@@ -75,7 +75,7 @@ class Night(Book):
         return rows.spec(short, **{"target": CommandTarget(argv=("/opt/jobs/run", short)), **more})
 
     def plan(self, name: str, *due: str, missed: tuple[Missed, ...] = ()) -> str:
-        """Have instants planned at the last of them; return the newest run that this made."""
+        """Advance to the last of `due` and materialise them all; return the newest run created."""
         row = queries.schedule(self.db, self.ids[name])
         assert row is not None
         self.now_ms = max(map(ms, due))
@@ -92,7 +92,7 @@ class Night(Book):
         return n
 
     def ran(self, name: str, at: str, took_s: float, **said: Any) -> str:
-        """Have an instant planned, launched and ended."""
+        """Plan, launch and finish one occurrence."""
         run_id = self.plan(name, at)
         n = self.launch(run_id)
         self.now_ms += round(took_s * 1_000)
@@ -136,7 +136,7 @@ def a_bad_night() -> Night:
     night.do(ops.Trigger(night.operation(), "ops", "rotate-keys"))
     night.runs |= {"failed": invoices, "unknown": backup, "stuck": stuck, "waiting": waiting, "sent": sent}
     night.now_ms = NOW_MS
-    night.send()  # so that the checkpoint knows what time it is
+    night.send()  # advances the checkpoint's clock
     return night
 
 
@@ -173,7 +173,7 @@ class BusyOwner(FakeOwner):
 
 
 def client(voter: Voter) -> Client:
-    """Return the client of an operator who asks one voter."""
+    """Return an operator client connected to one voter."""
     end = LocalEnd(voter.management, BEARERS)
 
     def exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
@@ -186,7 +186,7 @@ def client(voter: Voter) -> Client:
 
 
 def drawn(page: Page, width: int | None, *, local: bool = False, colours: bool = False) -> str:
-    """Return a page as a terminal of some columns shows it, or as a pipe gets it."""
+    """Render a page for a terminal of `width` columns, or for a pipe if None."""
     if width is None:
         return plain(page, local)
     console = Console(width=width, force_terminal=True, color_system="standard" if colours else None)
@@ -194,7 +194,7 @@ def drawn(page: Page, width: int | None, *, local: bool = False, colours: bool =
 
 
 def screen(voter: Voter, words: list[str], width: int | None = None, *, colours: bool = False) -> str:
-    """Return what a command shows."""
+    """Run a CLI command and return its output, including errors."""
     said: list[str] = []
     shell = Shell(
         connect=lambda: client(voter),

@@ -1,4 +1,4 @@
-"""A night of a company that pays people, for pictures and browsers: hundreds of runs, and a good or a bad end at 03:12:40."""
+"""A payments scenario for screenshots and browser tests: hundreds of runs, healthy or in an incident at 03:12:40."""
 
 from datetime import UTC, datetime
 from heapq import heappop, heappush
@@ -29,10 +29,10 @@ DAILY = {
 
 
 class Payouts(Night):
-    """The same checkpoint as a bad night has, with other schedules."""
+    """The `Night` checkpoint with different schedules."""
 
     def apply(self, *schedules: ScheduleSpec, **more: Any) -> Any:
-        if self.ids and "ops/ping" in self.ids:  # what the class below makes by itself
+        if self.ids and "ops/ping" in self.ids:  # replace the base class's schedules
             self.ids.clear()
             schedules, more = tuple(self._own()), {}
         return super().apply(*schedules, **more)
@@ -55,7 +55,7 @@ class Payouts(Night):
         return [*often, *(self.named(name, when) for name, when in daily.items()), *once]
 
     def ran_all(self, until: str, without: tuple[str, ...] = ()) -> None:
-        """Run whatever was due until an instant, in its order, and well."""
+        """Run every occurrence due before `until` successfully, in order."""
         first, last = ms("16T15:00:00"), ms(until)
         due = [(at, name, 3) for name, minutes in OFTEN.items() for at in range(first, last, 60_000 * minutes)]
         due += [(ms(at), name, took_s) for name, (at, took_s) in DAILY.items() if ms(at) < last]
@@ -68,7 +68,7 @@ class Payouts(Night):
         self.end_until(last)
 
     def end_until(self, last_ms: int) -> None:
-        """End what has run for long enough by then: short runs do not wait for long ones."""
+        """Finish the runs that are due to complete by `last_ms`."""
         while self.ends and self.ends[0][0] <= last_ms:
             self.now_ms, run_id, n = heappop(self.ends)
             self.finish(run_id, n)
@@ -82,7 +82,7 @@ def text(at_ms: int) -> str:
 
 
 def a_night(*, bad: bool) -> Payouts:
-    """Return the checkpoint at 03:12:40; of a bad night with two runs that need a human."""
+    """Return the checkpoint at 03:12:40. With `bad`, two runs need manual recovery."""
     told = Payouts()
     told.done, told.ends = {}, []
     told.ran_all("17T01:40:00")
@@ -118,7 +118,7 @@ def a_night(*, bad: bool) -> Payouts:
 
 
 def voters(*, bad: bool, told: Payouts | None = None) -> tuple[Voter, Voter]:
-    """Return the owner and a follower of three voters over such a night."""
+    """Return the owner and a follower of a three-voter cluster for this scenario."""
     found = night.voters((told or a_night(bad=bad)).db)
     here = [name for name in WORKERS if not (bad and name == "w3")]
     for voter in found:
