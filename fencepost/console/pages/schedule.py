@@ -7,6 +7,7 @@ from typing import Final
 from fencepost.client import api, health
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.definition import edits, settings, timeout_s
+from fencepost.console.duration_trend import duration_trend
 from fencepost.console.output import failure_lines
 from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_trigger
@@ -37,13 +38,15 @@ async def schedule(ctx: PageContext) -> Mapping[str, object]:
         ctx.full_status(),
     )
     row, explained = found.rows[0], [each for each in soon.rows if isinstance(each, ExplainedForm)]
+    lines = merge_skips(run_rows(runs.rows, status))
     return {
         "fetched": found,
         "row": row,
         "full_name": full_name,
         "rule": describe_trigger(row),
         "runs": runs,
-        "lines": merge_skips(run_rows(runs.rows, status)),
+        "lines": lines,
+        "trend": duration_trend(lines),
         "pool_problem": health.pool_problem(row.pool, status),
         "last_lines": await failure_lines(ctx, runs.rows),
         "next": soon,

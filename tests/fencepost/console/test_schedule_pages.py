@@ -207,3 +207,17 @@ async def said(site: Console, act: str, **fields: str) -> str:
     headers = {"Sec-Fetch-Site": "same-origin"}
     async with site.http.post(f"{site.url}act/{act}", data=fields, headers=headers) as answer:
         return await answer.text()
+
+
+async def test_the_duration_chart_scales_finished_runs_to_the_longest() -> None:
+    story = night.a_bad_night()
+    story.attest(story.runs["unknown"])
+    for day, seconds in ((18, 900), (19, 1_800), (20, 3_600)):
+        story.ran("ops/nightly-backup", f"{day}T02:30:00", seconds, succeeded=day != 19)
+    async with console(night.voters(story.db)) as site:
+        await site.sign_in()
+        page = await site.get("schedules/ops/nightly-backup")
+    bars = re.findall(r'<rect( class="failure")? [^>]*height="([\d.]+)"><title>', page)
+    assert [(bool(failed), float(height)) for failed, height in bars[-3:]] == [(False, 25), (True, 50), (False, 100)]
+    assert "longest 1 h" in text(page, "trend")
+    assert "Quiesced" not in text(page, "trend")
