@@ -16,7 +16,7 @@ from fencepost.cluster.entry import REGULAR, Entry
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
-from fencepost.runner.checkpoint.states.attempt_numbers import numbered
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.ledger.legacy import reports_live_processes
 from fencepost.worker.protocol import CommandTarget
@@ -85,7 +85,7 @@ def _translate(db: sqlite3.Connection, op: Row, digests: TargetDigests) -> Row:
         case "accept" | "finish" | "confirm_stopped" | "forfeit":
             return {"type": "report", "worker": op["worker"], "report": op | {"kind": op["type"]}}
         case "lose" if op["worker"] is not None:
-            attempt = numbered(queries.attempts(db, op["run_id"]), op["attempt"])
+            attempt = find_attempt(queries.attempts(db, op["run_id"]), op["attempt"])
             added = {
                 "kind": "cannot_tell",
                 "incarnation": "" if attempt is None else attempt.incarnation,

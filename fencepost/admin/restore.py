@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries, schema
-from fencepost.runner.checkpoint.tables.cursors import EventMark
+from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.ids import instant_text
 
 MAX_SKEW_MS: Final = 3_600_000
@@ -264,7 +264,7 @@ def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -
         head = queries.head(db)
         proves_generation = head.restored_ms is not None and head.generation > origin.generation
         if newest is not None and not proves_generation:
-            after = EventMark(newest.revision, newest.ordinal + 1)
+            after = EventCursor(newest.revision, newest.ordinal + 1)
             proves_generation = queries.events(db, run_id=None, limit=1, before=after) == [newest]
         return head.now_ms, proves_generation
     return 0, False

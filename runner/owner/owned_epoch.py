@@ -23,8 +23,8 @@ from fencepost.runner.checkpoint.ops import (
     SetEnabled,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
-from fencepost.runner.checkpoint.tables.claimable import Walk
-from fencepost.runner.checkpoint.tables.deliverable import Place
+from fencepost.runner.checkpoint.tables.claimable import ScanCursor
+from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.op_queue import WORKER_OPS
 from fencepost.runner.owner.quarantine import Quarantine
@@ -96,8 +96,8 @@ class OwnedEpoch:
     most: int = MIN_BATCH_OPS
     cluster_version: int = 1
     untold: set[str] = field(default_factory=set)
-    walks: Mapping[Kind, Walk] = field(default_factory=dict)
-    sent_after: Place | None = None
+    walks: Mapping[Kind, ScanCursor] = field(default_factory=dict)
+    sent_after: EndpointKey | None = None
     troubles: HealthWatch = field(default_factory=HealthWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
     watch_at_mono_s: float = 0.0

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from itertools import islice
 from typing import Final
 
-from fencepost.runner.checkpoint.apply.expired import is_forgotten, past_of
+from fencepost.runner.checkpoint.apply.expired import expired_history, is_tombstone_expired
 from fencepost.runner.checkpoint.ops import Materialise, Op, Prune
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
@@ -118,10 +118,10 @@ class RetentionScan:
 def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int) -> ScanResult:
     """Scan the next schedules after a cursor, including deleted ones, for rows past their retention."""
     rows = list(queries.schedules_after(db, after, MAX_SCANNED))
-    pasts = ((row, past_of(db, row, before_ms, now_ms, 1)) for row in rows)
+    pasts = ((row, expired_history(db, row, before_ms, now_ms, 1)) for row in rows)
     found = tuple(
         row.schedule_id
         for row, past in pasts
-        if past.planned or past.manual or past.skips or is_forgotten(db, row, now_ms)
+        if past.planned or past.manual or past.skips or is_tombstone_expired(db, row, now_ms)
     )
     return ScanResult(found, rows[-1].schedule_id if len(rows) == MAX_SCANNED else None)

@@ -29,8 +29,8 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
 from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, Walk, claimable
-from fencepost.runner.checkpoint.tables.deliverable import Place, deliverable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, claimable
+from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, deliverable
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
 from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
@@ -95,8 +95,8 @@ class TurnQuery:
     roomy: tuple[Contact, ...]
     served_s: float
     poll_s: float
-    walks: Mapping[Kind, Walk]
-    sent_after: Place | None = None
+    walks: Mapping[Kind, ScanCursor]
+    sent_after: EndpointKey | None = None
     looks: bool = False
     retention_after: str | None = None
     ended_ms: int = 0
@@ -130,8 +130,8 @@ class View:
     attempts: tuple[Attempt, ...]
     claimable: tuple[Claimable, ...]
     planned: tuple[Planned, ...]
-    walks: Mapping[Kind, Walk]
-    sent_after: Place | None
+    walks: Mapping[Kind, ScanCursor]
+    sent_after: EndpointKey | None
     pools: dict[str, Pool]
     room: tuple[WorkerCapacity, ...]
     closing: tuple[str, ...]
@@ -150,13 +150,13 @@ def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
     pools = {pool.name: pool for pool in queries.pools(db)} if room else {}
     support = TargetSupport(db, [each.contact for each in room])
     found: list[Claimable] = []
-    walks: dict[Kind, Walk] = {}
+    walks: dict[Kind, ScanCursor] = {}
     for kind, runs in run_filters(room, pools).items():
         ready, walks[kind] = claimable(
             db,
             runs.served,
             wants.now_ms,
-            wants.walks.get(kind, Walk()),
+            wants.walks.get(kind, ScanCursor()),
             runs.room,
             does=runs.does,
             is_taken=support.is_taken,
@@ -190,7 +190,7 @@ def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
         closing=tuple(queries.closing(db, wants.now_ms, MAX_CLOSING)),
         overdue=tuple(queries.overdue(db, wants.now_ms, MAX_CLOSING)),
         trouble=(
-            ClusterView(queries.waiting_pools(db), queries.drained(db), queries.troubles(db)) if wants.looks else None
+            ClusterView(queries.waiting_pools(db), queries.drained(db), queries.problems(db)) if wants.looks else None
         ),
         resuming=tuple(coverage.expired_pauses(db, wants.now_ms, MAX_CLOSING)),
         drafts=drafts(db, [each.run_id for each in (*found, *deliveries)]),
@@ -200,7 +200,7 @@ def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
 
 def _worker_capacity(db: sqlite3.Connection, wants: TurnQuery, attempts: ByWorker) -> tuple[WorkerCapacity, ...]:
     lives = {(contact.worker, contact.incarnation) for contact in wants.roomy}
-    barred = {life for life in lives if queries.takes_no_more(db, *life)}
+    barred = {life for life in lives if queries.is_drained_or_retired(db, *life)}
     return tuple(worker_capacities(wants.roomy, attempts, barred, served_s=wants.served_s, poll_s=wants.poll_s))
 
 

@@ -24,7 +24,7 @@ from fencepost.runner.checkpoint.ops import LoseOp, MissedInstants, Op, Redelive
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Terms
-from fencepost.runner.management.api.replies import decided
+from fencepost.runner.management.api.replies import result_reply
 from fencepost.runner.management.api.routes import management_routes
 from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import CannotTell, OutputPiece, TaskTarget
@@ -292,7 +292,7 @@ async def endings(at: Rig, night: Night) -> None:
     changed_meanwhile = MissedInstants(night.ids["media/thumbnails"], 0, 0, (1,), ())
     for run_ids in ((runs["sent"], runs["failed"]), ()):
         result = night.do(Redeliver(night.operation(), run_ids, (changed_meanwhile,)))
-        reply = decided(result)
+        reply = result_reply(result)
         at.hold("POST", "/v1/redeliver", RawAnswer(reply.status, {"content-type": reply.content_type}, reply.body))
     await at.ask(200, "POST /v1/cancel", {"run_id": runs["sent"]})
     await at.ask(200, "POST /v1/redeliver", {"run_id": runs["sent"]})

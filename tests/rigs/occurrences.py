@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.checkpoint.tables.claimable import Walk, claimable
+from fencepost.runner.checkpoint.tables.claimable import ScanCursor, claimable
 from fencepost.runner.ids import instant_text
 from fencepost.runner.planning.due_schedules import before_edit
 from fencepost.runner.schedule_spec import After
@@ -80,7 +80,7 @@ class Site:
                 self.drain()
 
     def start(self):
-        found, _ = claimable(self.db, {"default": None}, self.clock.now_ms, Walk())
+        found, _ = claimable(self.db, {"default": None}, self.clock.now_ms, ScanCursor())
         if not found:
             return None
         run_id, n = found[0].run_id, found[0].attempt

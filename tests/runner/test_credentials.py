@@ -52,7 +52,7 @@ async def joined(one: Voter, name: str = "w1", value: bytes = VALUE) -> None:
 
 
 def test_listeners_know_at_once_who_came_and_who_went(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(credentials, "OLDER_MS", 5_000)
+    monkeypatch.setattr(credentials, "ROTATION_GRACE_MS", 5_000)
 
     async def story() -> None:
         one = voter()
@@ -73,7 +73,7 @@ def test_listeners_know_at_once_who_came_and_who_went(monkeypatch: pytest.Monkey
 
 
 def test_a_value_that_has_ended_stays_so_when_the_clock_goes_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(credentials, "OLDER_MS", 5_000)
+    monkeypatch.setattr(credentials, "ROTATION_GRACE_MS", 5_000)
 
     async def story() -> None:
         one = voter()

@@ -4,8 +4,8 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices
-from fencepost.runner.checkpoint.apply.overlap import beside_limit
-from fencepost.runner.checkpoint.apply.write_run import carry, put_attempt, run_with_history
+from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
+from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import AdmitOp, ClaimOp, FenceOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
@@ -15,7 +15,7 @@ from fencepost.runner.checkpoint.states import attempt_commands as commands
 from fencepost.runner.checkpoint.states import endpoint as endpoints_of
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt_commands import Denied, Granted, Moved, PermitExists
-from fencepost.runner.checkpoint.states.attempt_numbers import next_number, numbered
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, next_number
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import fencing_token
 from fencepost.runner.schedule_spec import kind_needed
@@ -78,7 +78,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
         kind=kind_needed(run.needs, run.endpoint),
     )
-    existing = numbered(history.attempts, op.attempt)
+    existing = find_attempt(history.attempts, op.attempt)
     facts = _claim_facts(commit, run, history, op, endpoint)
     claimed, decision = attempts_of.step(existing, command, facts, now_ms=commit.now_ms)
     if not isinstance(decision, Moved):
@@ -94,17 +94,17 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
     if notification is not None:
         run = notices.freeze(commit, run, notification)
     if endpoint is not None:
-        commit.cache.move_endpoint(endpoints_of.claimed(endpoint, commit.now_ms))
+        commit.cache.move_endpoint(endpoints_of.after_claim(endpoint, commit.now_ms))
         run = replace(run, not_before_ms=min(run.not_before_ms, commit.now_ms))
     fact = None if commit.version >= STORED_FACTS else Fact("claimed", worker=op.worker, incarnation=op.incarnation)
-    carry(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
+    write_transition(commit, run, history, after, Cause(commit.voter, "claim", fact=fact))
     return OpResult("claimed")
 
 
 def admit(commit: Commit, op: AdmitOp) -> OpResult:
     """Grant the one permit of an attempt, or deny it with a reason; a repeated reservation gets the same permit again."""
     found = run_with_history(commit, op.binding.run_id)
-    attempt = None if found is None else numbered(found[1].attempts, op.binding.attempt)
+    attempt = None if found is None else find_attempt(found[1].attempts, op.binding.attempt)
     if found is None or attempt is None:
         return OpResult("denied", NO_SUCH_RUN)
     run, _ = found
@@ -137,12 +137,12 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
 def fence(commit: Commit, op: FenceOp) -> OpResult:
     """Permanently rule out a permit for an attempt, or report that it already has one."""
     found = run_with_history(commit, op.run_id)
-    attempt = None if found is None else numbered(found[1].attempts, op.attempt)
+    attempt = None if found is None else find_attempt(found[1].attempts, op.attempt)
     if found is None or attempt is None:
         return OpResult("no_such_run")
     run, history = found
     command = commands.Fence(why=op.why, worker=op.worker)
-    fenced, decision = attempts_of.step(attempt, command, commands.NOTHING_BESIDE, now_ms=commit.now_ms)
+    fenced, decision = attempts_of.step(attempt, command, commands.NO_FACTS, now_ms=commit.now_ms)
     if isinstance(decision, PermitExists):
         return OpResult("permit_exists", detail={"state": decision.state.value})
     if isinstance(decision, Denied):
@@ -151,7 +151,7 @@ def fence(commit: Commit, op: FenceOp) -> OpResult:
     if fenced == attempt:
         return OpResult("fenced", again=True)
     after, _ = runs_of.step(history, runs_of.Settle(fenced), now_ms=commit.now_ms)
-    carry(commit, run, history, after, Cause(op.worker or commit.voter, "fence", op.why))
+    write_transition(commit, run, history, after, Cause(op.worker or commit.voter, "fence", op.why))
     return OpResult("fenced")
 
 
@@ -162,10 +162,10 @@ def _claim_facts(
         run_state=run.state,
         next_n=next_number(commit.head, run, history.attempts),
         attempt_open=any(attempts_of.holds_capacity(attempt) for attempt in history.attempts),
-        slot_free_or_own=run.beside or _has_its_turn(commit, run),
+        slot_free_or_own=run.beside or _may_take_slot(commit, run),
         capacity_free=commit.capacity_free(run.pool),
         due_ms=_due_ms(run, history, endpoint),
-        endpoint=None if endpoint is None else endpoints_of.against(endpoint, commit.now_ms),
+        endpoint=None if endpoint is None else endpoints_of.denial_reason(endpoint, commit.now_ms),
         closing_ms=runs_of.closing_ms(history),
         retired=commit.cache.is_retired(op.worker, op.incarnation),
         frozen=commit.head.frozen and not run.is_notice,
@@ -178,12 +178,12 @@ def _due_ms(run: Run, history: runs_of.RunHistory, endpoint: Endpoint | None) ->
     return endpoints_of.due_ms(run, endpoint, was_tried=bool(history.attempts))
 
 
-def _has_its_turn(commit: Commit, run: Run) -> bool:
+def _may_take_slot(commit: Commit, run: Run) -> bool:
     """Return whether the overlap slot is free or held by this run, and the concurrency limit allows a start."""
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     has_slot = schedule.slot_run_id in {None, run.run_id}
-    return has_slot and commit.cache.line(run.schedule_id).beside < beside_limit(schedule.spec)
+    return has_slot and commit.cache.line(run.schedule_id).beside < concurrency_limit(schedule.spec)
 
 
 def _set(names: tuple[str, ...] | None) -> frozenset[str] | None:

@@ -13,11 +13,13 @@ MAX_DEPENDANTS: Final = 32
 """Dependents per schedule. One command creates a run for each of them."""
 
 NO_PREDECESSOR: Final = "no_predecessor"
-CIRCLE: Final = "runs_after_itself"
+CYCLE: Final = "runs_after_itself"
 TOO_MANY_DEPENDANTS: Final = "too_many_dependants"
 
 
-def fault(db: sqlite3.Connection, edits: Iterable[tuple[ScheduleSpec, Schedule | None]]) -> tuple[str, str] | None:
+def find_invalid_dependency(
+    db: sqlite3.Connection, edits: Iterable[tuple[ScheduleSpec, Schedule | None]]
+) -> tuple[str, str] | None:
     """Return the reason code and schedule name of the first invalid dependency, or None.
 
     Only namespaces with a new dependency are checked, and the order of schedules is irrelevant.
@@ -29,25 +31,25 @@ def fault(db: sqlite3.Connection, edits: Iterable[tuple[ScheduleSpec, Schedule |
     new: dict[str, dict[str, str]] = {}
     for spec, stored in edits:
         specs.setdefault(spec.namespace, {})[spec.name] = spec
-        if isinstance(spec.trigger, After) and not _stands(spec, stored):
+        if isinstance(spec.trigger, After) and not _trigger_unchanged(spec, stored):
             new.setdefault(spec.namespace, {})[spec.name] = spec.trigger.schedule
     for namespace, links in new.items():
-        found = _fault_in(db, namespace, specs[namespace], links)
+        found = _check_namespace(db, namespace, specs[namespace], links)
         if found is not None:
             return found[0], f"{namespace}/{found[1]}"
     return None
 
 
-def _stands(spec: ScheduleSpec, stored: Schedule | None) -> bool:
+def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:
     return stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger
 
 
-def _fault_in(
+def _check_namespace(
     db: sqlite3.Connection, namespace: str, specs: Mapping[str, ScheduleSpec], new: Mapping[str, str]
 ) -> tuple[str, str] | None:
     """Validate one namespace's dependency graph as it would be after the apply."""
     for name, above in new.items():
-        if not _can_be_followed(specs[above] if above in specs else _living(db, namespace, above)):
+        if not _can_be_followed(specs[above] if above in specs else _live_spec(db, namespace, above)):
             return NO_PREDECESSOR, name
     stored = queries.dependants(db, namespace).items()
     links = {name: above for above, names in stored for name in names if name not in specs}
@@ -60,7 +62,7 @@ def _fault_in(
         while (above := links.get(line[-1], "")) and len(line) <= queries.MAX_CHAIN + 1:
             line.append(above)
         if len(line) > queries.MAX_CHAIN + 1:
-            return CIRCLE, next((each for each in line if each in new), name)
+            return CYCLE, next((each for each in line if each in new), name)
     return None
 
 
@@ -68,6 +70,6 @@ def _can_be_followed(spec: ScheduleSpec | None) -> bool:
     return spec is not None and not isinstance(spec.trigger, OnNews)
 
 
-def _living(db: sqlite3.Connection, namespace: str, name: str) -> ScheduleSpec | None:
+def _live_spec(db: sqlite3.Connection, namespace: str, name: str) -> ScheduleSpec | None:
     stored = queries.schedule_named(db, namespace, name)
     return None if stored is None or stored.deleted_ms is not None else stored.spec

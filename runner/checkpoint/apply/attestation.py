@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from fencepost.models.common import MAX_ATTESTED
-from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
+from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import AttestIncarnationOp, AttestOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
@@ -13,8 +13,8 @@ from fencepost.runner.checkpoint.states import attempt as attempts_of
 from fencepost.runner.checkpoint.states import attempt_commands as commands
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt_commands import Denied
-from fencepost.runner.checkpoint.states.attempt_guards import unused_until_ms
-from fencepost.runner.checkpoint.states.attempt_numbers import numbered
+from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import ALIVE, attestation_fact, liveness_detail
 from fencepost.runner.checkpoint.tables import attestable, coverage
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
@@ -31,19 +31,19 @@ def attest(commit: Commit, op: AttestOp) -> OpResult:
     The worker's other attempts and permits are unaffected.
     """
     found = run_with_history(commit, op.run_id)
-    attempt = None if found is None else numbered(found[1].attempts, op.attempt)
+    attempt = None if found is None else find_attempt(found[1].attempts, op.attempt)
     if found is None or attempt is None:
         return OpResult("refused", "no_such_run" if found is None else "no_such_attempt")
     if _is_too_long(op):
         return OpResult("refused", "attestation_too_long")
     run, history = found
-    settled = _settled(commit, run, history, op, op.row_revision, attempt)
+    settled = _quiesce(commit, run, history, op, op.row_revision, attempt)
     if isinstance(settled, Denied):
         detail: dict[str, object] = {"state": attempt.state.value, "row_revision": attempt.revision}
         if settled.reason is commands.Reason.STILL_ALIVE:
             detail |= liveness_detail(commit.version, op.heard, [attempt])
         if settled.reason is commands.Reason.PERMIT_UNUSED:
-            detail["after"] = instant_text(unused_until_ms(attempt))
+            detail["after"] = instant_text(permit_expiry_ms(attempt))
         return OpResult("refused", settled.reason.value, detail=detail)
     detail = {"run_id": op.run_id, "attempt": op.attempt, "state": "Quiesced"}
     return OpResult("done", detail={**detail, "run_state": settled.value, **_skipped_meanwhile(commit, [run])})
@@ -63,14 +63,14 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
         found = run_with_history(commit, row.run_id)
         assert found is not None, "it was listed a moment ago"
         run, history = found
-        attempt = numbered(history.attempts, row.attempt)
+        attempt = find_attempt(history.attempts, row.attempt)
         assert attempt is not None, "it was listed a moment ago"
         # The revision was checked above; attesting an earlier attempt of the same run may have changed it.
-        settled = _settled(commit, run, history, op, attempt.revision, attempt)
+        settled = _quiesce(commit, run, history, op, attempt.revision, attempt)
         assert isinstance(settled, RunState), settled
         runs.append(run)
         attested.append({"run_id": row.run_id, "attempt": row.attempt, "state": "Quiesced", "run_state": settled.value})
-    _retire(commit, op.worker, op.incarnation)
+    _retire_incarnation(commit, op.worker, op.incarnation)
     detail = {"worker": op.worker, "incarnation": op.incarnation, "attested": attested}
     return OpResult("done", detail={**detail, **_skipped_meanwhile(commit, runs)})
 
@@ -97,38 +97,38 @@ def _refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
         return OpResult("refused", commands.Reason.INCOMPLETE.value)
     if len(op.attempts) > MAX_ATTESTED:
         return OpResult("refused", "too_many_attempts")
-    awaited = attestable.awaited(commit.tables, op.worker, op.incarnation)
+    awaited = attestable.count_in_flight(commit.tables, op.worker, op.incarnation)
     return (
         OpResult("refused", "still_open", detail={"open": awaited})
         if awaited
-        else _other_rows(commit, op) or _unused(commit, op) or _heard_of(commit, op)
+        else _check_rows_match(commit, op) or _check_permits_expired(commit, op) or _check_not_alive(commit, op)
     )
 
 
-def _other_rows(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
+def _check_rows_match(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     """Refuse if the attestable rows differ from those that the attester listed."""
     actual = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1)
     if not op.incarnation or not actual:
         return OpResult("refused", "nothing_to_attest")
     read = {(row.run_id, row.attempt): row.row_revision for row in op.attempts}
     if len(read) != len(op.attempts) or read.keys() != {(each.run_id, each.n) for each in actual}:
-        return OpResult("refused", "list_changed", detail={"attempts": _listed(actual[:MAX_ATTESTED])})
+        return OpResult("refused", "list_changed", detail={"attempts": _row_revisions(actual[:MAX_ATTESTED])})
     changed = [each for each in actual if read[each.run_id, each.n] != each.revision]
     if changed:
-        return OpResult("refused", commands.Reason.ROW_CHANGED.value, detail={"attempts": _listed(changed)})
+        return OpResult("refused", commands.Reason.ROW_CHANGED.value, detail={"attempts": _row_revisions(changed)})
     return None
 
 
-def _unused(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
+def _check_permits_expired(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     """Refuse while a stalled worker could still use one of the permits."""
     rows = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED)
-    until_ms = max(map(unused_until_ms, rows))
+    until_ms = max(map(permit_expiry_ms, rows))
     if commit.now_ms > until_ms:
         return None
     return OpResult("refused", commands.Reason.PERMIT_UNUSED.value, detail={"after": instant_text(until_ms)})
 
 
-def _heard_of(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
+def _check_not_alive(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     """Refuse if a job or its worker was last seen alive, unless the attester overrides that."""
     if op.despite is not None:
         return None
@@ -140,7 +140,7 @@ def _heard_of(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
     return OpResult("refused", commands.Reason.STILL_ALIVE.value, detail=detail)
 
 
-def _settled(
+def _quiesce(
     commit: Commit, run: Run, history: runs_of.RunHistory, op: _Op, row_revision: int, attempt: Attempt
 ) -> RunState | Denied:
     """Mark one attempt Quiesced and return its run's new state, or the denial."""
@@ -155,7 +155,7 @@ def _settled(
     after, status = runs_of.step(history, runs_of.Settle(attested), now_ms=commit.now_ms)
     assert status is not None, "a run follows its attempts"
     fact = attestation_fact(command, None if isinstance(op, AttestOp) else op.incarnation)
-    carry(commit, run, history, after, Cause(op.operation.principal, "attest", fact=fact))
+    write_transition(commit, run, history, after, Cause(op.operation.principal, "attest", fact=fact))
     return status.state
 
 
@@ -163,11 +163,11 @@ def _is_too_long(op: _Op) -> bool:
     return len(op.attester) + len(op.statement) + len(op.evidence) > MAX_ATTESTATION_CHARS
 
 
-def _listed(attempts: Sequence[Attempt]) -> list[dict[str, object]]:
+def _row_revisions(attempts: Sequence[Attempt]) -> list[dict[str, object]]:
     return [{"run_id": each.run_id, "attempt": each.n, "row_revision": each.revision} for each in attempts]
 
 
-def _retire(commit: Commit, worker: str, incarnation: str) -> None:
+def _retire_incarnation(commit: Commit, worker: str, incarnation: str) -> None:
     if not incarnation:
         return  # a placeholder created by a restore has no claim
     row = (worker, incarnation, commit.now_ms, commit.revision)

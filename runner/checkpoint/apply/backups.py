@@ -11,7 +11,7 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handle
 _NEWEST: Final = "SELECT at_ms FROM events WHERE op = 'backup' ORDER BY revision DESC, ordinal DESC LIMIT 1"
 
 
-def note(commit: Commit, op: NoteBackup) -> OpResult:
+def record_backup(commit: Commit, op: NoteBackup) -> OpResult:
     """Record a verified backup in the audit log."""
     fact = Fact("backup", voter=op.voter, index=op.applied_index)
     commit.event(Cause(op.operation.principal, "backup", fact=fact))
@@ -24,4 +24,4 @@ def newest_ms(db: sqlite3.Connection) -> int | None:
     return None if found is None else int(found[0])
 
 
-CHANGES: Final[Handlers] = {NoteBackup: note}
+CHANGES: Final[Handlers] = {NoteBackup: record_backup}

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
+from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import CancelOp, CloseOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
@@ -23,7 +23,7 @@ def cancel(commit: Commit, op: CancelOp) -> OpResult:
         after, status = runs_of.step(history, runs_of.Cancel(), now_ms=commit.now_ms)
         if status is None:
             return OpResult("refused", "terminal", detail={"run_id": op.run_id, "state": state.value})
-        state = carry(commit, run, history, after, Cause(op.operation.principal, "cancel")).state
+        state = write_transition(commit, run, history, after, Cause(op.operation.principal, "cancel")).state
     return OpResult("done", detail={"run_id": op.run_id, "state": state.value})
 
 
@@ -39,7 +39,7 @@ def close(commit: Commit, op: CloseOp) -> OpResult:
     after, status = runs_of.step(history, runs_of.Close(), now_ms=commit.now_ms)
     if status is None:
         return OpResult("refused", "illegal_move", detail={"state": run.state.value})
-    carry(commit, run, history, after, Cause(commit.voter, "close", runs_of.MISSED_WINDOW))
+    write_transition(commit, run, history, after, Cause(commit.voter, "close", runs_of.MISSED_WINDOW))
     return OpResult("done", detail={"run_id": op.run_id, "state": status.state.value})
 
 

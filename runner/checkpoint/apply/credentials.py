@@ -14,9 +14,9 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handle
 from fencepost.runner.ids import NAME, instant_text
 
 MAX_CREDENTIALS: Final = 1_000
-INVITED_MS: Final = 3_600_000
+INVITATION_TTL_MS: Final = 3_600_000
 """Lifetime of an invitation."""
-OLDER_MS: Final = 86_400_000
+ROTATION_GRACE_MS: Final = 86_400_000
 """How long the previous token stays valid after a rotation."""
 
 
@@ -39,14 +39,14 @@ def add(commit: Commit, op: AddCredential) -> OpResult:
         invitation=op.invitation,
         invited=Invited.OPEN,
         invited_by=op.operation.principal,
-        invited_until_ms=commit.now_ms + INVITED_MS,
+        invited_until_ms=commit.now_ms + INVITATION_TTL_MS,
     )
-    return _invited(commit, op, made)
+    return _store_invitation(commit, op, made)
 
 
 def rotate(commit: Commit, op: RotateCredential) -> OpResult:
-    """Create a new invitation. The current token stays valid until `OLDER_MS` after that is redeemed."""
-    found = _found(commit, op)
+    """Create a new invitation. The current token stays valid until `ROTATION_GRACE_MS` after that is redeemed."""
+    found = _find_manageable(commit, op)
     if isinstance(found, OpResult):
         return found
     renewed = replace(
@@ -54,9 +54,9 @@ def rotate(commit: Commit, op: RotateCredential) -> OpResult:
         invitation=op.invitation,
         invited=Invited.OPEN,
         invited_by=op.operation.principal,
-        invited_until_ms=commit.now_ms + INVITED_MS,
+        invited_until_ms=commit.now_ms + INVITATION_TTL_MS,
     )
-    return _invited(commit, op, renewed)
+    return _store_invitation(commit, op, renewed)
 
 
 def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
@@ -64,23 +64,23 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
 
     Unused invitations created by the credential expire too, because they would let its holder back in.
     """
-    found = _found(commit, op)
+    found = _find_manageable(commit, op)
     if isinstance(found, OpResult):
         return found
     if op.older:
         _put(commit, replace(found, older=None, older_until_ms=None))
-        _tell(commit, op.operation.principal, "revoke", found, Fact("credential", "older_token"), to_state="joined")
+        _audit(commit, op.operation.principal, "revoke", found, Fact("credential", "older_token"), to_state="joined")
         return OpResult("done", detail={"credential": op.name, "had_older": found.older is not None})
     credentials.delete(commit.db, op.name)
-    _touch(commit, op.name)
-    _tell(commit, op.operation.principal, "revoke", found, to_state="revoked")
+    _mark_changed(commit, op.name)
+    _audit(commit, op.operation.principal, "revoke", found, to_state="revoked")
     open_attempts = credentials.open_attempts(commit.tables, op.name) if found.role == "worker" else None
     through = [each for each in credentials.listed(commit.tables) if op.name in {each.added_by, each.invited_by}]
-    unused = [each for each in through if each.invited_by == op.name and _is_open(each, commit.now_ms)]
+    unused = [each for each in through if each.invited_by == op.name and _is_redeemable(each, commit.now_ms)]
     for each in unused:
         _put(commit, replace(each, invited_until_ms=commit.now_ms))
         fact = Fact("credential", "invitation", invited_by=op.name)
-        _tell(commit, op.operation.principal, "revoke", each, fact, to_state="uninvited")
+        _audit(commit, op.operation.principal, "revoke", each, fact, to_state="uninvited")
     return OpResult(
         "done",
         detail={
@@ -97,28 +97,28 @@ def join(commit: Commit, op: JoinCredential) -> OpResult:
 
     Other hosts are refused, and the first such refusal is recorded in the audit log.
     """
-    refused = refused_to_join(commit.tables, op, commit.now_ms)
+    refused = join_refusal(commit.tables, op, commit.now_ms)
     if refused is not None:
         return refused
     name = op.operation.principal
     found = credentials.named(commit.tables, name)
     assert found is not None, "else it is refused"
     if found.invited is not Invited.OPEN:
-        return _again(commit, op, found)
+        return _join_with_used_invitation(commit, op, found)
     joined = replace(
         found,
         digest=op.digest,
         joined_ms=commit.now_ms,
         invited=Invited.USED,
         older=found.digest,
-        older_until_ms=None if found.digest is None else commit.now_ms + OLDER_MS,
+        older_until_ms=None if found.digest is None else commit.now_ms + ROTATION_GRACE_MS,
     )
     _put(commit, joined)
-    _tell(commit, name, "join", found, Fact("credential", "joined", host=op.host), to_state="joined")
+    _audit(commit, name, "join", found, Fact("credential", "joined", host=op.host), to_state="joined")
     return OpResult("done", detail={"credential": name})
 
 
-def refused_to_join(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) -> OpResult | None:
+def join_refusal(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) -> OpResult | None:
     """Return the refusal of a join if it needs no write; None if the join succeeds or must be audited."""
     found = credentials.named(tables, op.operation.principal)
     if found is None or found.invitation != op.invitation:
@@ -126,37 +126,37 @@ def refused_to_join(tables: sqlite3.Connection, op: JoinCredential, now_ms: int)
     if found.invited is not Invited.OPEN:
         is_known = found.invited is Invited.CONTESTED and op.digest != found.digest
         return OpResult("refused", "invitation_used") if is_known else None
-    if not _is_open(found, now_ms):
+    if not _is_redeemable(found, now_ms):
         return OpResult("refused", "invitation_ended")
     if any(op.digest in {each.digest, each.older} for each in credentials.listed(tables)):
         return OpResult("refused", "value_taken")
     return None
 
 
-def _is_open(credential: Credential, now_ms: int) -> bool:
+def _is_redeemable(credential: Credential, now_ms: int) -> bool:
     return credential.invited is Invited.OPEN and now_ms < credential.invited_until_ms
 
 
-def _again(commit: Commit, op: JoinCredential, found: Credential) -> OpResult:
+def _join_with_used_invitation(commit: Commit, op: JoinCredential, found: Credential) -> OpResult:
     if op.digest == found.digest:
         return OpResult("done", again=True, detail={"credential": found.name})
     _put(commit, replace(found, invited=Invited.CONTESTED))
     fact = Fact("credential", "invitation_used", host=op.host)
-    _tell(commit, found.name, "join", found, fact, to_state="contested")
+    _audit(commit, found.name, "join", found, fact, to_state="contested")
     return OpResult("refused", "invitation_used")
 
 
-def _found(commit: Commit, op: RotateCredential | RevokeCredential) -> Credential | OpResult:
+def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential) -> Credential | OpResult:
     found = credentials.named(commit.tables, op.name)
     if found is None:
         return OpResult("refused", "no_such_credential")
     return found if found.role in op.hands_out else OpResult("refused", "role_not_yours", detail={"role": found.role})
 
 
-def _invited(commit: Commit, op: AddCredential | RotateCredential, credential: Credential) -> OpResult:
+def _store_invitation(commit: Commit, op: AddCredential | RotateCredential, credential: Credential) -> OpResult:
     _put(commit, credential)
     word = "add" if isinstance(op, AddCredential) else "rotate"
-    _tell(commit, op.operation.principal, word, credential, to_state="invited")
+    _audit(commit, op.operation.principal, word, credential, to_state="invited")
     assert credential.invited_until_ms is not None, "it has an invitation"
     until = instant_text(credential.invited_until_ms)
     about = {"role": credential.role, "namespaces": credential.namespaces, "pools": credential.pools}
@@ -165,15 +165,15 @@ def _invited(commit: Commit, op: AddCredential | RotateCredential, credential: C
 
 def _put(commit: Commit, credential: Credential) -> None:
     credentials.put(commit.db, replace(credential, revision=commit.revision))
-    _touch(commit, credential.name)
+    _mark_changed(commit, credential.name)
 
 
-def _touch(commit: Commit, name: str) -> None:
+def _mark_changed(commit: Commit, name: str) -> None:
     commit.cache.credentials_changed = True
     commit.note(f"credential:{name}")
 
 
-def _tell(
+def _audit(
     commit: Commit, actor: str, word: str, credential: Credential, fact: Fact | None = None, *, to_state: str
 ) -> None:
     """Add an audit event with the credential's name, role and scope."""

@@ -12,12 +12,14 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import WORKER, is_named
 
-_MEANT: Final = "(worker = ?1 OR (worker > ?1 || '/' AND worker < ?1 || '0'))"  # instances; "0" sorts after "/"
+_WORKER_OR_INSTANCES: Final = (
+    "(worker = ?1 OR (worker > ?1 || '/' AND worker < ?1 || '0'))"  # instances; "0" sorts after "/"
+)
 _OPEN: Final = (
     "SELECT COUNT(*), COUNT(CASE state WHEN 'Unknown' THEN 1 END) FROM attempts"  # noqa: S608 -- a constant
-    f" WHERE ended_ms IS NULL AND {_MEANT}"
+    f" WHERE ended_ms IS NULL AND {_WORKER_OR_INSTANCES}"
 )
-_UNDRAIN: Final = f"DELETE FROM drained WHERE {_MEANT}"  # noqa: S608 -- a constant
+_UNDRAIN: Final = f"DELETE FROM drained WHERE {_WORKER_OR_INSTANCES}"  # noqa: S608 -- a constant
 
 
 def set_drained(commit: Commit, op: SetDrained) -> OpResult:

@@ -37,7 +37,7 @@ Name = tuple[str, str]
 """Namespace and name."""
 
 
-def fault_in_names(specs: Sequence[EndpointSpec]) -> OpResult | None:
+def check_names(specs: Sequence[EndpointSpec]) -> OpResult | None:
     """Return the refusal for an invalid or duplicate endpoint name, or None."""
     names: set[Name] = set()
     for spec in specs:
@@ -60,7 +60,7 @@ def is_unknown(commit: Commit, spec: ScheduleSpec, named: Container[Name]) -> bo
 def growths(commit: Commit, op: Apply) -> Iterator[quota.Growth]:
     """Yield the quota usage that each endpoint of an apply adds."""
     for spec in op.endpoints:
-        yield quota.of_endpoint(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
+        yield quota.endpoint_growth(spec, queries.endpoint(commit.tables, spec.namespace, spec.name))
 
 
 def put(commit: Commit, op: Apply) -> list[str]:
@@ -102,12 +102,12 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
     endpoint = commit.cache.endpoint(op.namespace, op.name)
     if endpoint is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)
-    commit.cache.move_endpoint(endpoints_of.enabled(endpoint, commit.revision))
+    commit.cache.move_endpoint(endpoints_of.after_enable(endpoint, commit.revision))
     name = f"{op.namespace}/{op.name}"
     commit.note(f"endpoint:{name}")
     commit.event(Cause(op.operation.principal, "enable", fact=_fact(op)), to_state="enabled")
     if endpoints_of.state_of(endpoint) != "well":
-        notices.of_endpoint(commit, endpoints_of.enabled(endpoint, commit.revision))
+        notices.on_endpoint_disabled(commit, endpoints_of.after_enable(endpoint, commit.revision))
     return OpResult("done", detail={"endpoint": name, "was_off": endpoint.off})
 
 
@@ -117,7 +117,7 @@ def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
     before = commit.cache.endpoint(run.namespace, run.endpoint)
     if before is None:
         return
-    after = endpoints_of.ended(before, attempt, commit.now_ms, commit.revision)
+    after = endpoints_of.after_attempt(before, attempt, commit.now_ms, commit.revision)
     if after == before:
         return
     commit.cache.move_endpoint(after)
@@ -127,7 +127,7 @@ def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
         reason = "failed" if attempt.state is AttemptState.FAILED else "delivered"
         fact = Fact("endpoint_state", reason, run.namespace, run.endpoint, run_id=run.run_id, count=after.failures)
         commit.event(Cause(commit.voter, "endpoint", fact=fact), from_state=from_state, to_state=to_state)
-        notices.of_endpoint(commit, after)
+        notices.on_endpoint_disabled(commit, after)
 
 
 def _fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:

@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec import Struct
 
-from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS, minted
+from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS, key_time_ms
 from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
@@ -46,12 +46,12 @@ _SKIPS: Final = (
     "SELECT first_ms FROM skips WHERE schedule_id = ?1 AND first_ms <= ?2 AND last_ms <= ?2 ORDER BY first_ms LIMIT ?3"
 )
 
-_ON_RECORD: Final = (
+_HAS_HISTORY: Final = (
     "SELECT EXISTS (SELECT 1 FROM runs WHERE schedule_id = ?1) OR EXISTS (SELECT 1 FROM skips WHERE schedule_id = ?1)"
 )
 
 
-class PastRun(Struct, frozen=True, gc=False):
+class ExpiredRun(Struct, frozen=True, gc=False):
     """A run that may be pruned.
 
     Attributes:
@@ -66,7 +66,7 @@ class PastRun(Struct, frozen=True, gc=False):
     rows: int
 
 
-class Past(Struct, frozen=True, gc=False):
+class ExpiredHistory(Struct, frozen=True, gc=False):
     """The history of one schedule that may be pruned.
 
     Attributes:
@@ -78,13 +78,15 @@ class Past(Struct, frozen=True, gc=False):
     """
 
     until_ms: int
-    planned: tuple[PastRun, ...]
-    manual: tuple[PastRun, ...]
+    planned: tuple[ExpiredRun, ...]
+    manual: tuple[ExpiredRun, ...]
     skips: tuple[int, ...]
     more: bool
 
 
-def past_of(db: sqlite3.Connection, schedule: Schedule, before_ms: int, now_ms: int, limit: int) -> Past:
+def expired_history(
+    db: sqlite3.Connection, schedule: Schedule, before_ms: int, now_ms: int, limit: int
+) -> ExpiredHistory:
     """Return a schedule's history that exceeds `retention` or `keep`.
 
     Args:
@@ -92,27 +94,27 @@ def past_of(db: sqlite3.Connection, schedule: Schedule, before_ms: int, now_ms: 
         limit: maximum number of run, attempt and skip rows; the first run may exceed it.
     """
     aged_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
-    planned, room = _taken(_planned(db, schedule, before_ms, aged_ms), max(limit, 0))
-    manual, room = _taken(_manual(db, schedule, aged_ms, now_ms), room)
+    planned, room = _take_within_budget(_expired_scheduled(db, schedule, before_ms, aged_ms), max(limit, 0))
+    manual, room = _take_within_budget(_expired_manual(db, schedule, aged_ms, now_ms), room)
     until_ms = max(aged_ms, planned[-1].at_ms) if planned else aged_ms
     skips = tuple(first_ms for (first_ms,) in db.execute(_SKIPS, (schedule.schedule_id, until_ms, room)))
-    return Past(until_ms, planned, manual, skips, more=room == len(skips))
+    return ExpiredHistory(until_ms, planned, manual, skips, more=room == len(skips))
 
 
-def is_forgotten(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> bool:
+def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int) -> bool:
     """Return whether a deleted schedule's tombstone can be removed.
 
     It must have no history and be older than `MAX_WINDOW_S`, so that a new schedule of that name cannot repeat a run.
     """
     if schedule.deleted_ms is None or schedule.deleted_ms >= now_ms - MAX_WINDOW_S * 1_000:
         return False
-    found: tuple[int] = db.execute(_ON_RECORD, (schedule.schedule_id,)).fetchone()
+    found: tuple[int] = db.execute(_HAS_HISTORY, (schedule.schedule_id,)).fetchone()
     return not found[0]
 
 
-def _taken(runs: Generator[PastRun, None, None], room: int) -> tuple[tuple[PastRun, ...], int]:
+def _take_within_budget(runs: Generator[ExpiredRun, None, None], room: int) -> tuple[tuple[ExpiredRun, ...], int]:
     """Return the runs that fit in a budget of rows, and the remaining budget; 0 if a run did not fit."""
-    taken: list[PastRun] = []
+    taken: list[ExpiredRun] = []
     with closing(runs):
         for run in runs:
             if room == 0 or (taken and run.rows > room):
@@ -122,9 +124,9 @@ def _taken(runs: Generator[PastRun, None, None], room: int) -> tuple[tuple[PastR
     return tuple(taken), room
 
 
-def _planned(
+def _expired_scheduled(
     db: sqlite3.Connection, schedule: Schedule, before_ms: int, aged_ms: int
-) -> Generator[PastRun, None, None]:
+) -> Generator[ExpiredRun, None, None]:
     """Yield expired scheduled runs: first those beyond `keep`, then those past `retention`."""
     surplus = _surplus(db, schedule)
     found = db.execute(_PLANNED, (schedule.schedule_id, max(surplus, 0) + MAX_PASSED_OVER))
@@ -133,7 +135,7 @@ def _planned(
         if at_ms > latest_ms:
             return  # this run and all later ones finished too recently
         if attempts is not None and ended_ms <= latest_ms:
-            yield PastRun(run_id, state, digest, at_ms, 1 + attempts)
+            yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
 
 
 def _surplus(db: sqlite3.Connection, schedule: Schedule) -> int:
@@ -144,12 +146,14 @@ def _surplus(db: sqlite3.Connection, schedule: Schedule) -> int:
     return schedule.kept_runs - open_runs - schedule.spec.keep
 
 
-def _manual(db: sqlite3.Connection, schedule: Schedule, aged_ms: int, now_ms: int) -> Generator[PastRun, None, None]:
+def _expired_manual(
+    db: sqlite3.Connection, schedule: Schedule, aged_ms: int, now_ms: int
+) -> Generator[ExpiredRun, None, None]:
     """Yield manual runs that are past retention and whose idempotency keys have expired."""
     too_old_ms = min(now_ms - KEPT_MS, aged_ms)
     stamp = f"{max(too_old_ms, 0):012x}"
     values = (schedule.schedule_id, f"{stamp[:8]}-{stamp[8:]}", MAX_PASSED_OVER)
     for run_id, state, digest, at_ms, ended_ms, attempts, key in db.execute(_MANUAL, values):
-        old = ended_ms <= aged_ms and minted(key, otherwise_ms=now_ms) < too_old_ms
+        old = ended_ms <= aged_ms and key_time_ms(key, otherwise_ms=now_ms) < too_old_ms
         if attempts is not None and old:
-            yield PastRun(run_id, state, digest, at_ms, 1 + attempts)
+            yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)

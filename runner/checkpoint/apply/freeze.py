@@ -57,7 +57,7 @@ def freeze_of(db: sqlite3.Connection) -> Freeze | None:
     return None if found is None else Freeze(*found)
 
 
-def fell_into_freeze(db: sqlite3.Connection, first_ms: int, last_ms: int) -> bool:
+def overlaps_last_freeze(db: sqlite3.Connection, first_ms: int, last_ms: int) -> bool:
     """Return whether a time range overlaps the latest freeze, provided that freeze has ended."""
     found = db.execute(_FELL_INTO, {"first": first_ms, "last": last_ms}).fetchone()
     return found is not None and bool(found[0])

@@ -22,9 +22,9 @@ _HEX: Final = frozenset("0123456789abcdef")
 _encoder = msgspec.msgpack.Encoder()
 
 
-def once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -> OpResult:
+def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -> OpResult:
     """Apply a change once per key, and return the stored result to retries. Refusals are stored too."""
-    kept = queries.kept_operation(commit.tables, operation.key)
+    kept = queries.stored_result(commit.tables, operation.key)
     if kept is not None:
         digest, result = kept
         if digest != operation.digest:
@@ -32,7 +32,7 @@ def once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -
         return replace(result, again=True, changed=())
     if len(operation.key) > MAX_KEY_CHARS:
         return OpResult("refused", "bad_key")
-    minted_ms = minted(operation.key, otherwise_ms=commit.now_ms)
+    minted_ms = key_time_ms(operation.key, otherwise_ms=commit.now_ms)
     # The backup lacks later results, so this may be a retry.
     if minted_ms < (commit.head.restored_ms or 0):
         return OpResult("refused", "key_before_restore")
@@ -46,7 +46,7 @@ def once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -
     return result
 
 
-def minted(key: str, *, otherwise_ms: int) -> int:
+def key_time_ms(key: str, *, otherwise_ms: int) -> int:
     """Return the timestamp of a UUIDv7 key, or `otherwise_ms` for any other string."""
     if len(key) != _UUID_CHARS or key[_UUID_VERSION_AT] != "7":
         return otherwise_ms
@@ -54,7 +54,7 @@ def minted(key: str, *, otherwise_ms: int) -> int:
     return int(stamp, 16) if set(stamp) <= _HEX else otherwise_ms
 
 
-def forget(commit: Commit, op: ForgetOperations) -> OpResult:
+def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
     """Prune expired results, oldest first. Their keys are refused from then on."""
     before_ms = min(op.before_ms, commit.now_ms - KEPT_MS)
     oldest = "SELECT key FROM operations WHERE kept_from_ms < ? ORDER BY kept_from_ms, key LIMIT ?"
@@ -62,6 +62,6 @@ def forget(commit: Commit, op: ForgetOperations) -> OpResult:
     commit.tables.executemany("DELETE FROM operations WHERE key = ?", rows)
     for (key,) in rows:
         commit.note(f"operation:{key}")
-    after_ms = max((minted(key, otherwise_ms=-1) + 1 for (key,) in rows), default=0)
+    after_ms = max((key_time_ms(key, otherwise_ms=-1) + 1 for (key,) in rows), default=0)
     commit.head = replace(commit.head, forgotten_ms=max(commit.head.forgotten_ms, after_ms))
     return OpResult("done", detail={"forgotten": len(rows)})

@@ -43,7 +43,7 @@ TABLES: Final = schema.TABLES
 MAX_REFUSALS: Final = 10_000
 
 _REFUSALS: Final = "SELECT revision, ordinal FROM events WHERE op = 'refused' ORDER BY revision DESC, ordinal DESC"
-_FORGET_REFUSALS: Final = f"DELETE FROM events WHERE (revision, ordinal) IN ({_REFUSALS} LIMIT -1 OFFSET ?)"  # noqa: S608 -- a constant
+_PRUNE_REFUSALS: Final = f"DELETE FROM events WHERE (revision, ordinal) IN ({_REFUSALS} LIMIT -1 OFFSET ?)"  # noqa: S608 -- a constant
 _FIRST_HEAD: Final = (
     "INSERT INTO head (id, cluster_id, generation, epoch, revision, now_ms, token_counter, frozen, forgotten_ms)"
     " VALUES (1, ?, ?, 0, 0, 0, 0, 0, 0)"
@@ -143,12 +143,12 @@ def _apply(cache: Cache, command: ops.Command) -> CommandResult:
     # Checkpoint time is monotonic and stays within the range of timestamps.
     now_ms = max(head.now_ms, min(command.now_ms, LATEST_INSTANT_MS - _HEADROOM_MS))
     commit = Commit(cache, replace(head, revision=head.revision + 1, now_ms=now_ms), command.actor, command.version)
-    answers = tuple(_answer(commit, op) for op in command.ops)
+    answers = tuple(_apply_op(commit, op) for op in command.ops)
     cache.put_head(commit.head)
     return CommandResult("applied", commit.head.epoch, commit.head.revision, now_ms, answers)
 
 
-def _answer(commit: Commit, op: Op) -> OpResult:
+def _apply_op(commit: Commit, op: Op) -> OpResult:
     if not _is_storable(op):
         return OpResult("refused", "out_of_range")
     if commit.head.owner is None and not isinstance(op, ops.Acquire):
@@ -158,9 +158,9 @@ def _answer(commit: Commit, op: Op) -> OpResult:
         result = _ORDINARY[type(op)](commit, op)
     else:
         commit.asked = op.operation  # type: ignore[union-attr]  # each has one
-        result = idempotency.once(commit, op.operation, lambda: change(commit, op))  # type: ignore[union-attr]
+        result = idempotency.apply_once(commit, op.operation, lambda: change(commit, op))  # type: ignore[union-attr]
         commit.asked = None
-    if commit.ended and (cancelled := dependants.follow(commit)):  # tells the owner to wake workers
+    if commit.ended and (cancelled := dependants.trigger_dependants(commit)):  # tells the owner to wake workers
         result = replace(
             result, detail={**result.detail, "cancelled": [*result.detail.get("cancelled", ()), *cancelled]}
         )
@@ -182,13 +182,13 @@ def _accept_clock(commit: Commit, op: ops.AcceptClock) -> OpResult:
     return OpResult("done")
 
 
-def _note(commit: Commit, op: ops.Note) -> OpResult:
+def _write_audit_lines(commit: Commit, op: ops.Note) -> OpResult:
     """Write audit events. Only `MAX_REFUSALS` refusals are kept, because unauthenticated callers can cause them."""
     for line in op.lines:
         fact = None if line.fields is UNSET else Fact(line.what, **asdict(line.fields))
         commit.event(Cause(line.actor, line.what, line.why if fact is None else None, fact=fact))
     if any(line.what == ops.REFUSED for line in op.lines):
-        commit.tables.execute(_FORGET_REFUSALS, (MAX_REFUSALS,))
+        commit.tables.execute(_PRUNE_REFUSALS, (MAX_REFUSALS,))
     return OpResult("done")
 
 
@@ -199,16 +199,16 @@ _ORDINARY: Final[Handlers] = {
     ops.EndPause: pause.end_pause,
     ops.Overdue: notices.overdue,
     ops.PinZone: pin_zone.pin_zone,
-    ops.ClusterTrouble: notices.of_cluster,
+    ops.ClusterTrouble: notices.on_cluster_problem,
     ops.CloseOp: cancel.close,
-    ops.ForgetOperations: idempotency.forget,
+    ops.ForgetOperations: idempotency.prune_results,
     ops.ClaimOp: admission.claim,
     ops.AdmitOp: admission.admit,
     ops.FenceOp: admission.fence,
     ops.ReportOp: reports.report,
     ops.LoseOp: reports.lose,
     ops.ResumeOp: reports.resume,
-    ops.Note: _note,
+    ops.Note: _write_audit_lines,
 }
 """Operations of the owner and workers. Stored state detects their repetition, so they need no key."""
 _CHANGES: Final[Handlers] = {
@@ -234,7 +234,7 @@ _HEADROOM_MS: Final = 7 * 24 * 3_600_000
 
 def _is_storable(value: Struct) -> bool:
     """Return whether every integer in an operation fits both a column and a timestamp."""
-    numbers, others = _numbered(type(value))
+    numbers, others = _integer_fields(type(value))
     for name in numbers:
         number = getattr(value, name)
         if number is not None and not EARLIEST_INSTANT_MS <= number <= LATEST_INSTANT_MS:
@@ -259,7 +259,7 @@ _TEXTS: Final = (str, str | None, bool, tuple[str, ...], tuple[str, ...] | None)
 
 
 @cache
-def _numbered(kind: type[Struct]) -> tuple[tuple[str, ...], tuple[str, ...]]:
+def _integer_fields(kind: type[Struct]) -> tuple[tuple[str, ...], tuple[str, ...]]:
     """Return the names of integer fields and of fields that may contain integers."""
     hints = get_type_hints(kind)
     numbers = tuple(name for name, held in hints.items() if held in _NUMBERS)

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from fencepost.models.common import NewsKind
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.apply.freeze import FROZEN, fell_into_freeze
+from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notice_run
 from fencepost.runner.checkpoint.ops import ClaimOp, ClusterTrouble, Overdue
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
@@ -69,7 +69,7 @@ class Expected(TypedDict):
     overdue_ms: int | None
 
 
-def of_run(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
+def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
     """Update a schedule's health after a run changes state, and notify matching rules.
 
     A failure is notified once until the next success. Unknown and missed runs are notified every time.
@@ -80,19 +80,19 @@ def of_run(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
     schedule = commit.cache.schedule(run.schedule_id)
     assert schedule is not None, "a schedule's row outlives its runs"
     if kind != "succeeded":
-        _trouble(commit, schedule, _of(commit, run, attempts, kind))
+        _mark_unhealthy(commit, schedule, _run_event(commit, run, attempts, kind))
         return
     if schedule.overdue_ms is not None or schedule.spec.expect_s is not None:
-        moves = expected(schedule.spec, commit.now_ms, enabled=schedule.enabled)
-        _move(commit, schedule, **moves)
+        moves = expect_deadline(schedule.spec, commit.now_ms, enabled=schedule.enabled)
+        _update_schedule(commit, schedule, **moves)
     if schedule.troubled_by is not None:
-        _move(commit, schedule, troubled_by=None)
-        _happened(commit, schedule, _of(commit, run, attempts, "recovered"))
+        _update_schedule(commit, schedule, troubled_by=None)
+        _emit_and_notify(commit, schedule, _run_event(commit, run, attempts, "recovered"))
     if commit.cache.rules(run.namespace):
-        _tell(commit, schedule, _of(commit, run, attempts, kind))
+        _notify(commit, schedule, _run_event(commit, run, attempts, kind))
 
 
-def expected(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expected:
+def expect_deadline(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expected:
     """Return the `expect` deadline, counted from `well_ms`.
 
     Disabled and shadow schedules have none.
@@ -102,12 +102,12 @@ def expected(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expected:
     return {"well_ms": well_ms, "overdue_ms": well_ms + spec.expect_s * 1_000 if enabled and not spec.shadow else None}
 
 
-def of_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, count: int) -> None:
+def on_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, count: int) -> None:
     """Report occurrences that were skipped because they were too late."""
     whose, until_ms = (schedule.spec.namespace, schedule.spec.name), None if count == 1 else last_ms
     is_heard = bool(commit.cache.rules(schedule.spec.namespace))  # reading the audit log forces a flush
-    reason = FROZEN if is_heard and fell_into_freeze(commit.tables, first_ms, last_ms) else None
-    _trouble(commit, schedule, News("missed", *whose, commit.now_ms, None, first_ms, until_ms, count, reason))
+    reason = FROZEN if is_heard and overlaps_last_freeze(commit.tables, first_ms, last_ms) else None
+    _mark_unhealthy(commit, schedule, News("missed", *whose, commit.now_ms, None, first_ms, until_ms, count, reason))
 
 
 def overdue(commit: Commit, op: Overdue) -> OpResult:
@@ -117,16 +117,16 @@ def overdue(commit: Commit, op: Overdue) -> OpResult:
         return OpResult("refused", "no_such_schedule")
     if schedule.overdue_ms is None or commit.now_ms < schedule.overdue_ms:
         return OpResult("refused", "not_yet")
-    _move(commit, schedule, overdue_ms=None)
+    _update_schedule(commit, schedule, overdue_ms=None)
     news = News("overdue", schedule.spec.namespace, schedule.spec.name, commit.now_ms, planned_ms=schedule.well_ms)
-    _trouble(commit, schedule, news)
+    _mark_unhealthy(commit, schedule, news)
     return OpResult("done")
 
 
-def of_cluster(commit: Commit, op: ClusterTrouble) -> OpResult:
+def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
     """Record and notify the start or end of a cluster problem, once even across failovers."""
     whose = (op.kind, op.of)
-    if (whose in queries.troubles(commit.tables)) is not op.is_over:
+    if (whose in queries.problems(commit.tables)) is not op.is_over:
         return OpResult("done", detail={"unchanged": True})
     if op.is_over:
         commit.tables.execute("DELETE FROM troubles WHERE kind = ? AND of = ?", whose)
@@ -136,11 +136,11 @@ def of_cluster(commit: Commit, op: ClusterTrouble) -> OpResult:
     commit.tell(news)
     for rule in commit.cache.rules(None):
         if isinstance(rule.spec.trigger, OnNews) and op.kind in rule.spec.trigger.kinds:
-            _gather(commit, rule, news)
+            _add_to_batch(commit, rule, news)
     return OpResult("done")
 
 
-def of_endpoint(commit: Commit, endpoint: Endpoint) -> None:
+def on_endpoint_disabled(commit: Commit, endpoint: Endpoint) -> None:
     """Raise the event for a change in an endpoint's health."""
     news = News("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
     if not endpoint.off:
@@ -149,17 +149,17 @@ def of_endpoint(commit: Commit, endpoint: Endpoint) -> None:
         kind = "endpoint_recovered" if state_of(endpoint) == "well" else "endpoint_failing"
         news = replace(news, kind=kind, run_id=endpoint.failed_run, http_status=endpoint.http_status)
     commit.tell(news)
-    _tell_rules(commit, endpoint.namespace, news)
+    _notify_rules(commit, endpoint.namespace, news)
 
 
-def test(commit: Commit, rule: Schedule) -> str:
+def send_test(commit: Commit, rule: Schedule) -> str:
     """Queue a test notification and return its run id. Real events never join it, because readers would ignore them."""
     news = News("test", rule.spec.namespace, rule.spec.name, commit.now_ms)
     if commit.version >= STORED_FACTS:
-        run = _notice(commit, rule, news, commit.now_ms, TEST_SUFFIX)
+        run = _new_notification(commit, rule, news, commit.now_ms, TEST_SUFFIX)
     else:
         assert isinstance(rule.spec.trigger, OnNews)
-        run = _notice(commit, rule, news, commit.now_ms)
+        run = _new_notification(commit, rule, news, commit.now_ms)
         draft = Draft(news.subject, rule.spec.trigger, run.endpoint is not None, [news], 1)
         run = _store_target(commit, run, _with_text(commit, run, _render_v1(draft)))
     commit.cache.insert_run(run)
@@ -202,11 +202,11 @@ def freeze(commit: Commit, run: Run, target: Target) -> Run:
 def _store_target(commit: Commit, run: Run, target: Target) -> Run:
     encoded = target_bytes(target)
     digest = digest_of(encoded)
-    payloads.keep(commit.tables, digest, encoded)
+    payloads.store(commit.tables, digest, encoded)
     return replace(run, digest=digest)
 
 
-def _move(commit: Commit, schedule: Schedule, **moves: Unpack[ScheduleMoves]) -> None:
+def _update_schedule(commit: Commit, schedule: Schedule, **moves: Unpack[ScheduleMoves]) -> None:
     commit.cache.move_schedule(schedule.schedule_id, revision=commit.revision, **moves)
     commit.note(f"schedule:{schedule.schedule_id}")
 
@@ -217,7 +217,7 @@ def _kind_of(run: Run) -> NewsKind | None:
     return kind if only_for in {None, run.reason} else None
 
 
-def _of(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -> News:
+def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -> News:
     last = attempts[-1] if attempts else None
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     how = (None, None, "") if last is None or kind != "failed" else (last.exit_code, last.http_status, last.tail)
@@ -225,31 +225,31 @@ def _of(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -
     return News(kind, run.namespace, run.schedule, commit.now_ms, run.run_id, at_ms, None, 1, reason, *how)
 
 
-def _trouble(commit: Commit, schedule: Schedule, news: News) -> None:
+def _mark_unhealthy(commit: Commit, schedule: Schedule, news: News) -> None:
     """Mark a schedule unhealthy and notify rules, except about a repeated failure."""
     before = schedule.troubled_by
     if before is None or (news.kind == FAILED and before != FAILED):
-        _move(commit, schedule, troubled_by=news.kind)
+        _update_schedule(commit, schedule, troubled_by=news.kind)
     if news.kind == before == FAILED:
         commit.tell(news)
     else:
-        _happened(commit, schedule, news)
+        _emit_and_notify(commit, schedule, news)
 
 
-def _happened(commit: Commit, schedule: Schedule, news: News) -> None:
+def _emit_and_notify(commit: Commit, schedule: Schedule, news: News) -> None:
     commit.tell(news)
-    _tell(commit, schedule, news)
+    _notify(commit, schedule, news)
 
 
-def _tell(commit: Commit, schedule: Schedule, news: News) -> None:
+def _notify(commit: Commit, schedule: Schedule, news: News) -> None:
     if not isinstance(schedule.spec.trigger, OnNews):  # failed notifications cause no notifications
-        _tell_rules(commit, schedule.spec.namespace, news)
+        _notify_rules(commit, schedule.spec.namespace, news)
 
 
-def _tell_rules(commit: Commit, namespace: str, news: News) -> None:
+def _notify_rules(commit: Commit, namespace: str, news: News) -> None:
     for rule in commit.cache.rules(namespace):
         if _subscribes(rule.spec, news):
-            _gather(commit, rule, news)
+            _add_to_batch(commit, rule, news)
 
 
 def _subscribes(rule: ScheduleSpec, news: News) -> bool:
@@ -269,13 +269,13 @@ def _subscribes(rule: ScheduleSpec, news: News) -> bool:
 def _queue_alert(commit: Commit, rule: Schedule, news: News) -> str:
     """Queue an event by itself. Until its first claim, the run's body holds the event, made unique by the run id."""
     assert isinstance(rule.spec.target, WebhookTarget)
-    run = _notice(commit, rule, news, commit.now_ms, as_alert=True)
+    run = _new_notification(commit, rule, news, commit.now_ms, as_alert=True)
     body = msgspec.json.encode({run.run_id: replace(news, output="")}).decode()
     commit.cache.insert_run(_store_target(commit, run, replace(rule.spec.target, body=body)))
     return run.run_id
 
 
-def _gather(commit: Commit, rule: Schedule, news: News) -> str:
+def _add_to_batch(commit: Commit, rule: Schedule, news: News) -> str:
     """Add an event to a rule's Pending notification, creating one if needed; return its run id."""
     if isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "pagerduty":
         return _queue_alert(commit, rule, news)
@@ -287,13 +287,13 @@ def _gather(commit: Commit, rule: Schedule, news: News) -> str:
         commit.tables.execute(_WRITE, row)
         return waiting.run_id
     start_ms = commit.now_ms if found is None else max(commit.now_ms, found.quiet_until_ms)
-    run = _notice(commit, rule, news, start_ms)
+    run = _new_notification(commit, rule, news, start_ms)
     commit.cache.insert_run(run)
     commit.tables.execute(_WRITE, (rule.schedule_id, run.run_id, 1, _encoder.encode([news]), start_ms))
     return run.run_id
 
 
-def _notice(
+def _new_notification(
     commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "", *, as_alert: bool = False
 ) -> Run:
     """Build a notification run and write its audit event."""

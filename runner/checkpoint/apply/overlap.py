@@ -8,7 +8,7 @@ from msgspec import Struct
 from fencepost.models.common import Overlap
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
-from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
+from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.records import BACKFILLED, Backlog, RunState, Schedule
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.tables import queries, slot_queue
@@ -112,7 +112,7 @@ def slot_state_of(commit: Commit, schedule: Schedule, at_ms: int, *, delayed: bo
     room = {QUEUE_ONE: 1, QUEUE_ALL: spec.queue_limit}.get(spec.overlap, 0)
     # A Pending slot holder counts as queued only while concurrent runs block it.
     is_next = slot_run_id is not None and not line.beside and _is_pending(commit, slot_run_id)
-    slot = SlotState(spec.overlap, room, beside_limit(spec), taken, held, line.pending - is_next, line.beside)
+    slot = SlotState(spec.overlap, room, concurrency_limit(spec), taken, held, line.pending - is_next, line.beside)
     if delayed or ((line.backfilled or line.delayed) and _is_behind_backfill(commit, schedule, at_ms)):
         slot.backlog, slot.delayed = "delayed", line.delayed
     elif line.backfilled:
@@ -137,15 +137,15 @@ def _is_behind_backfill(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
     return commit.cache.line(schedule.schedule_id).newest_ms + duration_ms < at_ms
 
 
-def in_the_way(commit: Commit, schedule_id: str) -> str | None:
+def blocking_run(commit: Commit, schedule_id: str) -> str | None:
     """Return the run that blocks a new occurrence: the slot holder, or else the oldest concurrent run."""
     schedule = commit.cache.schedule(schedule_id)
     if schedule is not None and schedule.slot_run_id is not None:
         return schedule.slot_run_id
-    return next(iter(slot_queue.open_beside(commit.tables, schedule_id)), None)
+    return next(iter(slot_queue.concurrent_runs(commit.tables, schedule_id)), None)
 
 
-def beside_limit(spec: ScheduleSpec) -> int:
+def concurrency_limit(spec: ScheduleSpec) -> int:
     """Return the number of concurrent runs at which the slot holder must wait."""
     return (spec.max_concurrent or DEFAULT_CONCURRENT) if spec.overlap == ALLOW else 1
 
@@ -177,7 +177,7 @@ class Displaced:
         return {key: run_ids for key, run_ids in runs.items() if run_ids}
 
 
-def make_way(commit: Commit, schedule: Schedule, actor: str, fact: Fact) -> Displaced:
+def cancel_previous(commit: Commit, schedule: Schedule, actor: str, fact: Fact) -> Displaced:
     """Cancel a schedule's running runs and skip its queued ones.
 
     A cancelled run keeps the slot until its stop is confirmed or attested, so its successor cannot overlap it. One
@@ -188,13 +188,13 @@ def make_way(commit: Commit, schedule: Schedule, actor: str, fact: Fact) -> Disp
     """
     holder = schedule.slot_run_id
     # Queue first; otherwise the slot would pass to a run that is about to be skipped.
-    line = [run_id for run_id in slot_queue.line(commit.tables, schedule.schedule_id) if run_id != holder]
+    line = [run_id for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id) if run_id != holder]
     instants = 1 + len(commit.cache.dependants(schedule.spec.namespace, schedule.spec.name))
     most = max(0, commit.displaceable) // instants
     line = line[:most]
     displaced = [run_id for run_id in line if _displace(commit, run_id, Cause(actor, "displace", fact=fact))]
     cancelled: list[str] = []
-    beside = slot_queue.to_stop_beside(commit.tables, schedule.schedule_id)[: most - len(line)]
+    beside = slot_queue.cancellable_concurrent_runs(commit.tables, schedule.schedule_id)[: most - len(line)]
     for open_run in (*beside, *(() if holder is None else (holder,))):
         if _displace(commit, open_run, Cause(actor, "displace", fact=fact)):
             displaced.append(open_run)
@@ -213,7 +213,7 @@ def _displace(commit: Commit, run_id: str, cause: Cause) -> bool:
     after, status = runs_of.step(history, runs_of.Displace(), now_ms=commit.now_ms)
     if run.state is not RunState.PENDING or status is None or status.state not in runs_of.TERMINAL:
         return False
-    carry(commit, run, history, after, cause)
+    write_transition(commit, run, history, after, cause)
     return True
 
 
@@ -225,5 +225,5 @@ def _cancel(commit: Commit, run_id: str, cause: Cause) -> bool:
     after, status = runs_of.step(history, runs_of.Cancel(), now_ms=commit.now_ms)
     if status is None:
         return False
-    carry(commit, run, history, after, cause)
+    write_transition(commit, run, history, after, cause)
     return True

@@ -65,7 +65,7 @@ def _switch(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | N
     paused_ms = None
     if not enabled and commit.version >= OCCURRENCE_RULES:
         paused_ms = commit.now_ms if schedule.enabled else schedule.paused_ms
-    expected = notices.expected(schedule.spec, commit.now_ms, enabled=enabled)
+    expected = notices.expect_deadline(schedule.spec, commit.now_ms, enabled=enabled)
     planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)
     commit.db.execute(_SWITCH, (*planning, commit.revision, schedule.schedule_id))
     commit.note(f"schedule:{schedule.schedule_id}")

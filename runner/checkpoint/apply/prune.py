@@ -6,7 +6,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.runner.checkpoint.apply.expired import Past, PastRun, is_forgotten, past_of
+from fencepost.runner.checkpoint.apply.expired import ExpiredHistory, ExpiredRun, expired_history, is_tombstone_expired
 from fencepost.runner.checkpoint.ops import Prune
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
@@ -16,16 +16,16 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
 # Deleting in bulk is several times faster than one statement per run.
-_FORGET_RUNS: Final = tuple(
+_DELETE_RUNS: Final = tuple(
     f"DELETE FROM {table} WHERE run_id IN (SELECT value FROM json_each(?))"  # noqa: S608 -- three constants
     for table in ("events", "attempts", "runs")
 )
 _SKIPS: Final = "FROM skips WHERE schedule_id = ? AND first_ms IN (SELECT value FROM json_each(?))"
-_FORGET_SKIPS: Final = (
+_DELETE_SKIPS: Final = (
     f"DELETE FROM events WHERE (revision, ordinal) IN (SELECT line_revision, line_ordinal {_SKIPS})",  # noqa: S608 -- a constant
     f"DELETE {_SKIPS}",
 )
-_FORGET_SCHEDULE: Final = tuple(f"DELETE FROM {table} WHERE schedule_id = ?" for table in ("notices", "schedules"))  # noqa: S608 -- two constants
+_DELETE_SCHEDULE: Final = tuple(f"DELETE FROM {table} WHERE schedule_id = ?" for table in ("notices", "schedules"))  # noqa: S608 -- two constants
 
 
 def prune(commit: Commit, op: Prune) -> OpResult:
@@ -37,46 +37,46 @@ def prune(commit: Commit, op: Prune) -> OpResult:
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
-    past = past_of(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit)
+    past = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit)
     runs = past.planned + past.manual
     if runs:
-        _forget_runs(commit, schedule, runs)
+        _delete_runs(commit, schedule, runs)
     if past.skips:
-        _forget_skips(commit, schedule, past.skips)
-    pruned_before_ms = _mark(commit, schedule, past)
-    if is_forgotten(commit.tables, schedule, commit.now_ms):
-        for statement in _FORGET_SCHEDULE:
+        _delete_skips(commit, schedule, past.skips)
+    pruned_before_ms = _advance_prune_mark(commit, schedule, past)
+    if is_tombstone_expired(commit.tables, schedule, commit.now_ms):
+        for statement in _DELETE_SCHEDULE:
             commit.db.execute(statement, (schedule.schedule_id,))
     detail = {"runs": len(runs), "skips": len(past.skips), "more": past.more}
     return OpResult("done", detail={**detail, "pruned_before_ms": pruned_before_ms})
 
 
-def _forget_runs(commit: Commit, schedule: Schedule, runs: Sequence[PastRun]) -> None:
+def _delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) -> None:
     released = [commit.cache.run(run.run_id) for run in runs if run.state == RunState.UNKNOWN.value]
     # Dependent schedules stop waiting for these runs.
     commit.ended += [run for run in released if run is not None and run.scheduled_for_ms is not None]
-    db, named = commit.tables, _listed([run.run_id for run in runs])
-    for statement in _FORGET_RUNS:
+    db, named = commit.tables, _json_list([run.run_id for run in runs])
+    for statement in _DELETE_RUNS:
         db.execute(statement, (named,))
     rows.count_runs(db, [(RunState(state), -n) for state, n in sorted(Counter(run.state for run in runs).items())])
     for digest in sorted({run.digest for run in runs} - {schedule.digest}):
-        payloads.forget_unused(db, digest)
+        payloads.delete_unused(db, digest)
     for run in runs:
         commit.note(f"run:{run.run_id}")
 
 
-def _forget_skips(commit: Commit, schedule: Schedule, skips: Sequence[int]) -> None:
-    for statement in _FORGET_SKIPS:
-        commit.tables.execute(statement, (schedule.schedule_id, _listed(skips)))
+def _delete_skips(commit: Commit, schedule: Schedule, skips: Sequence[int]) -> None:
+    for statement in _DELETE_SKIPS:
+        commit.tables.execute(statement, (schedule.schedule_id, _json_list(skips)))
     for first_ms in skips:
         commit.note(f"skip:{schedule.schedule_id}.{first_ms}")
 
 
-def _listed(keys: Sequence[str | int]) -> str:
+def _json_list(keys: Sequence[str | int]) -> str:
     return msgspec.json.encode(keys).decode()
 
 
-def _mark(commit: Commit, schedule: Schedule, past: Past) -> int:
+def _advance_prune_mark(commit: Commit, schedule: Schedule, past: ExpiredHistory) -> int:
     """Advance and return the time up to which the schedule's history is pruned.
 
     The mark never passes the watermark, or occurrences that were never planned would count as pruned. (Under cluster

@@ -32,13 +32,13 @@ class Growth(Struct, frozen=True, gc=False):
     size: int
 
 
-def of_schedule(spec: ScheduleSpec, stored: Schedule | None) -> Growth:
+def schedule_growth(spec: ScheduleSpec, stored: Schedule | None) -> Growth:
     """Return the usage that a schedule or rule adds. Reviving one counts as a new definition."""
     is_new = stored is None or stored.deleted_ms is not None
     return Growth(spec.namespace, int(is_new), _size(spec) - (0 if stored is None else _size(stored.spec)))
 
 
-def of_endpoint(spec: EndpointSpec, stored: Endpoint | None) -> Growth:
+def endpoint_growth(spec: EndpointSpec, stored: Endpoint | None) -> Growth:
     """Return the usage that an endpoint adds."""
     before = 0 if stored is None else _size(stored.spec)
     return Growth(spec.namespace, int(stored is None), _size(spec.spec) - before)
@@ -53,9 +53,9 @@ def refusal(db: sqlite3.Connection, growths: Iterable[Growth], version: int = ST
     for namespace, (definitions, size) in added.items():
         held, held_bytes = queries.stored(db, namespace)
         if definitions > 0 and held + definitions > MAX_DEFINITIONS:
-            return _full(version, namespace, "definitions", held, MAX_DEFINITIONS, definitions)
+            return _quota_exceeded(version, namespace, "definitions", held, MAX_DEFINITIONS, definitions)
         if size > 0 and held_bytes + size > MAX_DEFINITION_BYTES:
-            return _full(version, namespace, "bytes", held_bytes, MAX_DEFINITION_BYTES, size)
+            return _quota_exceeded(version, namespace, "bytes", held_bytes, MAX_DEFINITION_BYTES, size)
     return None
 
 
@@ -64,7 +64,7 @@ def _size(spec: Struct) -> int:
     return len(_encoder.encode(spec))
 
 
-def _full(version: int, namespace: str, unit: str, used: int, limit: int, added: int) -> OpResult:
+def _quota_exceeded(version: int, namespace: str, unit: str, used: int, limit: int, added: int) -> OpResult:
     if version < STORED_FACTS:
         holds = legacy_text.quota_usage(namespace, unit, used, limit, added)
         return OpResult("refused", NAMESPACE_FULL, detail={"holds": holds})

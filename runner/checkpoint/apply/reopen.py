@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
+from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
@@ -53,10 +53,10 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
     fact = Fact("rerun", "restored" if is_stale else None, despite=op.despite)
     closes_ms = commit.now_ms + window_ms(schedule.spec) + 1 if run.backlog is None else LATEST_INSTANT_MS
     reopen = runs_of.Reopen(closes_ms, skipped=has_rules)
-    return reopened(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
+    return reopen_run(commit, run, history, reopen, Cause(op.operation.principal, "rerun", fact=fact))
 
 
-def reopened(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs_of.Reopen, cause: Cause) -> OpResult:
+def reopen_run(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs_of.Reopen, cause: Cause) -> OpResult:
     """Make a finished run Pending again.
 
     A delivery runs concurrently. Any other run takes the overlap slot or queues by run id, ahead of newer runs, even if
@@ -72,7 +72,7 @@ def reopened(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs
     if schedule.slot_run_id is None and not delivers:
         commit.take_slot(run.schedule_id, run.run_id)
         reopened = replace(reopened, holds_slot=True)
-    stands = carry(commit, reopened, history, after, cause)
+    stands = write_transition(commit, reopened, history, after, cause)
     return OpResult("done", detail={"run_id": run.run_id, "state": stands.state.value})
 
 

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import endpoints
-from fencepost.runner.checkpoint.apply.write_run import carry, put_attempt, run_with_history
+from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import FIRST
@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     PermitExists,
     Resume,
 )
-from fencepost.runner.checkpoint.states.attempt_numbers import numbered
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.states.evidence import report_fact
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -41,7 +41,7 @@ def report(commit: Commit, op: ReportOp) -> OpResult:
     """Apply a worker's report, or keep it as evidence if it changes no state."""
     last = op.report
     if not isinstance(last, _ENDS) or last.accepted is None:
-        return _record(commit, last.run_id, last.attempt, op.worker, last)
+        return _apply_reports(commit, last.run_id, last.attempt, op.worker, last)
     # Apply the embedded acceptance first, as if it had been sent separately.
     accept = Accept(
         run_id=last.run_id,
@@ -51,22 +51,22 @@ def report(commit: Commit, op: ReportOp) -> OpResult:
         execution_id=last.accepted.execution_id,
         started_ms=last.accepted.started_ms,
     )
-    return _record(commit, last.run_id, last.attempt, op.worker, accept, last)
+    return _apply_reports(commit, last.run_id, last.attempt, op.worker, accept, last)
 
 
 def lose(commit: Commit, op: LoseOp) -> OpResult:
     """Record that an attempt's outcome can no longer be confirmed."""
-    return _record(commit, op.run_id, op.attempt, None, Lose(op.why, op.evidence, op.last_poll or None))
+    return _apply_reports(commit, op.run_id, op.attempt, None, Lose(op.why, op.evidence, op.last_poll or None))
 
 
 def resume(commit: Commit, op: ResumeOp) -> OpResult:
     """Record that a worker monitors a lost or handed-over attempt again."""
-    return _record(commit, op.run_id, op.attempt, op.worker, Resume(op.incarnation, op.ledger))
+    return _apply_reports(commit, op.run_id, op.attempt, op.worker, Resume(op.incarnation, op.ledger))
 
 
-def _record(commit: Commit, run_id: str, n: int, worker: str | None, *reports: AttemptReport) -> OpResult:
+def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *reports: AttemptReport) -> OpResult:
     found = run_with_history(commit, run_id)
-    first = None if found is None else numbered(found[1].attempts, n)
+    first = None if found is None else find_attempt(found[1].attempts, n)
     if found is None or first is None:
         return OpResult("no_such_run")
     (run, history), attempt = found, first
@@ -92,7 +92,7 @@ def _record(commit: Commit, run_id: str, n: int, worker: str | None, *reports: A
         if attempt != before:
             moved_by = each
     if moved_by is not None:
-        _write(commit, run, history, attempt, moved_by, _cause(commit, worker, moved_by))
+        _store_reported(commit, run, history, attempt, moved_by, _cause(commit, worker, moved_by))
     match decision:
         case Moved() | Granted() | PermitExists():
             return OpResult("recorded", again=attempt == before)
@@ -102,10 +102,10 @@ def _record(commit: Commit, run_id: str, n: int, worker: str | None, *reports: A
             return OpResult("evidence", None if why is None else why.value)
 
 
-def _write(
+def _store_reported(
     commit: Commit, run: Run, history: RunHistory, reported: Attempt, report: AttemptReport, cause: Cause
 ) -> None:
-    attempt = numbered(history.attempts, reported.n)
+    attempt = find_attempt(history.attempts, reported.n)
     assert attempt is not None, "it was read a moment ago"
     if (reported.state, reported.unresolved) == (attempt.state, attempt.unresolved):
         put_attempt(commit, attempt, reported, cause)  # the run's state is unaffected
@@ -115,7 +115,7 @@ def _write(
     is_delivery = run.endpoint is not None
     honours_retry_after = is_delivery or commit.version > FIRST  # version 1 ignores it for remote jobs
     retry_after_ms = report.retry_after_ms if isinstance(report, Finish) and honours_retry_after else None
-    carry(commit, run, history, after, cause, least_pause_ms=retry_after_ms or 0)
+    write_transition(commit, run, history, after, cause, least_pause_ms=retry_after_ms or 0)
     if is_delivery and isinstance(report, Finish):
         endpoints.record_end(commit, run, reported)
 

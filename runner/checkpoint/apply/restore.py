@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_for_dependants
-from fencepost.runner.checkpoint.apply.write_run import carry, run_with_history
+from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.states import run as runs_of
@@ -79,7 +79,7 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         )
         after, status = runs_of.step(history, command, now_ms=now_ms)
         assert status is not None, "every run that has not ended can be restored"
-        states[carry(commit, run, history, after, cause).state.value] += 1
+        states[write_transition(commit, run, history, after, cause).state.value] += 1
     cache.put_head(commit.head)
     cache.flush()
     return dict(sorted(states.items()))

@@ -13,9 +13,9 @@ from fencepost.runner.checkpoint.apply import after, endpoints, notices, overlap
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
-from fencepost.runner.checkpoint.apply.new_runs.let_go import let_go
+from fencepost.runner.checkpoint.apply.new_runs.let_go import skip_awaited
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
-from fencepost.runner.checkpoint.apply.overlap import Placement, in_the_way, make_way, slot_state_of
+from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries
-from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, forget_unused, keep
+from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, delete_unused, store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, instant_text
 from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys, is_global_rule
@@ -35,7 +35,7 @@ NO_TARGET: Final = CommandTarget(argv=("",))
 """Replaces the target of a deleted schedule, which may be long or hold secrets. No schedule file can contain it."""
 NO_DIGEST: Final = ""
 
-_BURY: Final = (
+_TOMBSTONE: Final = (
     "UPDATE schedules SET spec = ?, digest = ?, enabled = 0, deleted_ms = ?, tail_skip_ms = NULL, overdue_ms = NULL,"
     " definition_revision = ?, revision = ? WHERE schedule_id = ?"
 )
@@ -61,7 +61,7 @@ _INSERT_SCHEDULE: Final = (
     " enabled) VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, 1)"
 )
 # Notify ongoing failures again, because a new rule has not seen them.
-_TELL_AGAIN: Final = "UPDATE schedules SET troubled_by = 'untold' WHERE namespace = ? AND troubled_by = 'failed'"
+_NOTIFY_AGAIN: Final = "UPDATE schedules SET troubled_by = 'untold' WHERE namespace = ? AND troubled_by = 'failed'"
 _UPDATE_SCHEDULE: Final = (
     "UPDATE schedules SET spec = ?, digest = ?, beside_limit = ?, listens = ?, well_ms = ?, overdue_ms = ?, definition_revision = ?,"
     " watermark_ms = ?, anchor_ms = ?, defined_ms = ?, revision = ?, tail_skip_ms = NULL,"
@@ -86,10 +86,10 @@ def delete(commit: Commit, op: Delete) -> OpResult:
     if not gone:
         spec = _encoder.encode(msgspec.structs.replace(schedule.spec, target=NO_TARGET, exclude=(), calendars=()))
         written = (spec, NO_DIGEST, commit.now_ms, commit.revision, commit.revision, schedule_id)
-        commit.db.execute(_BURY, written)
+        commit.db.execute(_TOMBSTONE, written)
         if commit.version >= OCCURRENCE_RULES:
             commit.db.execute(_KEEP_DIGEST, (schedule.digest, schedule_id))
-        payloads.forget_unused(commit.db, schedule.digest)
+        payloads.delete_unused(commit.db, schedule.digest)
         commit.note(f"schedule:{schedule_id}")
         fact = Fact("schedule", namespace=op.namespace, name=op.name)
         # Deletions are indexed by the name in `why`.
@@ -113,19 +113,19 @@ def apply(commit: Commit, op: Apply) -> OpResult:
     """Create or change the named schedules, pools and endpoints, all or none."""
     if len(op.pools) > MAX_POOLS or len(op.schedules) > MAX_SCHEDULES or len(op.endpoints) > MAX_ENDPOINTS:
         return _refused("too_many")
-    fault = _fault_in_pools(op.pools) or endpoints.fault_in_names(op.endpoints)
+    fault = _check_pool_names(op.pools) or endpoints.check_names(op.endpoints)
     if fault is not None:
         return fault
     limits = queries.pool_limits(commit.tables)
-    edits = _looked_at(commit, op, limits.keys() | {pool.name for pool in op.pools})
+    edits = _validate_edits(commit, op, limits.keys() | {pool.name for pool in op.pools})
     if isinstance(edits, OpResult):
         return edits
     if op.bounded:
-        growths = [quota.of_schedule(edit.spec, edit.stored) for edit in edits]
+        growths = [quota.schedule_growth(edit.spec, edit.stored) for edit in edits]
         full = quota.refusal(commit.tables, (*growths, *endpoints.growths(commit, op)), commit.version)
         if full is not None:
             return full
-    fault_in_order = after.fault(commit.tables, [(edit.spec, edit.stored) for edit in edits])
+    fault_in_order = after.find_invalid_dependency(commit.tables, [(edit.spec, edit.stored) for edit in edits])
     if fault_in_order is not None:
         return _refused(fault_in_order[0], schedule=fault_in_order[1])
     pools = [name for name in (_put_pool(commit, pool, limits) for pool in op.pools) if name is not None]
@@ -148,7 +148,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     if schedule.deleted_ms is not None:
         return OpResult("refused", DELETED)
     if _is_rule(schedule.spec):
-        return OpResult("done", detail={"run_id": notices.test(commit, schedule)})
+        return OpResult("done", detail={"run_id": notices.send_test(commit, schedule)})
     if commit.head.frozen:
         return OpResult("refused", FROZEN)
     key = op.operation.key
@@ -164,7 +164,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
         backlog=place.backlog,
     )
     run = manual_run(commit, schedule, key, placement)
-    holder = in_the_way(commit, schedule.schedule_id) if place.skipped else None
+    holder = blocking_run(commit, schedule.schedule_id) if place.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
     insert_run(commit, run, Cause(op.operation.principal, "trigger", run.reason, fact=fact))
     detail: dict[str, Any] = {"run_id": run.run_id, "state": run.state.value, "reason": run.reason}
@@ -175,12 +175,12 @@ def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, 
     """Return a manual run's placement, and the earlier runs cancelled or displaced for it."""
     slot, told = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
     if slot.stops_others:
-        displaced = make_way(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
+        displaced = cancel_previous(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
         slot, told = slot.cleared(displaced), displaced.detail
     return slot.place(caught_up=False), told
 
 
-def _fault_in_pools(pools: Sequence[PoolSpec]) -> OpResult | None:
+def _check_pool_names(pools: Sequence[PoolSpec]) -> OpResult | None:
     names: set[str] = set()
     for pool in pools:
         if NAME.fullmatch(pool.name) is None:
@@ -191,7 +191,7 @@ def _fault_in_pools(pools: Sequence[PoolSpec]) -> OpResult | None:
     return None
 
 
-def _looked_at(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | list[_Edit]:
+def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | list[_Edit]:
     """Validate every schedule against its stored row; return the edits or the first refusal."""
     edits: list[_Edit] = []
     names: set[tuple[str, str]] = set()
@@ -200,7 +200,7 @@ def _looked_at(commit: Commit, op: Apply, pools: Container[str]) -> OpResult | l
     for spec in op.schedules:
         name = (spec.namespace, spec.name)
         edit = _Edit(spec, queries.schedule_named(commit.tables, *name), target_bytes(spec.target))
-        reason = _fault_in_names(spec, name in names, pools) or _fault_in_edit(commit, edit, ids)
+        reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
         if reason is not None:
             named = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}
             return _refused(reason, schedule="/".join(name), **named)
@@ -232,7 +232,7 @@ def repeated_one_shot(
     return None
 
 
-def _fault_in_names(spec: ScheduleSpec, twice: bool, pools: Container[str]) -> str | None:  # noqa: FBT001 -- two calls
+def _check_names(spec: ScheduleSpec, twice: bool, pools: Container[str]) -> str | None:  # noqa: FBT001 -- two calls
     if NAME.fullmatch(spec.namespace) is None or NAME.fullmatch(spec.name) is None:
         return "bad_name"
     if twice:
@@ -240,7 +240,7 @@ def _fault_in_names(spec: ScheduleSpec, twice: bool, pools: Container[str]) -> s
     return None if spec.pool in pools else UNKNOWN_POOL
 
 
-def _fault_in_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
+def _check_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
     if len(edit.target) > MAX_TARGET_BYTES:
         return "target_too_large"
     if first_watermark.names_too_many(edit.spec):
@@ -254,7 +254,9 @@ def _fault_in_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | No
     taken = edit.stored is None and (new_id in ids or queries.has_schedule(commit.tables, new_id))
     if taken:
         return "schedule_id_taken"
-    return first_watermark.AT_HAS_PASSED if first_watermark.never_comes(edit.spec, edit.stored, commit.head) else None
+    return (
+        first_watermark.AT_HAS_PASSED if first_watermark.all_times_passed(edit.spec, edit.stored, commit.head) else None
+    )
 
 
 def _is_rule(spec: ScheduleSpec) -> bool:
@@ -301,7 +303,7 @@ def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]
     outcome = _outcome(spec, stored)
     if outcome != "unchanged":
         if stored is not None and stored.deleted_ms is None:
-            let_go(commit, stored, spec)
+            skip_awaited(commit, stored, spec)
         _write_schedule(commit, spec, stored, edit.target)
         keys = changed_keys(stored.spec, spec) if stored is not None and outcome == "changed" else []
         fact = Fact("schedule", namespace=spec.namespace, name=spec.name, keys=tuple(keys) or None)
@@ -322,8 +324,8 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
     digest, now_ms = digest_of(target), commit.now_ms
     living = None if stored is None or stored.deleted_ms is not None else stored
     well_ms = now_ms if living is None or living.well_ms is None or living.spec.shadow else living.well_ms
-    expected = notices.expected(spec, well_ms, enabled=living is None or living.enabled)
-    defined = (_encoder.encode(spec), digest, overlap.beside_limit(spec), _listens(spec), *expected.values())
+    expected = notices.expect_deadline(spec, well_ms, enabled=living is None or living.enabled)
+    defined = (_encoder.encode(spec), digest, overlap.concurrency_limit(spec), _listens(spec), *expected.values())
     planned = (
         commit.revision,
         *first_watermark.planning_of(spec, stored, commit.head, commit.version),
@@ -340,11 +342,11 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
     if is_global_rule(spec):
         db.execute("UPDATE schedules SET troubled_by = 'untold' WHERE troubled_by = 'failed'")
     elif _is_rule(spec):
-        db.execute(_TELL_AGAIN, (spec.namespace,))
+        db.execute(_NOTIFY_AGAIN, (spec.namespace,))
     if stored is None or stored.digest != digest:
-        keep(db, digest, target)
+        store(db, digest, target)
     if stored is not None and stored.digest != digest:
-        forget_unused(db, stored.digest)
+        delete_unused(db, stored.digest)
     commit.note(f"schedule:{spec.schedule_id}")
 
 

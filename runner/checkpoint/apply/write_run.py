@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.ops.versions import FIRST
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
-from fencepost.runner.checkpoint.states.retry_backoff import pause_ms
+from fencepost.runner.checkpoint.states.retry_backoff import retry_delay_ms
 from fencepost.runner.checkpoint.states.run import RunHistory, RunStatus
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
@@ -46,7 +46,7 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
         commit.take_slot(run.schedule_id, run.run_id)
 
 
-def carry(
+def write_transition(
     commit: Commit, run: Run, before: RunHistory, after: RunHistory, cause: Cause, *, least_pause_ms: int = 0
 ) -> RunStatus:
     """Store a run's transition: its attempts, its row, its audit events and the slot holder.
@@ -79,7 +79,7 @@ def put_attempt(
         run_state: the run's new state for that event; None if unchanged.
     """
     commit.put_attempt(replace(after, revision=commit.revision))
-    from_state, to_state = None if before is None else _shown(before), _shown(after)
+    from_state, to_state = None if before is None else _state_label(before), _state_label(after)
     if from_state == to_state:
         return False
     moved = {"from_state": from_state, "to_state": to_state, "run_state": run_state}
@@ -95,7 +95,7 @@ def pass_slot_on(commit: Commit, schedule_id: str) -> None:
 def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, least_pause_ms: int) -> None:
     not_before_ms = run.not_before_ms
     if status.state is _PENDING and run.state is not _PENDING:
-        paused_ms = max(pause_ms(run, history.attempts), least_pause_ms)
+        paused_ms = max(retry_delay_ms(run, history.attempts), least_pause_ms)
         not_before_ms = max(not_before_ms, commit.now_ms + paused_ms)
     ended = runs_of.is_over(history, status)
     stands = (run.state in runs_of.TERMINAL) == (status.state in runs_of.TERMINAL)
@@ -114,21 +114,21 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, l
     commit.cache.put_run(after)
     commit.note(f"run:{run.run_id}")
     if (after.state, after.reason) != (run.state, run.reason):
-        notices.of_run(commit, after, history.attempts)
+        notices.on_run_changed(commit, after, history.attempts)
         if status.state in runs_of.TERMINAL and run.scheduled_for_ms is not None:
             commit.ended.append(after)
     if ended and run.holds_slot:
         pass_slot_on(commit, run.schedule_id)
-    elif _comes_back(run, status) and queries.slot_of(commit.tables, run.schedule_id) is None:
+    elif _retries_after_release(run, status) and queries.slot_of(commit.tables, run.schedule_id) is None:
         pass_slot_on(commit, run.schedule_id)  # possibly to this run
 
 
-def _comes_back(run: Run, status: RunStatus) -> bool:
+def _retries_after_release(run: Run, status: RunStatus) -> bool:
     """Return whether a released Unknown run is about to be retried."""
     return run.ended_ms is not None and run.state is RunState.UNKNOWN and status.state is _PENDING
 
 
-def _shown(attempt: Attempt) -> str:
+def _state_label(attempt: Attempt) -> str:
     """Return an attempt's state for the audit log, including `released` or `unresolved`."""
     if attempt.released and attempt.state not in TERMINAL:
         return f"{attempt.state.value} released"

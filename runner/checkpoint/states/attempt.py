@@ -33,7 +33,7 @@ from fencepost.runner.checkpoint.states.attempt_commands import (
     Restore,
     Resume,
 )
-from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, first_against, is_from_its_ledger
+from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, first_denial, is_from_its_ledger
 from fencepost.runner.checkpoint.states.evidence import GONE, with_evidence, with_last_word
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED, claimed, restored
 from fencepost.worker.protocol import (
@@ -218,15 +218,15 @@ def step(attempt: Attempt | None, command: Command, facts: Facts, *, now_ms: int
         The updated attempt (the same object if unchanged) and the decision.
     """
     if attempt is None:
-        return _first(command, facts, now_ms)
+        return _step_new(command, facts, now_ms)
     if _is_repeat(attempt, command, facts):
         return attempt, Moved(again=True)
     row = MOVES.get((attempt.state, type(command)))
     if row is None:
         return attempt, Denied(Reason.ILLEGAL_MOVE, attempt.state)
     if isinstance(row, Move):
-        return _move(row, attempt, command, facts, now_ms)
-    return _stay(row, attempt, command, facts, now_ms)
+        return _apply_transition(row, attempt, command, facts, now_ms)
+    return _decide_without_transition(row, attempt, command, facts, now_ms)
 
 
 def holds_capacity(attempt: Attempt) -> bool:
@@ -244,25 +244,27 @@ def was_given_back(attempt: Attempt) -> bool:
     return attempt.state in {_FAILED, _CANCELLED} and attempt.reason in {NOT_CONSUMED, NOT_STARTED}
 
 
-def _first(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | None, Decision]:
+def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | None, Decision]:
     """Decide a command for a launch that does not exist yet."""
     if isinstance(command, Claim):
         row, first = MOVES[None, Claim], claimed(command, now_ms)
         assert isinstance(row, Move)
-        against = first_against(row.unless, first, command, facts, now_ms)
+        against = first_denial(row.unless, first, command, facts, now_ms)
         return (first, Moved()) if against is None else (None, Denied(against, None))
     if isinstance(command, Restore):
         return restored(command, now_ms), Moved()
     return None, Denied(Reason.ILLEGAL_MOVE, None)
 
 
-def _move(row: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: int) -> tuple[Attempt, Decision]:
-    against = first_against(row.unless, attempt, command, facts, now_ms)
+def _apply_transition(
+    row: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: int
+) -> tuple[Attempt, Decision]:
+    against = first_denial(row.unless, attempt, command, facts, now_ms)
     if against is not None and isinstance(command, REPORTS):
         return with_evidence(attempt, command, facts, now_ms), Kept(against)
     if against is not None:
         return attempt, Denied(against, attempt.state)
-    moved = _effect(attempt, _target(row, attempt, command, facts), command, now_ms)
+    moved = _effect(attempt, _next_state(row, attempt, command, facts), command, now_ms)
     if isinstance(command, Admit):
         return moved, Granted(command.token)
     if isinstance(command, Attest) or (isinstance(command, REPORTS) and command.evidence):
@@ -270,7 +272,7 @@ def _move(row: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: i
     return moved, Moved()
 
 
-def _target(row: Move, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
+def _next_state(row: Move, attempt: Attempt, command: Command, facts: Facts) -> AttemptState:
     """Choose among a transition's states by result, execution id, target kind or `on_unknown`."""
     if len(row.to) == 1:
         return row.to[0]
@@ -283,7 +285,7 @@ def _target(row: Move, attempt: Attempt, command: Command, facts: Facts) -> Atte
     return row.to[isinstance(command, Quiet) and facts.proof_counts]
 
 
-def _stay(
+def _decide_without_transition(
     row: Keep | Answer | Regrant, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
     match row:
@@ -292,7 +294,7 @@ def _stay(
         case Answer(decision):
             return attempt, decision
         case Regrant(unless):
-            against = first_against(unless, attempt, command, facts, now_ms)
+            against = first_denial(unless, attempt, command, facts, now_ms)
             if against is not None:
                 return attempt, Denied(against, attempt.state)
             assert attempt.token is not None, "Admitted without a token"
@@ -309,12 +311,16 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
         case Accept():
             same = attempt.execution_id == command.execution_id
         case Finish():
-            result = (_SUCCEEDED if command.succeeded else _FAILED, _reason(command), command.exit_code)
+            result = (_SUCCEEDED if command.succeeded else _FAILED, _failure_reason(command), command.exit_code)
             same = (state, attempt.reason, attempt.exit_code) == result and attempt.ended_ms == command.ended_ms
         case Admit() | Attest():
             pass
         case Claim():
-            same = state is _CLAIMED and _life(attempt) == (command.worker, command.incarnation, command.ledger)
+            same = state is _CLAIMED and _worker_identity(attempt) == (
+                command.worker,
+                command.incarnation,
+                command.ledger,
+            )
         case ConfirmStopped():
             same = (state, attempt.exit_code, attempt.ended_ms) == (_CANCELLED, command.exit_code, command.ended_ms)
         case Forfeit():
@@ -355,7 +361,7 @@ def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int
             return replace(
                 attempt,
                 state=state,
-                reason=_reason(command),
+                reason=_failure_reason(command),
                 exit_code=command.exit_code,
                 http_status=command.http_status,
                 ended_ms=command.ended_ms,
@@ -400,9 +406,9 @@ def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int
             raise AssertionError("a claim makes an attempt; it never moves one")
 
 
-def _reason(finish: Finish) -> str | None:
+def _failure_reason(finish: Finish) -> str | None:
     return None if finish.succeeded else finish.reason or EXIT
 
 
-def _life(attempt: Attempt) -> tuple[str, str, str]:
+def _worker_identity(attempt: Attempt) -> tuple[str, str, str]:
     return attempt.worker, attempt.incarnation, attempt.ledger

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll
-from fencepost.runner.checkpoint.records import AttemptState, RunState, Word
+from fencepost.runner.checkpoint.records import AttemptState, IdentityEnum, RunState
 from fencepost.worker.protocol import (
     Accept,
     AnyReport,
@@ -189,11 +189,11 @@ class Facts(Struct, frozen=True, gc=False):
     version: int = VERSION
 
 
-NOTHING_BESIDE: Final = Facts()
+NO_FACTS: Final = Facts()
 """For the commands whose guards look at the attempt alone."""
 
 
-class Reason(Word):
+class Reason(IdentityEnum):
     """Reason codes for denying a command."""
 
     ILLEGAL_MOVE = "illegal_move"

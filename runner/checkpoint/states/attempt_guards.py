@@ -24,11 +24,11 @@ NO_ANSWER: Final = "no_answer"
 _GRANT_EXPIRY_MS: Final = round(GRANT_EXPIRY_S * 1000)
 
 
-def first_against(
+def first_denial(
     unless: tuple[Reason, ...], attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> Reason | None:
     """Return the first reason whose guard denies the command, or None."""
-    guards = _GUARDS.get(type(command), _OF_A_REPORT)
+    guards = _GUARDS.get(type(command), _REPORT_GUARDS)
     for reason in unless:
         if guards[reason](attempt, command, facts, now_ms):
             return reason
@@ -40,7 +40,7 @@ def is_from_its_ledger(attempt: Attempt, report: Report | Resume, facts: Facts) 
     return facts.worker == attempt.worker and report.ledger == attempt.ledger
 
 
-def unused_until_ms(attempt: Attempt) -> int:
+def permit_expiry_ms(attempt: Attempt) -> int:
     """Return when an unused permit expires; 0 if there is none or the worker has reported on it."""
     reported = attempt.execution_id is not None or attempt.last_word is not None
     return 0 if reported or attempt.admitted_ms is None else attempt.admitted_ms + _GRANT_EXPIRY_MS
@@ -60,12 +60,12 @@ def _outside(name: str, allowed: frozenset[str] | None) -> bool:
     return allowed is not None and name not in allowed
 
 
-def _may_be_answered(attempt: Attempt, _: Command, __: Facts, now_ms: int) -> bool:
+def _may_be_in_flight(attempt: Attempt, _: Command, __: Facts, now_ms: int) -> bool:
     until_ms = may_be_answered_until_ms(attempt)
     return until_ms is not None and now_ms < until_ms
 
 
-def _is_of_another_life(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
+def _is_other_incarnation(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
     """Return whether another incarnation claims that the permit was never consumed, which it cannot prove."""
     never_consumed = isinstance(report, Forfeit) or (isinstance(report, ConfirmStopped) and not report.consumed)
     same_life = is_from_its_ledger(attempt, report, facts) and report.incarnation == attempt.incarnation
@@ -84,9 +84,9 @@ def _is_incomplete(_: Attempt, attest: Attest, __: Facts, ___: int) -> bool:
 Guard = Callable[[Attempt, Any, Facts, int], bool]
 """Returns True to deny, given the attempt, command, facts and time."""
 
-_OF_A_REPORT: Final[dict[Reason, Guard]] = {
+_REPORT_GUARDS: Final[dict[Reason, Guard]] = {
     Reason.LEDGER_DIFFERS: lambda attempt, report, facts, _: not is_from_its_ledger(attempt, report, facts),
-    Reason.INCARNATION_DIFFERS: _is_of_another_life,
+    Reason.INCARNATION_DIFFERS: _is_other_incarnation,
     Reason.GENERATION_DIFFERS: lambda attempt, _, facts, __: attempt.generation < facts.generation,
     Reason.EXECUTION_DIFFERS: lambda attempt, report, _, __: (
         isinstance(report, Accept) and attempt.execution_id not in {None, report.execution_id}
@@ -94,7 +94,7 @@ _OF_A_REPORT: Final[dict[Reason, Guard]] = {
     Reason.HELD: lambda _, __, facts, ___: not facts.proof_counts,
     Reason.OUT_OF_SIGHT: lambda attempt, *_: attempt.last_word is not None,
     Reason.RELEASED: lambda attempt, *_: attempt.released,
-    Reason.MAY_BE_ANSWERED: _may_be_answered,
+    Reason.MAY_BE_ANSWERED: _may_be_in_flight,
     Reason.NOT_AWAITED: _is_not_awaited,
 }
 _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
@@ -133,12 +133,12 @@ _GUARDS: Final[dict[type[Command], dict[Reason, Guard]]] = {
         Reason.STILL_STOPPING: lambda attempt, *_: attempt.state is AttemptState.CANCELLING and not attempt.unresolved,
         Reason.INCOMPLETE: _is_incomplete,
         Reason.ROW_CHANGED: lambda attempt, attest, _, __: attest.row_revision != attempt.revision,
-        Reason.PERMIT_UNUSED: lambda attempt, _, __, now_ms: now_ms <= unused_until_ms(attempt),
+        Reason.PERMIT_UNUSED: lambda attempt, _, __, now_ms: now_ms <= permit_expiry_ms(attempt),
         Reason.STILL_ALIVE: lambda attempt, attest, _, __: (
             attest.despite is None and (attempt.last_word == ALIVE or attest.heard is not None)
         ),
     },
     Fence: {Reason.WORKER_DIFFERS: lambda attempt, fence, _, __: fence.worker not in {None, attempt.worker}},
-    Lose: {Reason.MAY_BE_ANSWERED: _may_be_answered},
+    Lose: {Reason.MAY_BE_ANSWERED: _may_be_in_flight},
 }
 """Guards by command type. All reports share one table."""

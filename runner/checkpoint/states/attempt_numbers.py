@@ -9,11 +9,11 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt, Head, Run
 
-OF_A_GENERATION: Final = 1_000_000
+PER_GENERATION: Final = 1_000_000
 """Attempt numbers reserved per generation; more than any run can use."""
-OF_AN_OVERRIDE: Final = 1_000
+PER_FORCED_BACKFILL: Final = 1_000
 """How many attempt numbers are reserved for each forced backfill of pruned history."""
-MAX_GENERATION: Final = (2**31 - 1) // OF_A_GENERATION
+MAX_GENERATION: Final = (2**31 - 1) // PER_GENERATION
 """Attempt numbers must fit in 31 bits."""
 
 
@@ -22,7 +22,7 @@ def next_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> int:
     instant_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert instant_ms is not None, "a run has an instant or was triggered at one"
     may_be_forgotten = head.restored_ms is not None and instant_ms <= head.restored_ms
-    first = (head.generation - 1) * OF_A_GENERATION + 1 if may_be_forgotten else 1
+    first = (head.generation - 1) * PER_GENERATION + 1 if may_be_forgotten else 1
     return max(first, last_number(attempts) + 1, run.reopened_after + 1)
 
 
@@ -31,8 +31,8 @@ def forced_base(head: Head, forced_backfills: int) -> int:
 
     It has the id of the pruned run, whose attempts a worker's ledger or a remote engine may still remember.
     """
-    block = 1 + forced_backfills % (OF_A_GENERATION // OF_AN_OVERRIDE - 1)
-    return (head.generation - 1) * OF_A_GENERATION + block * OF_AN_OVERRIDE
+    block = 1 + forced_backfills % (PER_GENERATION // PER_FORCED_BACKFILL - 1)
+    return (head.generation - 1) * PER_GENERATION + block * PER_FORCED_BACKFILL
 
 
 def last_number(attempts: Sequence[Attempt]) -> int:
@@ -40,7 +40,7 @@ def last_number(attempts: Sequence[Attempt]) -> int:
     return attempts[-1].n if attempts else 0
 
 
-def numbered(attempts: Sequence[Attempt], n: int) -> Attempt | None:
+def find_attempt(attempts: Sequence[Attempt], n: int) -> Attempt | None:
     """Return the attempt with a number, or None."""
     for attempt in reversed(attempts):
         if attempt.n == n:

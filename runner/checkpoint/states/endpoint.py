@@ -23,7 +23,7 @@ def breaker_state(endpoint: Endpoint) -> Literal["well", "failing", "off"]:
     return "off" if endpoint.off else "well" if endpoint.rests_until_ms is None else "failing"
 
 
-def against(endpoint: Endpoint, now_ms: int) -> Reason | None:
+def denial_reason(endpoint: Endpoint, now_ms: int) -> Reason | None:
     """Return why an endpoint accepts no further attempt now, or None."""
     if endpoint.off:
         return Reason.ENDPOINT_OFF
@@ -37,12 +37,12 @@ def due_ms(run: Run, endpoint: Endpoint, *, was_tried: bool) -> int:
     return 0 if was_tried and run.revision < endpoint.back_revision else run.not_before_ms
 
 
-def claimed(endpoint: Endpoint, now_ms: int) -> Endpoint:
+def after_claim(endpoint: Endpoint, now_ms: int) -> Endpoint:
     """Return the endpoint after a claim. With an open breaker the claim is a probe, which delays the next one."""
     return endpoint if endpoint.rests_until_ms is None else replace(endpoint, rests_until_ms=now_ms + PROBE_EVERY_MS)
 
 
-def ended(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int) -> Endpoint:
+def after_attempt(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int) -> Endpoint:
     """Return the endpoint after a reported success or failure. Lost attempts do not count.
 
     Args:
@@ -69,7 +69,7 @@ def ended(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int) -> E
     )
 
 
-def enabled(endpoint: Endpoint, revision: int) -> Endpoint:
+def after_enable(endpoint: Endpoint, revision: int) -> Endpoint:
     """Return the endpoint enabled and reset, with all waiting deliveries due."""
     well = replace(endpoint, failures=0, failed_run=None, failed_runs=0, http_status=None, rests_until_ms=None)
     return replace(well, off=False, back_revision=revision)

@@ -7,16 +7,16 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.states.attempt import was_launched
 
-IN_VAIN_MS: Final = 1_000
-LONGEST_IN_VAIN_MS: Final = 60_000
-LONGEST_PAUSE_MS: Final = 7 * 86_400_000
+UNLAUNCHED_DELAY_MS: Final = 1_000
+MAX_UNLAUNCHED_DELAY_MS: Final = 60_000
+MAX_BACKOFF_MS: Final = 7 * 86_400_000
 """Upper bound on any backoff, which keeps retry times representable."""
 
 # Even the smallest factor, 1.001, grows 1 ms to the maximum within this many steps.
 _MOST_STEPS: Final = 21_000
 
 
-def pause_ms(run: Run, attempts: Sequence[Attempt]) -> int:
+def retry_delay_ms(run: Run, attempts: Sequence[Attempt]) -> int:
     """Return the delay before a run's next attempt.
 
     After k launches since the last reopen it is `backoff * factor ** (k - 1)`, capped at `max`, with deterministic
@@ -36,15 +36,15 @@ def pause_ms(run: Run, attempts: Sequence[Attempt]) -> int:
         in_vain += 1
     if in_vain:
         # The exponent is bounded before it is used: a run that was fenced for an hour has many attempts.
-        return min(IN_VAIN_MS << min(in_vain - 1, 6), LONGEST_IN_VAIN_MS)
+        return min(UNLAUNCHED_DELAY_MS << min(in_vain - 1, 6), MAX_UNLAUNCHED_DELAY_MS)
     steps = min(sum(was_launched(attempt) for attempt in recent) - 1, _MOST_STEPS)
-    longest_ms = min(run.max_backoff_ms, LONGEST_PAUSE_MS)
+    longest_ms = min(run.max_backoff_ms, MAX_BACKOFF_MS)
     grown_ms: int = run.backoff_ms * run.factor_milli**steps // 1_000**steps
     paused_ms = min(grown_ms, longest_ms)
-    return paused_ms if run.endpoint is None else _spread(paused_ms, recent[-1])
+    return paused_ms if run.endpoint is None else _jittered(paused_ms, recent[-1])
 
 
-def _spread(longest_ms: int, tried: Attempt) -> int:
+def _jittered(longest_ms: int, tried: Attempt) -> int:
     """Return 50 to 100% of a delay, deterministically, so that simultaneous failures do not retry together."""
     drawn = int.from_bytes(hashlib.sha256(f"{tried.run_id}/{tried.n}".encode()).digest(), "big")
     return longest_ms - drawn % (longest_ms // 2 + 1)

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, RunState
 from fencepost.runner.checkpoint.states import attempt as attempts_of
 from fencepost.runner.checkpoint.states import attempt_commands as commands
 from fencepost.runner.checkpoint.states.attempt import EXIT, UNCERTAIN, was_given_back, was_launched
-from fencepost.runner.checkpoint.states.attempt_commands import NOTHING_BESIDE
+from fencepost.runner.checkpoint.states.attempt_commands import NO_FACTS
 from fencepost.runner.checkpoint.states.attempt_numbers import last_number, with_attempt
 
 MISSED_WINDOW: Final = "missed_window"
@@ -163,13 +163,13 @@ _AS_ITS_LAST: Final = {
 def conclude(history: RunHistory) -> RunStatus:
     """Derive a run's state from its history."""
     if history.cancelled:
-        return _as_confirmed(history, _stopped(history))
+        return _as_confirmed(history, _status_after_cancel(history))
     if history.given_up is not None:
-        return _as_confirmed(history, _abandoned(history, history.given_up))
+        return _as_confirmed(history, _status_after_giving_up(history, history.given_up))
     last = history.attempts[-1] if history.attempts else None
     if last is None or last.n <= history.reopened_after:
         return RunStatus(_PENDING)
-    return _as_last(history, last)
+    return _status_from_last_attempt(history, last)
 
 
 def step(history: RunHistory, command: Command, *, now_ms: int) -> tuple[RunHistory, RunStatus | None]:
@@ -180,9 +180,9 @@ def step(history: RunHistory, command: Command, *, now_ms: int) -> tuple[RunHist
     """
     before = conclude(history)
     targets = MOVES.get((before.state, type(command)))
-    if targets is None or _excepted(history, command):
+    if targets is None or _is_forbidden(history, command):
         return history, None
-    after = _decided(history, command, before.state, now_ms)
+    after = _apply_command(history, command, before.state, now_ms)
     status = conclude(after)
     assert status.state in targets, (before.state, type(command), status.state)
     return after, status
@@ -202,7 +202,7 @@ def is_over(history: RunHistory, status: RunStatus) -> bool:
     return bool(open_ones) and all(attempt.released for attempt in open_ones)
 
 
-def _excepted(history: RunHistory, command: Command) -> bool:
+def _is_forbidden(history: RunHistory, command: Command) -> bool:
     match command:
         case Start() | Settle():
             return False
@@ -216,14 +216,14 @@ def _excepted(history: RunHistory, command: Command) -> bool:
             return False
 
 
-def _as_last(history: RunHistory, last: Attempt) -> RunStatus:
+def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
     if (status := _AS_ITS_LAST.get(last.state)) is not None:
         return status
     match last.state:
         case AttemptState.NOT_LAUNCHED | AttemptState.FAILED:
-            if _has_arrived(history):
+            if _was_delivered(history):
                 return RunStatus(_SUCCEEDED)
-            if not was_launched(last) or (_invites(history, last) and _has_attempts_left(history)):
+            if not was_launched(last) or (_is_retryable(history, last) and _has_attempts_left(history)):
                 return RunStatus(_PENDING)
             return _settled_without_success(history, RunStatus(_FAILED, last.reason))
         case AttemptState.UNKNOWN | AttemptState.QUIESCED:
@@ -232,20 +232,20 @@ def _as_last(history: RunHistory, last: Attempt) -> RunStatus:
             raise AssertionError("an attempt was cancelled without its run")
 
 
-def _decided(history: RunHistory, command: Command, was: RunState, now_ms: int) -> RunHistory:
+def _apply_command(history: RunHistory, command: Command, was: RunState, now_ms: int) -> RunHistory:
     match command:
         case Start(attempt):
             assert attempt.n > last_number(history.attempts), "the numbers of attempts only grow"
             return replace(history, attempts=(*history.attempts, attempt))
         case Settle(attempt):
-            return _settle(_with(history, attempt), was, now_ms)
+            return _settle(_with_attempt(history, attempt), was, now_ms)
         case Cancel():
-            return _all_of(replace(history, cancelled=True), commands.Cancel(), now_ms)
+            return _step_all_attempts(replace(history, cancelled=True), commands.Cancel(), now_ms)
         case Close():
             return replace(history, given_up=MISSED_WINDOW)
         case Displace():
             fence = commands.Fence(why=SUPERSEDED, worker=None)
-            return _all_of(replace(history, given_up=SUPERSEDED), fence, now_ms)
+            return _step_all_attempts(replace(history, given_up=SUPERSEDED), fence, now_ms)
         case Restore() | Reopen():
             return _restore(history, command, now_ms) if isinstance(command, Restore) else _reopen(history, command)
 
@@ -272,13 +272,13 @@ def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
     restore = commands.Restore(command.run_id, command.n, command.pool, command.digest, command.generation)
     open_ones = [each for each in history.attempts if each.state not in attempts_of.TERMINAL]
     for each in open_ones:
-        history = _with(history, _stepped(each, restore, now_ms))
+        history = _with_attempt(history, _step_attempt(each, restore, now_ms))
     if history.delivers:
         return replace(history, closes_ms=max(history.closes_ms, command.closes_ms))
-    return _released(history if open_ones else _with(history, _stepped(None, restore, now_ms)))
+    return _released(history if open_ones else _with_attempt(history, _step_attempt(None, restore, now_ms)))
 
 
-def _with(history: RunHistory, attempt: Attempt) -> RunHistory:
+def _with_attempt(history: RunHistory, attempt: Attempt) -> RunHistory:
     return replace(history, attempts=with_attempt(history.attempts, attempt))
 
 
@@ -286,20 +286,20 @@ def _released(history: RunHistory) -> RunHistory:
     """Release the last attempt if it is Unknown and the policy says so."""
     last = history.attempts[-1]
     releases = history.releases and last.state is AttemptState.UNKNOWN
-    return _with(history, replace(last, released=True)) if releases else history
+    return _with_attempt(history, replace(last, released=True)) if releases else history
 
 
-def _all_of(history: RunHistory, command: commands.Cancel | commands.Fence, now_ms: int) -> RunHistory:
-    return replace(history, attempts=tuple(_stepped(attempt, command, now_ms) for attempt in history.attempts))
+def _step_all_attempts(history: RunHistory, command: commands.Cancel | commands.Fence, now_ms: int) -> RunHistory:
+    return replace(history, attempts=tuple(_step_attempt(attempt, command, now_ms) for attempt in history.attempts))
 
 
-def _stepped(attempt: Attempt | None, command: commands.Command, now_ms: int) -> Attempt:
-    moved, _ = attempts_of.step(attempt, command, NOTHING_BESIDE, now_ms=now_ms)
+def _step_attempt(attempt: Attempt | None, command: commands.Command, now_ms: int) -> Attempt:
+    moved, _ = attempts_of.step(attempt, command, NO_FACTS, now_ms=now_ms)
     assert moved is not None
     return moved
 
 
-def _stopped(history: RunHistory) -> RunStatus:
+def _status_after_cancel(history: RunHistory) -> RunStatus:
     stopping = [attempt for attempt in history.attempts if attempt.state not in attempts_of.TERMINAL]
     if stopping:
         return RunStatus(_CANCELLING, UNRESOLVED if any(attempt.unresolved for attempt in stopping) else None)
@@ -311,7 +311,7 @@ def _stopped(history: RunHistory) -> RunStatus:
     if won:
         return RunStatus(_FAILED, won[-1].reason)
     since = any(was_launched(attempt) for attempt in history.attempts if attempt.n > history.reopened_after)
-    return (None if since else _as_launched(history)) or RunStatus(_CANCELLED)
+    return (None if since else _last_launch_status(history)) or RunStatus(_CANCELLED)
 
 
 def _as_confirmed(history: RunHistory, status: RunStatus) -> RunStatus:
@@ -320,11 +320,11 @@ def _as_confirmed(history: RunHistory, status: RunStatus) -> RunStatus:
     return RunStatus(_QUIESCED) if status.state is _CANCELLED and attested and history.strict_cancel else status
 
 
-def _abandoned(history: RunHistory, why: str) -> RunStatus:
-    return _as_launched(history) or RunStatus(_SKIPPED, why)
+def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
+    return _last_launch_status(history) or RunStatus(_SKIPPED, why)
 
 
-def _as_launched(history: RunHistory) -> RunStatus | None:
+def _last_launch_status(history: RunHistory) -> RunStatus | None:
     """Return the result of the last finished launch, even before a reopen, or None."""
     ended = [each for each in history.attempts if was_launched(each) and each.state not in UNCERTAIN]
     if not ended:
@@ -348,12 +348,12 @@ def _settled_without_success(history: RunHistory, otherwise: RunStatus) -> RunSt
     return otherwise
 
 
-def _invites(history: RunHistory, failed: Attempt) -> bool:
+def _is_retryable(history: RunHistory, failed: Attempt) -> bool:
     """Return whether the retry policy covers this failure. With `on_exit_codes`, timeouts and refusals never match."""
     return history.retried_codes is None or (failed.reason == EXIT and failed.exit_code in history.retried_codes)
 
 
-def _has_arrived(history: RunHistory) -> bool:
+def _was_delivered(history: RunHistory) -> bool:
     """Return whether a delivery attempt since the last reopen succeeded, possibly through a late response."""
     return history.delivers and any(
         each.state is AttemptState.SUCCEEDED and each.n > history.reopened_after for each in history.attempts

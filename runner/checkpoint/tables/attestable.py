@@ -18,9 +18,9 @@ _AWAITED: Final = (
 )
 _UNRESOLVED: Final = f"SELECT COUNT(*) FROM attempts WHERE {ATTESTABLE} AND released = 0"  # noqa: S608 -- the same
 
-Place = tuple[str, str, str, int]
+Cursor = tuple[str, str, str, int]
 """A pagination cursor: worker, incarnation, run and attempt."""
-FIRST: Final[Place] = ("", "", "", 0)
+FIRST: Final[Cursor] = ("", "", "", 0)
 
 
 def attestable(db: sqlite3.Connection, worker: str, incarnation: str, limit: int) -> list[Attempt]:
@@ -28,18 +28,18 @@ def attestable(db: sqlite3.Connection, worker: str, incarnation: str, limit: int
     return list(queries.attempts_where(db, _OF_ONE, (worker, incarnation, limit)))
 
 
-def each_attestable(db: sqlite3.Connection, after: Place = FIRST) -> Iterator[Attempt]:
+def each_attestable(db: sqlite3.Connection, after: Cursor = FIRST) -> Iterator[Attempt]:
     """Lazily yield attestable attempts after a cursor."""
     return queries.attempts_where(db, _AFTER, after)
 
 
-def unresolved(db: sqlite3.Connection) -> int:
+def count_unresolved(db: sqlite3.Connection) -> int:
     """Count the attestable attempts that are not released."""
     count: int = db.execute(_UNRESOLVED).fetchone()[0]
     return count
 
 
-def awaited(db: sqlite3.Connection, worker: str, incarnation: str) -> int:
+def count_in_flight(db: sqlite3.Connection, worker: str, incarnation: str) -> int:
     """Count an incarnation's permitted attempts that are neither finished nor lost."""
     count: int = db.execute(_AWAITED, (worker, incarnation)).fetchone()[0]
     return count

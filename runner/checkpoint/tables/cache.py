@@ -20,14 +20,14 @@ from fencepost.runner.checkpoint.records import (
     SkipRange,
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
-from fencepost.runner.checkpoint.states.attempt_numbers import numbered, with_attempt
+from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, with_attempt
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, RunCounts
-from fencepost.runner.checkpoint.tables.slot_queue import Line
+from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
 
-MAX_KNOWN: Final = 20_000
+MAX_CACHED: Final = 20_000
 """The cache is cleared after a flush if it holds more runs and schedules than this."""
 
 SENDING: Final = frozenset({RunState.ACTIVE, RunState.CANCELLING})
@@ -44,12 +44,12 @@ _DROP_LINE: Final = "DELETE FROM events WHERE revision = ? AND ordinal = ?"
 
 
 @dataclass(slots=True)
-class _Known:
+class _CachedRows:
     """Cached rows, including unflushed changes."""
 
     head: Head | None = None
     schedules: dict[str, Schedule] = field(default_factory=dict)
-    lines: dict[str, Line] = field(default_factory=dict)
+    lines: dict[str, QueueCounts] = field(default_factory=dict)
     runs: dict[str, Run] = field(default_factory=dict)
     attempts: dict[str, tuple[Attempt, ...]] = field(default_factory=dict)
     pools: dict[str, Pool] = field(default_factory=dict)
@@ -110,7 +110,7 @@ class Cache:
             run_counts: receives each flushed run transition.
         """
         self.db, self._open_attempts, self._run_counts = db, open_attempts, run_counts
-        self._known, self._changes = _Known(), _Changes()
+        self._known, self._changes = _CachedRows(), _Changes()
         self.credentials_changed = False
 
     def tables(self) -> sqlite3.Connection:
@@ -125,7 +125,7 @@ class Cache:
     def edited_tables(self) -> sqlite3.Connection:
         """Flush and clear the cache, and return the connection for arbitrary writes."""
         self.flush()
-        self._known = _Known()
+        self._known = _CachedRows()
         return self.db
 
     def flush(self) -> None:
@@ -148,8 +148,8 @@ class Cache:
         for run_id in changes.ended:
             known.runs.pop(run_id, None)
             known.attempts.pop(run_id, None)
-        if known.size > MAX_KNOWN:
-            self._known = _Known()
+        if known.size > MAX_CACHED:
+            self._known = _CachedRows()
 
     # Reads. Rows that are not cached are current in the tables.
 
@@ -198,11 +198,11 @@ class Cache:
             self._run(run_id)
         return self._known.attempts[run_id]
 
-    def line(self, schedule_id: str) -> Line:
+    def line(self, schedule_id: str) -> QueueCounts:
         """Return a schedule's queue counts, including unflushed changes."""
         found = self._known.lines.get(schedule_id)
         if found is None:
-            found = self._known.lines[schedule_id] = slot_queue.line_of(self.db, schedule_id)
+            found = self._known.lines[schedule_id] = slot_queue.queue_counts(self.db, schedule_id)
         return found
 
     def next_in_line(self, schedule_id: str) -> str | None:
@@ -285,7 +285,7 @@ class Cache:
     def put_attempt(self, attempt: Attempt) -> None:
         """Add the next attempt of a run, or change one."""
         others, key = self.attempts(attempt.run_id), (attempt.run_id, attempt.n)
-        before = numbered(others, attempt.n)
+        before = find_attempt(others, attempt.n)
         held = holds_capacity(attempt) - (before is not None and holds_capacity(before))
         if held != 0 and (pool := self.pool(attempt.authority)) is not None:
             self._known.pools[pool.name] = replace(pool, held=pool.held + held)
@@ -344,7 +344,7 @@ class Cache:
 
     def _attempt(self, key: tuple[str, int]) -> Attempt:
         run_id, n = key
-        found = numbered(self._known.attempts[run_id], n)
+        found = find_attempt(self._known.attempts[run_id], n)
         assert found is not None, "a changed attempt is known"
         return found
 

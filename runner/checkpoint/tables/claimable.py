@@ -20,10 +20,10 @@ from fencepost.worker.protocol.slots import Kind
 
 MAX_SCHEDULES: Final = 1_000
 """Schedules examined per scan."""
-MAX_PLACES: Final = 200
+MAX_SCOPES: Final = 200
 EARLIEST_MS: Final = -(1 << 63)
 
-Place = tuple[str, str]
+Scope = tuple[str, str]
 """Pool and namespace."""
 Served = Mapping[str, frozenset[str] | None]
 """Pools that workers in contact serve, each with the namespaces; None for all of them."""
@@ -59,7 +59,7 @@ _HEADS: Final = f"""
         AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = heads.schedule_id AND {BESIDE})
             < schedules.beside_limit
     WHERE heads.schedule_id IS NOT NULL"""
-_ASIDE: Final = f"""
+_CONCURRENT: Final = f"""
     SELECT runs.not_before_ms, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM runs
@@ -98,7 +98,7 @@ class Claimable(Struct, frozen=True, gc=False):
 
 
 @dataclass(frozen=True, slots=True)
-class Walk:
+class ScanCursor:
     """Where the next scan continues.
 
     Attributes:
@@ -106,31 +106,31 @@ class Walk:
         within: the last schedule seen in each one that has more.
     """
 
-    place: Place | None = None
-    within: Mapping[Place, str] = field(default_factory=dict)
+    place: Scope | None = None
+    within: Mapping[Scope, str] = field(default_factory=dict)
 
 
 def claimable(
     db: sqlite3.Connection,
     served: Served,
     now_ms: int,
-    walk: Walk,
+    walk: ScanCursor,
     room: int = MAX_SCHEDULES,
     *,
     does: Collection[str] = ("",),
     is_taken: Callable[[Claimable], bool] = lambda _: True,
     only_notices: bool = False,
-) -> tuple[tuple[Claimable, ...], Walk]:
+) -> tuple[tuple[Claimable, ...], ScanCursor]:
     """Return claimable runs and the cursor for the next scan. Successive scans cover all runs.
 
     `served` must list only pools with capacity. `room` is the number of free worker slots, `does` the supported
     `Run.needs` values ("" for commands), and `is_taken` a further filter. Set `only_notices` during a freeze.
     """
-    places, more = _places(db, served, walk.place)
+    places, more = _scopes(db, served, walk.place)
     known = "\n".join(("", *sorted(does), ""))  # a name holds no newline
     each = max(MAX_SCHEDULES // max(len(places), 1), 1)
     found: dict[str, Claimable] = {}
-    within: dict[Place, str] = {}
+    within: dict[Scope, str] = {}
     for pool, namespace in places:
         values = {
             "pool": pool,
@@ -140,17 +140,17 @@ def claimable(
             "does": known,
             "only_notices": only_notices,
         }
-        found.update((one.run_id, one) for one in _aside(db, values, each, is_taken))
+        found.update((one.run_id, one) for one in _concurrent_runs(db, values, each, is_taken))
         if only_notices:
             continue
-        heads, end = _heads(db, values, walk.within.get((pool, namespace), ""), each, is_taken)
+        heads, end = _queue_heads(db, values, walk.within.get((pool, namespace), ""), each, is_taken)
         found.update((one.run_id, one) for one in heads)
         if end is not None:
             within[pool, namespace] = end
-    return tuple(found.values()), Walk(places[-1] if more else None, within)
+    return tuple(found.values()), ScanCursor(places[-1] if more else None, within)
 
 
-def _aside(
+def _concurrent_runs(
     db: sqlite3.Connection, values: Mapping[str, Any], most: int, is_taken: Callable[[Claimable], bool]
 ) -> list[Claimable]:
     """Return about `most` concurrent runs, ignoring capacity, because the oldest may be quarantined."""
@@ -158,7 +158,7 @@ def _aside(
     after: tuple[int, str] = (EARLIEST_MS, "")
     while len(found) < most:
         place = {"limit": most, "after_ms": after[0], "after": after[1]}
-        rows = db.execute(_ASIDE, {**values, **place}).fetchall()
+        rows = db.execute(_CONCURRENT, {**values, **place}).fetchall()
         found += filter(is_taken, (Claimable(*run) for _, *run in rows))
         if len(rows) < most:
             break
@@ -166,7 +166,7 @@ def _aside(
     return found
 
 
-def _heads(
+def _queue_heads(
     db: sqlite3.Connection, values: Mapping[str, Any], start: str, most: int, is_taken: Callable[[Claimable], bool]
 ) -> tuple[list[Claimable], str | None]:
     """Scan the queue heads of one pool and namespace from `start`, wrapping around, until `values["limit"]` are ready.
@@ -191,20 +191,20 @@ def _heads(
     return found, after
 
 
-def _places(db: sqlite3.Connection, served: Served, after: Place | None) -> tuple[list[Place], bool]:
+def _scopes(db: sqlite3.Connection, served: Served, after: Scope | None) -> tuple[list[Scope], bool]:
     """Return pool and namespace pairs with Pending runs, wrapping around from `after`, and whether there are more."""
-    found: list[Place] = []
+    found: list[Scope] = []
     for start in (after, None) if after is not None else (None,):
-        for place in _places_after(db, served, start):
+        for place in _scopes_after(db, served, start):
             if found and place == found[0]:
                 return found, False  # all the way round
-            if len(found) == MAX_PLACES:
+            if len(found) == MAX_SCOPES:
                 return found, True
             found.append(place)
     return found, False
 
 
-def _places_after(db: sqlite3.Connection, served: Served, after: Place | None) -> Iterator[Place]:
+def _scopes_after(db: sqlite3.Connection, served: Served, after: Scope | None) -> Iterator[Scope]:
     for pool in sorted(served):
         if after is not None and pool < after[0]:
             continue

@@ -10,7 +10,7 @@ from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule, S
 from fencepost.runner.checkpoint.states import occurrence
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, REDEFINED, Evidence, Verdict
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
@@ -47,7 +47,7 @@ def classify(
     reproduced: bool = False,
 ) -> Verdict:
     """Classify one occurrence. The keyword arguments need a calendar, so the owner supplies them (see `Evidence`)."""
-    record = queries.on_record(db, schedule.schedule_id, at_ms)
+    record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
     if isinstance(record, Run):
         evidence = Evidence(record, queries.attempts(db, record.run_id))
     else:
@@ -76,7 +76,7 @@ def _upstream_succeeded(db: sqlite3.Connection, schedule: Schedule, at_ms: int, 
     if skip is not None and skip.reason in {NOT_SUCCEEDED, REDEFINED}:
         found = queries.run(db, skip.blocked_by or "")
     elif skip is None and (upstream := upstream_of(db, schedule)) is not None:
-        found = queries.on_record(db, upstream.schedule_id, at_ms)
+        found = queries.run_or_skip_at(db, upstream.schedule_id, at_ms)
     else:
         return None
     return isinstance(found, Run) and found.state is RunState.SUCCEEDED
@@ -89,8 +89,8 @@ def twin_of(db: sqlite3.Connection, head: Head, spec: ScheduleSpec, at_ms: int, 
         "digest": target_digest(spec.target),
         "namespace": spec.namespace if is_scoped else None,
         "at": at_ms,
-        "low": RunMark(at_ms, 0, "").first_run_id,
-        "high": RunMark(at_ms + 1, 0, "").first_run_id,
+        "low": RunCursor(at_ms, 0, "").first_run_id,
+        "high": RunCursor(at_ms + 1, 0, "").first_run_id,
     }
     for (run_id,) in db.execute(_SAME_TARGET, values).fetchall():
         run = queries.run(db, run_id)
@@ -126,7 +126,7 @@ def runs_within(
         "SELECT scheduled_for_ms FROM runs INDEXED BY runs_of_schedule WHERE schedule_id = ? AND state = ?"
         " AND run_id >= ? AND run_id < ? AND scheduled_for_ms IS NOT NULL ORDER BY run_id LIMIT ?"
     )
-    span = (RunMark(max(at_ms, 0), 0, "").first_run_id for at_ms in (first_ms, last_ms + 1))
+    span = (RunCursor(max(at_ms, 0), 0, "").first_run_id for at_ms in (first_ms, last_ms + 1))
     return [at_ms for (at_ms,) in db.execute(query, (schedule_id, state.value, *span, limit))]
 
 

@@ -10,12 +10,12 @@ _RUN_MARK: Final = re.compile(r"(-?[0-9]{1,15})\.([01])\.([A-Za-z0-9-]{1,64})", 
 _EVENT_MARK: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?", re.ASCII)
 
 
-class BadMark(Exception):
+class InvalidCursor(Exception):
     """The string is not a valid cursor."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
-class RunMark:
+class RunCursor:
     """A position among runs and skip ranges, ordered by time, rank and id.
 
     Attributes:
@@ -38,10 +38,10 @@ class RunMark:
 
     @classmethod
     def read(cls, text: str) -> Self:
-        """Parse a cursor, or raise `BadMark`."""
+        """Parse a cursor, or raise `InvalidCursor`."""
         found = _RUN_MARK.fullmatch(text)
         if found is None:
-            raise BadMark(text)
+            raise InvalidCursor(text)
         return cls(int(found[1]), int(found[2]), found[3])
 
     def __str__(self) -> str:
@@ -57,7 +57,7 @@ class RunMark:
 
 
 @dataclass(frozen=True, slots=True)
-class EventMark:
+class EventCursor:
     """A position in the audit log. A revision alone points before all of its events."""
 
     revision: int
@@ -70,10 +70,10 @@ class EventMark:
 
     @classmethod
     def read(cls, text: str) -> Self:
-        """Parse a cursor, or raise `BadMark`."""
+        """Parse a cursor, or raise `InvalidCursor`."""
         found = _EVENT_MARK.fullmatch(text)
         if found is None:
-            raise BadMark(text)
+            raise InvalidCursor(text)
         return cls(int(found[1]), int(found[2] or 0))
 
     def __str__(self) -> str:

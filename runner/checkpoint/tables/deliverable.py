@@ -25,7 +25,7 @@ MAX_ENDPOINTS: Final = 200
 MAX_PASSED_OVER: Final = 1_000
 """Deliveries of one endpoint that a scan passes over because no available worker supports their target."""
 
-Place = tuple[str, str, str]
+EndpointKey = tuple[str, str, str]
 """Pool, namespace and name of an endpoint."""
 
 _NEVER: Final = 1 << 62
@@ -49,12 +49,12 @@ def deliverable(
     db: sqlite3.Connection,
     served: Served,
     now_ms: int,
-    after: Place | None,
+    after: EndpointKey | None,
     room: Mapping[str, int],
     *,
     is_taken: Callable[[Claimable], bool] = lambda _: True,
     only_notices: bool = False,
-) -> tuple[list[Claimable], Place | None]:
+) -> tuple[list[Claimable], EndpointKey | None]:
     """Return claimable deliveries and the cursor for the next scan, or None to start over.
 
     Args:
@@ -66,10 +66,10 @@ def deliverable(
     """
     found: list[Claimable] = []
     free = dict(room)
-    for seen, place in enumerate(_places(db, served, after), 1):
+    for seen, place in enumerate(_waiting_endpoints(db, served, after), 1):
         pool, namespace, name = place
         endpoint = queries.endpoint(db, namespace, name)
-        if endpoint is not None and endpoints_of.against(endpoint, now_ms) is None:
+        if endpoint is not None and endpoints_of.denial_reason(endpoint, now_ms) is None:
             most = min(endpoint.places, _share(endpoint, free[pool])) - endpoint.held
             runs = _next_of(db, (*place, only_notices), endpoint, now_ms, most, is_taken) if most > 0 else ()
             found += runs
@@ -115,7 +115,7 @@ def _next_of(
     return list(found.values())[:most]
 
 
-def _places(db: sqlite3.Connection, served: Served, after: Place | None) -> Iterator[Place]:
+def _waiting_endpoints(db: sqlite3.Connection, served: Served, after: EndpointKey | None) -> Iterator[EndpointKey]:
     """Yield the served endpoints that have Pending deliveries, in order."""
     latest, pools = after or ("", "", ""), sorted(served)
     while pools and (found := db.execute(_NEXT, latest).fetchone()) is not None:

@@ -10,7 +10,7 @@ from typing import Final
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import SENDS_TO
 
@@ -32,7 +32,7 @@ def newest(
     db: sqlite3.Connection,
     endpoints: Sequence[EndpointName],
     states: Sequence[RunState],
-    before: RunMark | None,
+    before: RunCursor | None,
     limit: int,
 ) -> list[Run | SkipRange]:
     """Return a page of deliveries in these states, newest first. Skipped includes missed ranges."""
@@ -45,17 +45,17 @@ def newest(
         if RunState.SKIPPED in states:
             for schedule in schedules_to(db, endpoint):
                 ranges = missed(db, schedule.schedule_id, newest_first=True)
-                found += [each for each in ranges if before is None or RunMark.of(each) < before][:limit]
+                found += [each for each in ranges if before is None or RunCursor.of(each) < before][:limit]
     newest_runs = (queries.run(db, run_id) for run_id in nlargest(limit, run_ids))
     found += (run for run in newest_runs if run is not None)
-    return sorted(found, key=RunMark.of, reverse=True)[:limit]
+    return sorted(found, key=RunCursor.of, reverse=True)[:limit]
 
 
 def ended(
     db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, limit: int
 ) -> list[tuple[int, str]]:
     """Return the time and id of an endpoint's deliveries in these states since `since_ms`, oldest first."""
-    from_id = RunMark(since_ms, 0, "").first_run_id
+    from_id = RunCursor(since_ms, 0, "").first_run_id
     rows = (db.execute(_ENDED, (*endpoint, state.value, from_id, limit)).fetchall() for state in states)
     return sorted(row for several in rows for row in several)[:limit]
 

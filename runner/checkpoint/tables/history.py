@@ -8,13 +8,13 @@ from itertools import pairwise
 from typing import Final
 
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 
 MOST: Final = 200
 """Cap on the count per state and bucket."""
 MANY: Final = 1_000
 """Runs that are read at once."""
-MEANT: Final = ("excluded", "dst_gap", "shadow")
+DELIBERATE_SKIPS: Final = ("excluded", "dst_gap", "shadow")
 """Reasons of deliberate skips."""
 _ENDS: Final = tuple(state.value for state in RunState if state is not RunState.SKIPPED)
 
@@ -26,7 +26,7 @@ def count_spans(
     db: sqlite3.Connection, since_ms: int, span_ms: int, spans: int, namespaces: Collection[str] | None
 ) -> Spans:
     """Count runs and skipped occurrences in `spans` buckets starting at `since_ms`."""
-    edges = [RunMark(since_ms + n * span_ms, 0, "").first_run_id for n in range(spans + 1)]
+    edges = [RunCursor(since_ms + n * span_ms, 0, "").first_run_id for n in range(spans + 1)]
     among, values = "", sorted(namespaces or ())
     if namespaces is not None:
         among = f" AND namespace IN ({', '.join('?' * len(values))})"
@@ -54,7 +54,7 @@ def _add_skips(
     db: sqlite3.Connection, found: Spans, since_ms: int, span_ms: int, among: str, values: Collection[str]
 ) -> None:
     """Add skipped occurrences, spreading each range evenly over its duration."""
-    reasons = ", ".join(f"'{reason}'" for reason in MEANT)
+    reasons = ", ".join(f"'{reason}'" for reason in DELIBERATE_SKIPS)
     ranges = (
         f"SELECT first_ms, last_ms, count FROM skips WHERE last_ms >= ? AND reason NOT IN ({reasons}){among}"  # noqa: S608 -- constants
         f" ORDER BY last_ms DESC LIMIT {MANY}"

@@ -11,11 +11,11 @@ _UNUSED: Final = (
 )
 
 
-def keep(db: sqlite3.Connection, digest: str, target: bytes) -> None:
+def store(db: sqlite3.Connection, digest: str, target: bytes) -> None:
     """Store a target's bytes under their digest, once."""
     db.execute("INSERT OR IGNORE INTO payloads (digest, target) VALUES (?, ?)", (digest, target))
 
 
-def forget_unused(db: sqlite3.Connection, digest: str) -> None:
+def delete_unused(db: sqlite3.Connection, digest: str) -> None:
     """Delete a target unless a run or schedule refers to it."""
     db.execute(_UNUSED, (digest,))

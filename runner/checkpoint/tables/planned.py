@@ -35,7 +35,7 @@ def planned_work(db: sqlite3.Connection) -> tuple[Planned, ...]:
     return tuple(found)
 
 
-def calling(db: sqlite3.Connection, most: int) -> Iterator[tuple[Planned, str, str]]:
+def task_schedules(db: sqlite3.Connection, most: int) -> Iterator[tuple[Planned, str, str]]:
     """Yield the scope, name and target digest of up to `most` enabled task schedules."""
     for place in planned_work(db):
         if place.kind == "task" and most > 0:

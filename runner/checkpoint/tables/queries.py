@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.endpoint import FAILING
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
-from fencepost.runner.checkpoint.tables.cursors import EventMark, RunMark
+from fencepost.runner.checkpoint.tables.cursors import EventCursor, RunCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS
 from fencepost.runner.checkpoint.tables.rows import (
     ATTEMPT_COLUMNS,
@@ -130,7 +130,7 @@ def dependants(db: sqlite3.Connection, namespace: str) -> dict[str, dict[str, st
     return found
 
 
-def troubles(db: sqlite3.Connection) -> frozenset[tuple[str, str]]:
+def problems(db: sqlite3.Connection) -> frozenset[tuple[str, str]]:
     """Return the recorded cluster problems as pairs of kind and pool or voter."""
     return frozenset(db.execute("SELECT kind, of FROM troubles").fetchall())
 
@@ -299,7 +299,7 @@ def is_retired(db: sqlite3.Connection, worker: str, incarnation: str) -> bool:
     return found.fetchone() is not None
 
 
-def takes_no_more(db: sqlite3.Connection, worker: str, incarnation: str) -> bool:
+def is_drained_or_retired(db: sqlite3.Connection, worker: str, incarnation: str) -> bool:
     """Return whether an incarnation is retired or its worker is drained."""
     query = (
         "SELECT EXISTS (SELECT 1 FROM drained WHERE worker IN (?1, ?3))"
@@ -348,7 +348,7 @@ def runs(
     state: RunState | None,
     limit: int,
     namespaces: Collection[str] | None = None,
-    before: RunMark | None = None,
+    before: RunCursor | None = None,
     since_ms: int | None = None,
     until_ms: int | None = None,
     without: Collection[str] = (),
@@ -367,9 +367,9 @@ def runs(
     if before is not None:
         further.append(("runs.run_id < ?", before.first_run_id))
     if since_ms is not None:
-        further.append(("runs.run_id >= ?", RunMark(since_ms, 0, "").first_run_id))
+        further.append(("runs.run_id >= ?", RunCursor(since_ms, 0, "").first_run_id))
     if until_ms is not None:
-        further.append(("runs.run_id < ?", RunMark(until_ms + 1, 0, "").first_run_id))
+        further.append(("runs.run_id < ?", RunCursor(until_ms + 1, 0, "").first_run_id))
     found: list[Run | SkipRange] = []
     for namespace in among:
         for each in states:
@@ -382,14 +382,14 @@ def runs(
             span = [] if since_ms is None else [("last_ms >= ?", since_ms)]
             span += [] if until_ms is None else [("first_ms <= ?", until_ms)]
             found += _skips(db, of, [*others, *span], before, limit)
-    return sorted(found, key=RunMark.of, reverse=True)[:limit]
+    return sorted(found, key=RunCursor.of, reverse=True)[:limit]
 
 
 def _skips(
     db: sqlite3.Connection,
     wanted: Mapping[str, str | None],
     further: Sequence[Condition],
-    before: RunMark | None,
+    before: RunCursor | None,
     limit: int,
 ) -> Iterator[SkipRange]:
     if before is not None:
@@ -409,7 +409,7 @@ def planned_and_open(db: sqlite3.Connection, schedule_id: str, after_ms: int, li
     return [each for each in found if each is not None]
 
 
-def on_record(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> Run | SkipRange | None:
+def run_or_skip_at(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> Run | SkipRange | None:
     """Return the run scheduled for this time, or else the skip range that spans it, or None."""
     row = db.execute(f"{_RUNS} WHERE schedule_id = ? AND scheduled_for_ms = ?", (schedule_id, at_ms)).fetchone()
     if row is not None:
@@ -456,7 +456,7 @@ def stored(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:
 
 
 def events(
-    db: sqlite3.Connection, *, run_id: str | None, limit: int, before: EventMark | None = None, changes: bool = False
+    db: sqlite3.Connection, *, run_id: str | None, limit: int, before: EventCursor | None = None, changes: bool = False
 ) -> list[Event]:
     """Return a page of audit events, newest first.
 
@@ -474,7 +474,7 @@ def events(
     return found
 
 
-def kept_operation(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | None:
+def stored_result(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | None:
     """Return the request digest and result stored under an idempotency key, or None."""
     row = db.execute("SELECT digest, result FROM operations WHERE key = ?", (key,)).fetchone()
     return None if row is None else (row[0], _result_decoder.decode(row[1]))

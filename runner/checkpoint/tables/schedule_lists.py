@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from typing import Final, Literal, get_args
 
 from fencepost.runner.checkpoint.records import RunState, Schedule
-from fencepost.runner.checkpoint.tables.history import MEANT
+from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
 
 Only = Literal["disabled", "troubled"]
@@ -19,11 +19,11 @@ _THAT: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "trouble
 _MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
 _SKIPS: Final = (
     "SELECT last_ms, count FROM skips WHERE schedule_id = ?"
-    f" AND reason NOT IN ({', '.join(repr(reason) for reason in MEANT)}) ORDER BY last_ms DESC LIMIT ?"
+    f" AND reason NOT IN ({', '.join(repr(reason) for reason in DELIBERATE_SKIPS)}) ORDER BY last_ms DESC LIMIT ?"
 )
 
 
-def each(
+def page(
     db: sqlite3.Connection,
     *,
     namespaces: Collection[str] | None = None,

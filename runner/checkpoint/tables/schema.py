@@ -9,7 +9,7 @@ from contextlib import closing
 from functools import cache
 from typing import Final
 
-from fencepost.runner.checkpoint.states.attempt_numbers import OF_A_GENERATION
+from fencepost.runner.checkpoint.states.attempt_numbers import PER_GENERATION
 
 _HEAD: Final = """
 CREATE TABLE head (
@@ -161,7 +161,7 @@ ATTESTABLE: Final = "(state = 'Unknown' OR (state = 'Cancelling' AND unresolved 
 NEXT_ATTEMPT: Final = (
     "(SELECT MAX(1 + IFNULL((SELECT MAX(n) FROM attempts WHERE attempts.run_id = runs.run_id), 0),"  # noqa: S608 -- constants alone
     " runs.reopened_after + 1, IIF(IFNULL(runs.scheduled_for_ms, runs.triggered_ms) <= head.restored_ms,"
-    f" (head.generation - 1) * {OF_A_GENERATION} + 1, 1)) FROM head WHERE id = 1)"
+    f" (head.generation - 1) * {PER_GENERATION} + 1, 1)) FROM head WHERE id = 1)"
 )
 """SQL: the number that the next attempt of a run gets (`checkpoint.states.attempt_numbers` says the same; a test compares them)."""
 

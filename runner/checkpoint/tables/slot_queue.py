@@ -25,7 +25,7 @@ _UNCERTAIN: Final = (
 
 
 @dataclass(slots=True)
-class Line:
+class QueueCounts:
     """Counts of one schedule's unfinished runs.
 
     Attributes:
@@ -59,11 +59,11 @@ class Line:
                 self.backfilled += by
 
 
-def line_of(db: sqlite3.Connection, schedule_id: str) -> Line:
+def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
     """Count a schedule's queued and concurrent runs."""
     counts = db.execute(_COUNTS, (schedule_id,)).fetchall()
     in_line = [(pending, count) for beside, pending, _, count in counts if not beside]
-    return Line(
+    return QueueCounts(
         in_line=sum(count for _, count in in_line),
         pending=sum(count for pending, count in in_line if pending),
         beside=sum(count for beside, _, _, count in counts if beside),
@@ -79,7 +79,7 @@ def next_in_line(db: sqlite3.Connection, schedule_id: str) -> str | None:
     return None if found is None else str(found[0])
 
 
-def line(db: sqlite3.Connection, schedule_id: str) -> list[str]:
+def queued_runs(db: sqlite3.Connection, schedule_id: str) -> list[str]:
     """Return the Pending runs of a schedule that have its slot or wait for it, oldest first, except backfilled ones."""
     live = "state = 'Pending' AND IFNULL(backlog, 'delayed') = 'delayed'"
     pending = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_LINE} AND {live} ORDER BY run_id"
@@ -96,13 +96,13 @@ def previous_duration_ms(db: sqlite3.Connection, run: Run) -> int:
     return 0 if found is None else found[0] or 0
 
 
-def open_beside(db: sqlite3.Connection, schedule_id: str) -> list[str]:
+def concurrent_runs(db: sqlite3.Connection, schedule_id: str) -> list[str]:
     """Return the concurrent runs that count toward overlap limits, oldest first."""
     found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {BESIDE} ORDER BY run_id"
     return [row[0] for row in db.execute(found, (schedule_id,))]
 
 
-def to_stop_beside(db: sqlite3.Connection, schedule_id: str) -> list[str]:
+def cancellable_concurrent_runs(db: sqlite3.Connection, schedule_id: str) -> list[str]:
     """Return the concurrent runs that are not yet being cancelled, oldest first."""
     found = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {BESIDE} AND state != 'Cancelling' ORDER BY run_id"
     return [row[0] for row in db.execute(found, (schedule_id,))]

@@ -57,13 +57,13 @@ def by_name(
     """Return a page of schedules, ordered by namespace and name."""
     among, values = _among(namespaces)
     where = f"deleted_ms IS NULL AND listens = 0 AND (namespace, name) > (?, ?){among}"
-    return _found(db, where, (*after, *values, limit))
+    return _select(db, where, (*after, *values, limit))
 
 
-def in_trouble(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
+def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
     """Return enabled schedules and rules with a problem since their last success, ordered by name."""
     among, values = _among(namespaces)
-    return _found(db, f"{_IN_TROUBLE} AND deleted_ms IS NULL{among}", (*values, limit))
+    return _select(db, f"{_IN_TROUBLE} AND deleted_ms IS NULL{among}", (*values, limit))
 
 
 def schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
@@ -83,6 +83,6 @@ def _among(namespaces: Collection[str] | None) -> tuple[str, tuple[str, ...]]:
     return f" AND namespace IN ({', '.join('?' * len(namespaces))})", tuple(sorted(namespaces))
 
 
-def _found(db: sqlite3.Connection, where: str, values: tuple[object, ...]) -> list[Watched]:
+def _select(db: sqlite3.Connection, where: str, values: tuple[object, ...]) -> list[Watched]:
     rows = db.execute(f"{_WATCHED} WHERE {where} ORDER BY namespace, name LIMIT ?", values)
     return [Watched(*row) for row in rows]

@@ -22,7 +22,7 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.permissions import demand
+from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Calls, Change, DrawId, Read, Steps
 from fencepost.runner.management.definitions.endpoint import endpoint_of
@@ -30,7 +30,7 @@ from fencepost.runner.management.definitions.notify import rule_of
 from fencepost.runner.management.definitions.policies import MOST, BadPolicy
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
-from fencepost.runner.management.forms.blocked import uncalled
+from fencepost.runner.management.forms.blocked import describe_missing_worker
 from fencepost.runner.management.forms.refusal_text import explain_refusal
 from fencepost.runner.schedule_spec import (
     After,
@@ -46,7 +46,7 @@ from fencepost.runner.schedule_spec import (
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 
 
-class Unusable(Exception):
+class InvalidItem(Exception):
     """An invalid item in the request body."""
 
     def __init__(self, thing: str, why: str) -> None:
@@ -54,7 +54,7 @@ class Unusable(Exception):
 
 
 @dataclass(frozen=True, slots=True)
-class Wanted:
+class Definitions:
     """The validated definitions of an apply. Schedules have no id yet.
 
     Attributes:
@@ -87,15 +87,15 @@ def check(body: ApplyBody, principal: Principal) -> None:
         detail = 'Pools, cluster rules and rules with namespace = "*" require a credential for all namespaces.'
         raise Problem(403, "Forbidden", detail, "not_done")
     for namespace, _ in (*schedules, *endpoints, *rules):
-        demand(principal, namespace)
+        require_access(principal, namespace)
     try:
-        _something(body)
-        _once("pool", [pool.name for pool in body.pools])
-        _once("schedule or rule", list(map("/".join, (*schedules, *rules))))
-        _once("endpoint", list(map("/".join, endpoints)))
+        _require_not_empty(body)
+        _require_unique("pool", [pool.name for pool in body.pools])
+        _require_unique("schedule or rule", list(map("/".join, (*schedules, *rules))))
+        _require_unique("endpoint", list(map("/".join, endpoints)))
         for pool in body.pools:
-            _within(f"pool {pool.name}", "limit", pool.limit)
-    except Unusable as unusable:
+            _require_in_range(f"pool {pool.name}", "limit", pool.limit)
+    except InvalidItem as unusable:
         raise _problem(unusable) from unusable
 
 
@@ -106,11 +106,11 @@ def preview(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: boo
         Problem: 422 for an invalid definition, an unknown pool or a schedule with no future run; 409 over quota. The
             real apply may refuse more, because it uses a later time.
     """
-    what = yield from _wanted(body, bounded=bounded, force=force)
+    what = yield from _validate(body, bounded=bounded, force=force)
     return Read(partial(_preview, what=what), of_calls=True, of_clock=True)
 
 
-def ahead(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
+def prepare(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
     """Validate each definition and build the `Change`, in steps.
 
     Args:
@@ -119,16 +119,16 @@ def ahead(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool 
     Raises:
         Problem: 422 for the first schedule that is invalid or has no future run.
     """
-    what = yield from _wanted(body, bounded=bounded, force=force)
-    return Read(partial(_ahead, what=what), of_calls=True, of_clock=True)
+    what = yield from _validate(body, bounded=bounded, force=force)
+    return Read(partial(_prepare, what=what), of_calls=True, of_clock=True)
 
 
-def nothing(operation: Operation, _: DrawId) -> Apply:
+def empty_op(operation: Operation, _: DrawId) -> Apply:
     """Return an empty operation for a retry, which gets the stored result of its key."""
     return Apply(operation, (), ())
 
 
-def _wanted(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Wanted]:
+def _validate(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Definitions]:
     """Validate and convert each definition, yielding between them."""
     calendars = Calendars()
     found: list[ScheduleSpec] = []
@@ -136,18 +136,18 @@ def _wanted(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Wan
         try:
             calendars.add(i, calendar)
         except BadCalendar as fault:
-            raise _problem(Unusable(f"calendar {calendar.name}", _at(fault.keys, str(fault)))) from fault
+            raise _problem(InvalidItem(f"calendar {calendar.name}", _with_key_path(fault.keys, str(fault)))) from fault
         yield
     for each in body.schedules:
         try:
             found.append(spec_of(each, calendars, ""))
         except BadPolicy as fault:
             title = f"schedule {each.namespace}/{each.name}"
-            raise _problem(Unusable(title, _at(fault.keys, str(fault)))) from fault
+            raise _problem(InvalidItem(title, _with_key_path(fault.keys, str(fault)))) from fault
         yield
     found += map(_rule, body.notify)
     endpoints = tuple(map(_endpoint, body.endpoints))
-    return Wanted(
+    return Definitions(
         tuple(PoolSpec(each.name, each.limit) for each in body.pools), tuple(found), endpoints, bounded, force or UNSET
     )
 
@@ -156,46 +156,50 @@ def _endpoint(body: EndpointBody) -> EndpointSpec:
     try:
         return endpoint_of(body)
     except BadPolicy as fault:
-        raise _problem(Unusable(f"endpoint {body.namespace}/{body.name}", _at(fault.keys, str(fault)))) from fault
+        raise _problem(
+            InvalidItem(f"endpoint {body.namespace}/{body.name}", _with_key_path(fault.keys, str(fault)))
+        ) from fault
 
 
 def _rule(body: NotifyBody) -> ScheduleSpec:
     try:
         return rule_of(body)
     except BadPolicy as fault:
-        raise _problem(Unusable(f"notify {body.home}/{body.name}", _at(fault.keys, str(fault)))) from fault
+        raise _problem(
+            InvalidItem(f"notify {body.home}/{body.name}", _with_key_path(fault.keys, str(fault)))
+        ) from fault
 
 
-def _preview(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) -> Steps[PreviewForm]:
-    rows = _rows(db, what)
-    fault = after.fault(db, zip(what.schedules, rows, strict=True))
+def _preview(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: int) -> Steps[PreviewForm]:
+    rows = _stored_schedules(db, what)
+    fault = after.find_invalid_dependency(db, zip(what.schedules, rows, strict=True))
     if fault is not None:
-        raise _problem(Unusable(f"schedule {fault[1]}", str(explain_refusal(fault[0], {}))))
+        raise _problem(InvalidItem(f"schedule {fault[1]}", str(explain_refusal(fault[0], {}))))
     limits, head = queries.pool_limits(db), queries.head(db)
     sent_to = {(each.namespace, each.name): each for each in queries.endpoints(db)}
     if what.bounded:
-        growths = [quota.of_schedule(spec, row) for spec, row in zip(what.schedules, rows, strict=True)]
-        growths += [quota.of_endpoint(each, sent_to.get((each.namespace, each.name))) for each in what.endpoints]
+        growths = [quota.schedule_growth(spec, row) for spec, row in zip(what.schedules, rows, strict=True)]
+        growths += [quota.endpoint_growth(each, sent_to.get((each.namespace, each.name))) for each in what.endpoints]
         full = quota.refusal(db, growths)
         if full is not None:
             raise refusal(quota.NAMESPACE_FULL, full.detail)
     past, repeated = _check_past(db, what, rows, now_ms)
     if repeated is not None:
         raise refusal(ALREADY_RAN, repeated.detail)
-    return _previewed(what, limits, head, rows, sent_to, _warnings(what, rows, calls) + past)
+    return _build_preview(what, limits, head, rows, sent_to, _warnings(what, rows, calls) + past)
 
 
-def _ahead(db: sqlite3.Connection, what: Wanted, calls: Calls, now_ms: int) -> Steps[Change]:
-    rows = _rows(db, what)
+def _prepare(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: int) -> Steps[Change]:
+    rows = _stored_schedules(db, what)
     past, repeated = _check_past(db, what, rows, now_ms)
     if repeated is not None:
         # The state machine refuses it. Setting the field keeps it from cluster version 1, which would not.
         what = dataclasses.replace(what, force=False)
-    return _looked_ahead(what, queries.head(db), rows, _warnings(what, rows, calls) + past)
+    return _build_change(what, queries.head(db), rows, _warnings(what, rows, calls) + past)
 
 
 def _check_past(
-    db: sqlite3.Connection, what: Wanted, rows: Sequence[Schedule | None], now_ms: int
+    db: sqlite3.Connection, what: Definitions, rows: Sequence[Schedule | None], now_ms: int
 ) -> tuple[list[str], OpResult | None]:
     """Return a warning for each past `at` that would be due immediately, and the refusal if one repeats a run."""
     head, warnings, repeated = queries.head(db), list[str](), None
@@ -209,7 +213,7 @@ def _check_past(
     return warnings, repeated
 
 
-def _warnings(what: Wanted, rows: Sequence[Schedule | None], calls: Calls) -> list[str]:
+def _warnings(what: Definitions, rows: Sequence[Schedule | None], calls: Calls) -> list[str]:
     """Return warnings about tasks that workers cannot run now, but may after a deployment.
 
     Raises:
@@ -220,15 +224,15 @@ def _warnings(what: Wanted, rows: Sequence[Schedule | None], calls: Calls) -> li
     for spec, row, trouble in found:
         if trouble.refused and _outcome(spec, row) != "unchanged":
             words = f"call: {trouble.words}; first deploy a worker that accepts these arguments"
-            raise _problem(Unusable(_title(spec), words))
+            raise _problem(InvalidItem(_title(spec), words))
     return [
-        f"{spec.namespace}/{spec.name}: {uncalled(trouble) if trouble.waits else trouble.words}"
+        f"{spec.namespace}/{spec.name}: {describe_missing_worker(trouble) if trouble.waits else trouble.words}"
         for spec, _, trouble in found
     ] + [*filter(None, map(command_warning, what.schedules))]
 
 
-def _previewed(
-    what: Wanted,
+def _build_preview(
+    what: Definitions,
     limits: dict[str, int],
     head: Head,
     rows: Sequence[Schedule | None],
@@ -242,11 +246,11 @@ def _previewed(
         title = _title(spec)
         if spec.pool not in known:
             right = f"add a [[pool]] or use one of: {', '.join(sorted(known))}"
-            raise _problem(Unusable(title, f"pool {spec.pool!r} is unknown; {right}"))
-        _demand_endpoint(spec, {*sent_to, *((each.namespace, each.name) for each in what.endpoints)})
-        if first_watermark.never_comes(spec, row, head):
-            raise _problem(Unusable(title, str(explain_refusal(first_watermark.AT_HAS_PASSED, {}))))
-        _demand_something_left(spec, row, head)
+            raise _problem(InvalidItem(title, f"pool {spec.pool!r} is unknown; {right}"))
+        _require_endpoint(spec, {*sent_to, *((each.namespace, each.name) for each in what.endpoints)})
+        if first_watermark.all_times_passed(spec, row, head):
+            raise _problem(InvalidItem(title, str(explain_refusal(first_watermark.AT_HAS_PASSED, {}))))
+        _require_future_run(spec, row, head)
         outcome, name = _outcome(spec, row), f"{spec.namespace}/{spec.name}"
         named[outcome].append(name)
         if row is not None and outcome == "changes":
@@ -273,24 +277,26 @@ def _differs(spec: EndpointSpec, sent_to: Mapping[tuple[str, str], Endpoint]) ->
     return row is None or (row.spec, row.places) != (spec.spec, spec.places)
 
 
-def _demand_endpoint(spec: ScheduleSpec, known: Collection[tuple[str, str]]) -> None:
+def _require_endpoint(spec: ScheduleSpec, known: Collection[tuple[str, str]]) -> None:
     """Raise a 422 if a schedule's target names an unknown endpoint."""
     if isinstance(spec.target, WebhookTarget | RemoteTarget) and (spec.namespace, spec.target.endpoint) not in known:
         right = ", ".join(sorted(name for namespace, name in known if namespace == spec.namespace)) or "none yet"
         words = (
             f"endpoint {spec.target.endpoint!r} is unknown; add an [[endpoint]] or use one of {spec.namespace}: {right}"
         )
-        raise _problem(Unusable(_title(spec), words))
+        raise _problem(InvalidItem(_title(spec), words))
 
 
-def _looked_ahead(what: Wanted, head: Head, rows: Sequence[Schedule | None], warnings: Sequence[str]) -> Steps[Change]:
+def _build_change(
+    what: Definitions, head: Head, rows: Sequence[Schedule | None], warnings: Sequence[str]
+) -> Steps[Change]:
     for spec, row in zip(what.schedules, rows, strict=True):
-        _demand_something_left(spec, row, head)
+        _require_future_run(spec, row, head)
         yield
     return Change(what.op, {"warnings": warnings} if warnings else {})
 
 
-def _demand_something_left(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:
+def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:
     """Raise a 422 if a new or changed schedule has no occurrence left to run."""
     if _outcome(spec, row) == "unchanged" or isinstance(spec.trigger, After | OnNews):
         return
@@ -300,7 +306,7 @@ def _demand_something_left(spec: ScheduleSpec, row: Schedule | None, head: Head)
     try:
         check_timing(timing_of(spec, head.now_ms, head.now_ms), after_ms)
     except BadExpression as fault:
-        raise _problem(Unusable(_title(spec), str(fault))) from fault
+        raise _problem(InvalidItem(_title(spec), str(fault))) from fault
 
 
 def _outcome(spec: ScheduleSpec, row: Schedule | None) -> str:
@@ -311,7 +317,7 @@ def _outcome(spec: ScheduleSpec, row: Schedule | None) -> str:
     return "unchanged" if replace(spec, schedule_id=row.schedule_id) == row.spec else "changes"
 
 
-def _rows(db: sqlite3.Connection, what: Wanted) -> list[Schedule | None]:
+def _stored_schedules(db: sqlite3.Connection, what: Definitions) -> list[Schedule | None]:
     return [queries.schedule_named(db, each.namespace, each.name) for each in what.schedules]
 
 
@@ -319,29 +325,29 @@ def _title(spec: ScheduleSpec) -> str:
     return f"schedule {spec.namespace}/{spec.name}"
 
 
-def _problem(unusable: Unusable) -> Problem:
+def _problem(unusable: InvalidItem) -> Problem:
     return Problem(422, "Unprocessable Content", str(unusable), "not_done")
 
 
-def _something(body: ApplyBody) -> None:
+def _require_not_empty(body: ApplyBody) -> None:
     if not (body.pools or body.schedules or body.endpoints or body.notify):
-        raise Unusable("the body", "is empty; add at least one schedule, notify, endpoint or pool")
+        raise InvalidItem("the body", "is empty; add at least one schedule, notify, endpoint or pool")
 
 
-def _once(kind: str, names: Sequence[str]) -> None:
+def _require_unique(kind: str, names: Sequence[str]) -> None:
     seen: set[str] = set()
     for name in names:
         if name in seen:
-            raise Unusable(f"{kind} {name}", "is defined twice in one apply; remove or rename one")
+            raise InvalidItem(f"{kind} {name}", "is defined twice in one apply; remove or rename one")
         seen.add(name)
 
 
-def _within(thing: str, key: str, value: int) -> None:
+def _require_in_range(thing: str, key: str, value: int) -> None:
     if value > MOST:
-        raise Unusable(thing, f"{key} {value} is too large; the maximum is {MOST}")
+        raise InvalidItem(thing, f"{key} {value} is too large; the maximum is {MOST}")
 
 
-def _at(keys: Sequence[str | int], words: str) -> str:
+def _with_key_path(keys: Sequence[str | int], words: str) -> str:
     """Prefix a message with its key path, unless it already starts with it."""
     path = "".join(f"[{key}]" if isinstance(key, int) else f".{key}" for key in keys).removeprefix(".")
     return words if not path or words.startswith(f"{path} ") else f"{path}: {words}"

@@ -28,7 +28,7 @@ from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.parameters import bad, moment_of
+from fencepost.runner.management.api.parameters import bad_request, parse_timestamp
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Change, DeferredChange, ParsedRequest, Read, Steps
 
@@ -47,7 +47,7 @@ class Span:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Occurrences:
     """The runnable and the excluded occurrences of a range, oldest first."""
 
     instants: tuple[int, ...]
@@ -60,13 +60,13 @@ def span_of(namespace: str, name: str, first: str, last: str) -> Span:
     Raises:
         Problem: 400 for an invalid timestamp or a reversed range.
     """
-    span = Span(namespace, name, moment_of(first, "from"), moment_of(last, "to"))
+    span = Span(namespace, name, parse_timestamp(first, "from"), parse_timestamp(last, "to"))
     if span.last_ms < span.first_ms:
-        raise bad(f"to {last!r} is before from {first!r}; swap them.")
+        raise bad_request(f"to {last!r} is before from {first!r}; swap them.")
     return span
 
 
-def parsed(body: BackfillBody) -> ParsedRequest:
+def parse(body: BackfillBody) -> ParsedRequest:
     """Return the dry run or the change that a backfill request asks for.
 
     Raises:
@@ -82,7 +82,7 @@ def parsed(body: BackfillBody) -> ParsedRequest:
 
 def _read(db: sqlite3.Connection, body: BackfillBody, span: Span) -> Steps[Read]:
     """Read the records that name occurrences which the current calendar may not yield."""
-    schedule, now_ms = _schedule(db, body), queries.head(db).now_ms
+    schedule, now_ms = _backfillable_schedule(db, body), queries.head(db).now_ms
     if not (body.include_skipped or body.force):
         return _plan(body, span, schedule, now_ms, (), set())
     within = (span.first_ms, span.last_ms, MAX_WAITING + 1)
@@ -120,7 +120,7 @@ def _plan(
 
 def _decide(db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: Sequence[int]) -> BackfillForm | Change:
     """Return the change, or for a dry run the result that the state machine's own selection gives."""
-    schedule, head = _schedule(db, body), queries.head(db)
+    schedule, head = _backfillable_schedule(db, body), queries.head(db)
     if schedule.definition_revision != op.schedule_revision:
         raise refusal("stale_plan")
     shifted = calendar_evidence.shifted(db, schedule, planned)
@@ -147,7 +147,7 @@ def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
     }
 
 
-def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
+def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:
     """Enumerate the stored definition's occurrences in a range, in steps.
 
     Raises:
@@ -163,7 +163,9 @@ def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
             if each.at_ms > span.last_ms:
                 break
             if each.at_ms > reached_ms:
-                raise refused(f"{instant_text(each.at_ms)} is not planned yet: {_until(schedule, reached_ms)}")
+                raise unprocessable(
+                    f"{instant_text(each.at_ms)} is not planned yet: {_range_advice(schedule, reached_ms)}"
+                )
             if len(instants) + len(unplanned) == MAX_WAITING:
                 raise too_many(span, each.at_ms)
             if each.skipped is None:
@@ -173,11 +175,11 @@ def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Found]:
             if (len(instants) + len(unplanned)) % STEP == 0:
                 yield
     except BadExpression as fault:
-        raise refused(str(fault)) from fault
-    return Found(tuple(instants), tuple(unplanned))
+        raise unprocessable(str(fault)) from fault
+    return Occurrences(tuple(instants), tuple(unplanned))
 
 
-def _schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
+def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
     row = queries.schedule_named(db, body.namespace, body.name)
     if row is None:
         raise refusal(NO_SUCH_SCHEDULE)
@@ -187,7 +189,7 @@ def _schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
     return row
 
 
-def _until(schedule: Schedule, reached_ms: int) -> str:
+def _range_advice(schedule: Schedule, reached_ms: int) -> str:
     until = f"end at or before {instant_text(reached_ms)}"
     return until if schedule.enabled else f"{until}, or enable the schedule first"
 
@@ -196,9 +198,9 @@ def too_many(span: Span, at_ms: int, what: str = "one backfill") -> Problem:
     """Return the 422 for a range with over `MAX_WAITING` occurrences, suggesting a split at `at_ms`."""
     before, at, last = (instant_text(each) for each in (at_ms - 1, at_ms, span.last_ms))
     words = f"{what} takes at most {MAX_WAITING} occurrences; split the range"
-    return refused(f"{words}: first to {before}, then from {at} to {last}")
+    return unprocessable(f"{words}: first to {before}, then from {at} to {last}")
 
 
-def refused(words: str) -> Problem:
+def unprocessable(words: str) -> Problem:
     """Return a 422 with this message."""
     return Problem(422, "Unprocessable Content", f"Refused: {words}.", "not_done")

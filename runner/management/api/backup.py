@@ -5,9 +5,9 @@ from typing import Final
 
 from fencepost.cluster.errors import NotApplied
 from fencepost.cluster.http.listener import Reply, Request
-from fencepost.runner.management.api.parameters import known
+from fencepost.runner.management.api.parameters import allow_only
 from fencepost.runner.management.api.ports import Member
-from fencepost.runner.management.api.replies import STALE, demand_tables, unavailable
+from fencepost.runner.management.api.replies import STALE, require_tables, unavailable
 
 SQLITE: Final = "application/vnd.sqlite3"
 MOST_BEHIND: Final = 1_000
@@ -20,9 +20,9 @@ async def tables_copy(node: Member, request: Request) -> Reply:
     Raises:
         Problem: 503 if this voter has no usable copy now.
     """
-    known(request, set())
+    allow_only(request, set())
     status = node.status()
-    demand_tables(status)
+    require_tables(status)
     behind = max((each.applied_index for each in status.voters), default=0) - status.applied_index
     if status.leader is not None and behind > MOST_BEHIND:
         raise unavailable(

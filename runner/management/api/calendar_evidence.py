@@ -63,7 +63,7 @@ def shifted(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) 
     first_ms = EARLIEST_INSTANT_MS if is_adjacent else planned[0]
     edges = [first_ms, *planned, _next_ms(timing, planned[-1]) or LATEST_INSTANT_MS]
     for previous_ms, at_ms, next_ms in zip(edges, planned, edges[2:], strict=False):
-        if queries.on_record(db, schedule.schedule_id, at_ms) is None:
+        if queries.run_or_skip_at(db, schedule.schedule_id, at_ms) is None:
             since_ms, until_ms = _era(schedule, at_ms)
             if _newest_record(db, schedule, max(previous_ms, since_ms) + 1, min(next_ms - 1, until_ms)) is not None:
                 found.add(at_ms)

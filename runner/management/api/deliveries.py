@@ -16,9 +16,9 @@ from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import MissedInstants, Operation, Redeliver
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import deliveries, queries
-from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.permissions import may_touch
+from fencepost.runner.management.api.permissions import may_access
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Change, DrawId, Page, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
@@ -29,7 +29,7 @@ NOT_ARRIVED: Final = (RunState.PENDING, RunState.ACTIVE, RunState.CANCELLING, Ru
 
 
 @dataclass(frozen=True, slots=True)
-class Again:
+class RedeliveryRequest:
     """A request to redeliver an endpoint's webhooks since a given time.
 
     Attributes:
@@ -51,7 +51,7 @@ class _Stretch:
 
 
 @dataclass(frozen=True, slots=True)
-class Found:
+class Selection:
     """The runs and missed occurrences selected for redelivery.
 
     Attributes:
@@ -65,12 +65,12 @@ class Found:
     unclear: tuple[SkipRange, ...]
 
 
-def listed(
+def list_deliveries(
     db: sqlite3.Connection,
     principal: Principal,
     named: tuple[str, str] | None,
     state: RunState | None,
-    before: RunMark | None,
+    before: RunCursor | None,
     limit: int,
 ) -> Page:
     """Return a page of deliveries and missed ranges, newest first; by default the undelivered ones.
@@ -79,7 +79,9 @@ def listed(
         Problem: 404 for an unknown or hidden endpoint.
     """
     found = (
-        queries.endpoints(db, namespaces=principal.namespaces) if named is None else [_endpoint(db, principal, named)]
+        queries.endpoints(db, namespaces=principal.namespaces)
+        if named is None
+        else [_visible_endpoint(db, principal, named)]
     )
     states = NOT_ARRIVED if state is None else (state,)
     rows = deliveries.newest(db, [(each.namespace, each.name) for each in found], states, before, limit)
@@ -91,45 +93,45 @@ def listed(
         else delivery_form(row, tried[row.run_id], endpoints[row.namespace, row.endpoint or ""])
         for row in rows
     )
-    return Page(forms, str(RunMark.of(rows[-1])) if len(rows) == limit else None)
+    return Page(forms, str(RunCursor.of(rows[-1])) if len(rows) == limit else None)
 
 
-def rehearsed(db: sqlite3.Connection, asked: Again, principal: Principal) -> Steps[RedeliveryForm]:
+def preview(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Principal) -> Steps[RedeliveryForm]:
     """Compute the result of a redelivery's dry run, in steps.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint, 409 for a disabled one.
     """
-    return _told(_found(db, asked, principal))
+    return _preview_form(_select(db, asked, principal))
 
 
-def deferred(db: sqlite3.Connection, asked: Again, principal: Principal) -> Steps[Change]:
+def prepare(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Principal) -> Steps[Change]:
     """Build the `Change` of a bulk redelivery, in steps.
 
     Raises:
         Problem: 404 for an unknown or hidden endpoint; 409 if it is disabled or no delivery matches.
     """
-    return _change(_found(db, asked, principal), asked)
+    return _change(_select(db, asked, principal), asked)
 
 
-def one_run(db: sqlite3.Connection, run_id: str, principal: Principal, *, delivered: bool) -> Change:
+def prepare_one(db: sqlite3.Connection, run_id: str, principal: Principal, *, delivered: bool) -> Change:
     """Build the `Change` that redelivers one run.
 
     Raises:
         Problem: 409 if its endpoint is disabled.
     """
     run = queries.run(db, run_id)
-    if run is not None and run.endpoint is not None and may_touch(principal, run.namespace):
-        _demand_on(queries.endpoint(db, run.namespace, run.endpoint))
+    if run is not None and run.endpoint is not None and may_access(principal, run.namespace):
+        _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))
     return Change(lambda operation, _: Redeliver(operation, (run_id,), succeeded=delivered))
 
 
-def nothing(operation: Operation, _: DrawId) -> Redeliver:
+def empty_op(operation: Operation, _: DrawId) -> Redeliver:
     """Return an empty operation for a retry, which gets the stored result of its key."""
     return Redeliver(operation, ())
 
 
-def _told(steps: Steps[Found]) -> Steps[RedeliveryForm]:
+def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
     found = yield from steps
     missed = [
         MissedForm(
@@ -146,7 +148,7 @@ def _told(steps: Steps[Found]) -> Steps[RedeliveryForm]:
     )
 
 
-def _change(steps: Steps[Found], asked: Again) -> Steps[Change]:
+def _change(steps: Steps[Selection], asked: RedeliveryRequest) -> Steps[Change]:
     found = yield from steps
     if not found.run_ids and not found.missed:
         words = f"no delivery to {'/'.join(asked.endpoint)} failed or was missed since {instant_text(asked.since_ms)}"
@@ -155,14 +157,14 @@ def _change(steps: Steps[Found], asked: Again) -> Steps[Change]:
     return Change(lambda operation, _: Redeliver(operation, found.run_ids, found.missed, asked.delivered), more)
 
 
-def _endpoint(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Endpoint:
-    found = queries.endpoint(db, *named) if may_touch(principal, named[0]) else None
+def _visible_endpoint(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Endpoint:
+    found = queries.endpoint(db, *named) if may_access(principal, named[0]) else None
     if found is None:
         raise refusal(NO_SUCH_ENDPOINT)
     return found
 
 
-def _demand_on(endpoint: Endpoint | None) -> None:
+def _require_enabled(endpoint: Endpoint | None) -> None:
     """Raise a 409 for a disabled endpoint, whose deliveries would only expire."""
     if endpoint is not None and endpoint.off:
         name = f"{endpoint.namespace}/{endpoint.name}"
@@ -170,8 +172,8 @@ def _demand_on(endpoint: Endpoint | None) -> None:
         raise Problem(409, "Conflict", f"Refused: {words}.", "not_done")
 
 
-def _found(db: sqlite3.Connection, asked: Again, principal: Principal) -> Steps[Found]:
-    _demand_on(_endpoint(db, principal, asked.endpoint))
+def _select(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Principal) -> Steps[Selection]:
+    _require_enabled(_visible_endpoint(db, principal, asked.endpoint))
     states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if asked.delivered else ()))
     runs = deliveries.ended(db, asked.endpoint, states, asked.since_ms, MAX_WAITING + 1)
     stretches = [
@@ -179,10 +181,10 @@ def _found(db: sqlite3.Connection, asked: Again, principal: Principal) -> Steps[
         for schedule in deliveries.schedules_to(db, asked.endpoint)
         for skip in deliveries.missed(db, schedule.schedule_id, asked.since_ms)
     ]
-    return _chosen(runs, sorted(stretches, key=lambda each: each.from_ms))
+    return _take_oldest(runs, sorted(stretches, key=lambda each: each.from_ms))
 
 
-def _chosen(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> Steps[Found]:
+def _take_oldest(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> Steps[Selection]:
     """Select the oldest runs and missed occurrences that fit into one operation."""
     missed: list[tuple[_Stretch, list[int]]] = []
     unclear: list[SkipRange] = []
@@ -201,8 +203,8 @@ def _chosen(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> S
     ops = []
     for each, instants in missed:
         if instants:
-            ops.append((yield from _parted(each, instants)))
-    return Found(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear))
+            ops.append((yield from _split_range(each, instants)))
+    return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear))
 
 
 def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
@@ -223,7 +225,7 @@ def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
     return found
 
 
-def _parted(each: _Stretch, instants: Sequence[int]) -> Steps[MissedInstants]:
+def _split_range(each: _Stretch, instants: Sequence[int]) -> Steps[MissedInstants]:
     """Split a missed range into these occurrences and the remainder."""
     row, skip = each.schedule, each.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)

@@ -44,9 +44,9 @@ def is_ahead(operation: Operation, now_ms: int) -> bool:
     return (uuid7_ms(operation.key) or 0) > now_ms + SKEW_MS
 
 
-def demand_near(db: sqlite3.Connection, *, operation: Operation) -> None:
+def reject_future_key(db: sqlite3.Connection, *, operation: Operation) -> None:
     """Raise a 400 for a key that is also ahead of checkpoint time, unless it has a stored result."""
-    if is_ahead(operation, queries.head(db).now_ms) and queries.kept_operation(db, operation.key) is None:
+    if is_ahead(operation, queries.head(db).now_ms) and queries.stored_result(db, operation.key) is None:
         raise _refused(
             "Idempotency-Key is dated over an hour in the future; correct this host's or the client's clock."
         )

@@ -9,20 +9,20 @@ from fencepost.models.schedules import (
     BlockedForm,
 )
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
-from fencepost.runner.checkpoint.apply.overlap import beside_limit
+from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, slot_queue
 from fencepost.runner.management.api.request_kinds import (
     Calls,
 )
-from fencepost.runner.management.forms.blocked import blocked_form, in_the_way, name_of
+from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker, name_of
 from fencepost.runner.schedule_spec import After
 
-Line = tuple[Schedule, ...]
+Chain = tuple[Schedule, ...]
 """A schedule followed by its upstream schedules. The last one has the calendar."""
 
 
-class Lines:
+class Chains:
     """Caches dependency chains and their blockers for one snapshot of the checkpoint."""
 
     def __init__(self, db: sqlite3.Connection, calls: Calls, rows: Iterable[Schedule] = ()) -> None:
@@ -31,7 +31,7 @@ class Lines:
         self._rows: dict[tuple[str, str], Schedule | None] = {(row.spec.namespace, row.spec.name): row for row in rows}
         self._held: dict[str, BlockedForm | None] = {}
 
-    def of(self, row: Schedule) -> Line:
+    def of(self, row: Schedule) -> Chain:
         """Return a schedule's dependency chain. A deleted schedule's chain stops at a pruned tombstone."""
         line = [row]
         while isinstance(row.spec.trigger, After) and len(line) <= queries.MAX_CHAIN:
@@ -44,7 +44,7 @@ class Lines:
             line.append(row := above)
         return tuple(line)
 
-    def blocked(self, line: Line) -> BlockedForm | None:
+    def blocked(self, line: Chain) -> BlockedForm | None:
         """Return the first condition that blocks a schedule or its upstream schedules, or None."""
         for each in line:
             held = self._blocked(each)
@@ -58,20 +58,20 @@ class Lines:
     def _blocked(self, row: Schedule) -> BlockedForm | None:
         if row.schedule_id not in self._held:
             uncertain = slot_queue.uncertain(self._db, row.schedule_id)
-            is_full = len(uncertain) >= beside_limit(row.spec)
+            is_full = len(uncertain) >= concurrency_limit(row.spec)
             run = queries.run(self._db, uncertain[0]) if is_full else None
             call = self._calls(row.spec.target, row.spec.pool, row.spec.namespace)
             self._held[row.schedule_id] = blocked_form(row, self._freeze, run, call)
         return self._held[row.schedule_id]
 
 
-def meets(db: sqlite3.Connection, row: Schedule) -> str | None:
+def describe_slot_holder(db: sqlite3.Connection, row: Schedule) -> str | None:
     """Describe the run that holds a schedule's overlap slot, or return None."""
     holder = None if row.slot_run_id is None else queries.run(db, row.slot_run_id)
     if holder is None:
         return None
     return (
-        f"skipped if {in_the_way(holder)}"
+        f"skipped if {describe_blocker(holder)}"
         if row.spec.overlap == "skip" and holder.backlog is None
-        else str(in_the_way(holder))
+        else str(describe_blocker(holder))
     )

@@ -58,7 +58,7 @@ def exposition(form: StatusForm, drained: Collection[str], employed: Collection[
         employed: the workers whose credential is valid.
     """
     registry = CollectorRegistry(auto_describe=False)
-    registry.register(_Told(form, drained, employed, wall_ms / 1000))
+    registry.register(_StatusCollector(form, drained, employed, wall_ms / 1000))
     return generate_latest(registry)
 
 
@@ -85,7 +85,7 @@ async def schedule_series(
     """
     series, whose = _Series(counts, wall_ms), principal.namespaces
     if most > 0:
-        series.add(await node.read(partial(watched.in_trouble, namespaces=whose, limit=SCHEDULES)))
+        series.add(await node.read(partial(watched.unhealthy, namespaces=whose, limit=SCHEDULES)))
     after, told = ("", ""), 0
     while told < most:
         limit = min(AT_ONCE, most - told)
@@ -143,7 +143,7 @@ class _Series:
         return "".join(part for name, lines in self._lines.items() for part in (heads[name], *lines)).encode()
 
 
-class _Told(Collector):
+class _StatusCollector(Collector):
     """Exposes a status response as metrics."""
 
     def __init__(self, form: StatusForm, drained: Collection[str], employed: Collection[str], wall_s: float) -> None:

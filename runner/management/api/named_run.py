@@ -12,7 +12,7 @@ from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.permissions import may_touch, visible_schedule
+from fencepost.runner.management.api.permissions import may_access, visible_schedule
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
 
 ENDING: Final = re.compile(r"[0-9a-f-]{8,35}")
@@ -25,16 +25,16 @@ CallsQuery = Callable[[sqlite3.Connection, str, Calls], object]
 """A `Query` that also receives `Calls`."""
 
 
-def of_named(named: str, principal: Principal, answer: CallsQuery) -> Read:
+def resolve_run(named: str, principal: Principal, answer: CallsQuery) -> Read:
     """Return a read that resolves a run reference and passes the id to `answer`.
 
     Raises:
         Problem: when evaluated: 404 for no visible match, 409 for several.
     """
-    return Read(partial(_found, named=named.lower(), principal=principal, answer=answer), of_calls=True)
+    return Read(partial(_resolve, named=named.lower(), principal=principal, answer=answer), of_calls=True)
 
 
-def _found(db: sqlite3.Connection, named: str, principal: Principal, answer: CallsQuery, calls: Calls) -> object:
+def _resolve(db: sqlite3.Connection, named: str, principal: Principal, answer: CallsQuery, calls: Calls) -> object:
     def answered(db: sqlite3.Connection, run_id: str) -> object:
         return answer(db, run_id, calls)
 
@@ -82,16 +82,16 @@ class _Search:
 
     def _answered(self, db: sqlite3.Connection) -> object:
         runs = [run for each in sorted(self._matches) if (run := queries.run(db, each)) is not None]
-        seen = [run for run in runs if may_touch(self._principal, run.namespace)]
+        seen = [run for run in runs if may_access(self._principal, run.namespace)]
         if len(seen) <= 1:
             return self._answer(db, seen[0].run_id if seen else self._ending)
-        named = "; ".join(map(_named, seen[:MOST_NAMED]))
+        named = "; ".join(map(_describe_run, seen[:MOST_NAMED]))
         more = f"; and {len(seen) - MOST_NAMED} more" if len(seen) > MOST_NAMED else ""
         detail = f"{len(seen)} runs end in {self._ending}: {named}{more}. Give more digits."
         raise Problem(409, "Conflict", detail, "not_done")
 
 
-def _named(run: Run) -> str:
+def _describe_run(run: Run) -> str:
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert at_ms is not None, "a run is planned or triggered"
     return f"{run.run_id} ({run.namespace}/{run.schedule}, {instant_text(at_ms)}, {run.state.value})"

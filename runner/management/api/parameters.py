@@ -16,9 +16,9 @@ from fencepost.models.requests import (
 )
 from fencepost.runner.calendar.moment import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.records import RunState
-from fencepost.runner.checkpoint.tables.cursors import BadMark, EventMark, RunMark
+from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.permissions import demand
+from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.runner.management.api.request_kinds import (
     MOST_ROWS,
@@ -30,17 +30,17 @@ DEFAULT_ROWS: Final = 50
 RIGHT_INSTANT: Final = "write 2026-12-01T10:00:00Z"
 B = TypeVar("B")
 N = TypeVar("N", bound=ScheduleName)
-M = TypeVar("M", RunMark, EventMark)
+M = TypeVar("M", RunCursor, EventCursor)
 
 
-def known(request: Request, names: set[str]) -> None:
+def allow_only(request: Request, names: set[str]) -> None:
     """Reject query parameters other than these."""
     if request.method == "POST":
         names = {*names, BECAUSE}
     for name in request.query:
         if name not in names:
             takes = f"takes {', '.join(sorted(names))}" if names else "takes none"
-            raise bad(f"The query parameter {name!r} is unknown; {request.path} {takes}.")
+            raise bad_request(f"The query parameter {name!r} is unknown; {request.path} {takes}.")
 
 
 def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None = None) -> B:
@@ -50,20 +50,20 @@ def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None
     try:
         return decode(request.body) if decode else msgspec.json.decode(request.body, type=form)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as fault:
-        raise bad(f"Invalid request body: {fault}.") from fault
+        raise bad_request(f"Invalid request body: {fault}.") from fault
 
 
-def named(request: Request, parameter: str = "schedule") -> tuple[str, str] | None:
+def qualified_name(request: Request, parameter: str = "schedule") -> tuple[str, str] | None:
     """Return the namespace and name of `NAMESPACE/NAME`; None without the parameter."""
     text = request.query.get(parameter)
-    return None if text is None else pair(text, parameter)
+    return None if text is None else split_name(text, parameter)
 
 
-def pair(text: str, parameter: str) -> tuple[str, str]:
+def split_name(text: str, parameter: str) -> tuple[str, str]:
     """Return the namespace and name of `NAMESPACE/NAME`."""
     namespace, slash, name = text.partition("/")
     if not (namespace and slash and name):
-        raise bad(f"{parameter} is {text!r}; write NAMESPACE/NAME.")
+        raise bad_request(f"{parameter} is {text!r}; write NAMESPACE/NAME.")
     return namespace, name
 
 
@@ -71,21 +71,21 @@ def schedule(request: Request) -> tuple[str, str]:
     """Return the required `namespace` and `name` parameters."""
     namespace, name = request.query.get("namespace", ""), request.query.get("name", "")
     if not (namespace and name):
-        raise bad("The query names no schedule; add namespace=NAMESPACE and name=NAME.")
+        raise bad_request("The query names no schedule; add namespace=NAMESPACE and name=NAME.")
     return namespace, name
 
 
 def instant_ms(request: Request, name: str) -> int | None:
     """Parse an optional timestamp parameter; the default zone is UTC."""
     text = request.query.get(name)
-    return None if text is None else moment_of(text, name)
+    return None if text is None else parse_timestamp(text, name)
 
 
-def moment_of(text: str, name: str) -> int:
+def parse_timestamp(text: str, name: str) -> int:
     """Parse the timestamp of the field `name`; the default zone is UTC."""
     at_ms = parse_utc_ms(text)
     if at_ms is None:
-        raise bad(f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {RIGHT_INSTANT}.")
+        raise bad_request(f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {RIGHT_INSTANT}.")
     return at_ms
 
 
@@ -101,15 +101,15 @@ def resolve_relative_times(request: Request, now_ms: int) -> Request:
     return replace(request, query={**request.query, **resolved}) if resolved else request
 
 
-def mark(request: Request, read: Callable[[str], M]) -> M | None:
+def cursor(request: Request, read: Callable[[str], M]) -> M | None:
     """Parse the optional `before` cursor."""
     text = request.query.get("before")
     if text is None:
         return None
     try:
         return read(text)
-    except BadMark as fault:
-        raise bad(f"before is {text[:100]!r}; use the Fencepost-Next header of the previous page.") from fault
+    except InvalidCursor as fault:
+        raise bad_request(f"before is {text[:100]!r}; use the Fencepost-Next header of the previous page.") from fault
 
 
 def state(request: Request) -> RunState | None:
@@ -120,7 +120,7 @@ def state(request: Request) -> RunState | None:
     try:
         return RunState(text)
     except ValueError as fault:
-        raise bad(f"state is {text!r}; write one of: {', '.join(each.value for each in RunState)}.") from fault
+        raise bad_request(f"state is {text!r}; write one of: {', '.join(each.value for each in RunState)}.") from fault
 
 
 def number(
@@ -130,7 +130,7 @@ def number(
     text = request.query.get(name, str(default))
     is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(most))
     if not is_short_number or not least <= int(text) <= most:
-        raise bad(f"{name} is {text!r}; write {least} to {most}.")
+        raise bad_request(f"{name} is {text!r}; write {least} to {most}.")
     return int(text)
 
 
@@ -138,25 +138,25 @@ def flag(request: Request, name: str) -> bool:
     """Return whether a parameter is true; false without it."""
     text = request.query.get(name, "false")
     if text not in {"true", "false"}:
-        raise bad(f"{name} is {text!r}; write true or false.")
+        raise bad_request(f"{name} is {text!r}; write true or false.")
     return text == "true"
 
 
-def bad(detail: str) -> Problem:
+def bad_request(detail: str) -> Problem:
     """Return a 400 with this message."""
     return Problem(400, "Bad Request", detail, "not_done")
 
 
 def plain_body(request: Request, form: type[B]) -> B:
     """Decode the body of a request that has no query parameters of its own."""
-    known(request, set())
+    allow_only(request, set())
     return body_of(request, form)
 
 
 def namespaced_body(request: Request, form: type[N]) -> N:
     """Decode a body that names a schedule or endpoint; 403 if it is outside the caller's namespaces."""
     body = plain_body(request, form)
-    demand(request.principal, body.namespace)
+    require_access(request.principal, body.namespace)
     return body
 
 
@@ -167,6 +167,6 @@ def check_statement(body: AttestBody | AttestIncarnationBody | RerunBody) -> Non
         if text is None:
             continue
         if not text.strip():
-            raise bad(f"{key} is blank; an attestation needs an attester, a statement and evidence.")
+            raise bad_request(f"{key} is blank; an attestation needs an attester, a statement and evidence.")
         if not is_one_plain_line(text):
-            raise bad(f"{key} is not one line of plain text; remove line breaks and control characters.")
+            raise bad_request(f"{key} is not one line of plain text; remove line breaks and control characters.")

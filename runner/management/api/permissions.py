@@ -29,14 +29,14 @@ LOCAL: Final = Principal(name="local stdin", role="stdin")
 """The principal of a runner's standard input. No credential can have this name or role."""
 
 
-def may_touch(principal: Principal, namespace: str) -> bool:
+def may_access(principal: Principal, namespace: str) -> bool:
     """Return whether the principal may access a namespace."""
     return principal.namespaces is None or namespace in principal.namespaces
 
 
-def demand(principal: Principal, namespace: str) -> None:
+def require_access(principal: Principal, namespace: str) -> None:
     """Raise a 403 unless the principal may access the namespace."""
-    if not may_touch(principal, namespace):
+    if not may_access(principal, namespace):
         raise Problem(
             403,
             "Forbidden",
@@ -45,14 +45,14 @@ def demand(principal: Principal, namespace: str) -> None:
         )
 
 
-def hears_work(principal: Principal) -> bool:
+def may_read_output(principal: Principal) -> bool:
     """Return whether the principal may read job output and evidence, which can contain secrets."""
     return principal.role != VIEWER
 
 
 def redact_output(principal: Principal, attempts: Sequence[Attempt]) -> Sequence[Attempt]:
     """Remove job output and job-supplied messages unless the principal may read them."""
-    return attempts if hears_work(principal) else [replace(each, tail="", evidence="") for each in attempts]
+    return attempts if may_read_output(principal) else [replace(each, tail="", evidence="") for each in attempts]
 
 
 def visible_run(db: sqlite3.Connection, principal: Principal, run_id: str) -> Run:
@@ -62,7 +62,7 @@ def visible_run(db: sqlite3.Connection, principal: Principal, run_id: str) -> Ru
         Problem: 404; the same for a run of another namespace, so that ids reveal nothing.
     """
     run = queries.run(db, run_id)
-    if run is None or not may_touch(principal, run.namespace):
+    if run is None or not may_access(principal, run.namespace):
         raise not_found("run", run_id)
     return run
 
@@ -73,13 +73,13 @@ def visible_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[
     Raises:
         Problem: 404; the same for one of another namespace, so that names reveal nothing.
     """
-    row = queries.schedule_named(db, *named) if may_touch(principal, named[0]) else None
+    row = queries.schedule_named(db, *named) if may_access(principal, named[0]) else None
     if row is None:
         raise not_found("schedule", "/".join(named))
     return row
 
 
-def living_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
+def live_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
     row = visible_schedule(db, principal, named)
     if row.deleted_ms is not None:
         raise refusal("schedule_deleted")
@@ -92,7 +92,7 @@ def require_visible_runs(
     """Raise a 404 for a run outside the principal's namespaces. A retry for a pruned run still gets its stored result."""
     if principal.namespaces is not None:
         for run_id in op.run_ids if isinstance(op, Redeliver) else (op.run_id,):
-            if queries.run(db, run_id) is not None or queries.kept_operation(db, op.operation.key) is None:
+            if queries.run(db, run_id) is not None or queries.stored_result(db, op.operation.key) is None:
                 visible_run(db, principal, run_id)
 
 

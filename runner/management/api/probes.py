@@ -17,8 +17,8 @@ from fencepost.runner.management.api.metrics import (
     exposition,
     schedule_series,
 )
-from fencepost.runner.management.api.parameters import known, number
-from fencepost.runner.management.api.replies import DISKS_LOW, answered
+from fencepost.runner.management.api.parameters import allow_only, number
+from fencepost.runner.management.api.replies import DISKS_LOW, json_reply
 from fencepost.runner.management.api.service import UNAVAILABLE, Management
 from fencepost.runner.management.api.status import ahead_s, status_form
 from fencepost.runner.owner.successor import has_disk_space
@@ -31,12 +31,12 @@ async def get_status(management: Management, request: Request) -> Reply:
     """Respond with this voter's view of the cluster."""
     if request.query:
         raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
-    return answered(await management.reader(request.principal).read(_status_form(management, request)))
+    return json_reply(await management.reader(request.principal).read(_status_form(management, request)))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
     """Respond with Prometheus metrics."""
-    known(request, {"schedules"})
+    allow_only(request, {"schedules"})
     most = number(request, "schedules", SCHEDULES, least=0, most=MOST_SCHEDULES)
     status = _status_form(management, request)
     tables = management.reader(request.principal)
@@ -66,7 +66,7 @@ def _status_form(management: Management, request: Request) -> Callable[[sqlite3.
 
 async def get_healthz(_: Request) -> Reply:
     """Respond with 200 while the process is serving."""
-    return answered(Healthy(healthy=True))
+    return json_reply(Healthy(healthy=True))
 
 
 async def get_readyz(management: Management, _: Request) -> Reply:
@@ -82,5 +82,5 @@ async def get_readyz(management: Management, _: Request) -> Reply:
         why = f"disks_low: {DISKS_LOW}"
     if why is None:
         assert status.leader is not None
-        return answered(Ready(ready=True, leader=status.leader))
-    return Reply(UNAVAILABLE, answered(NotReady(ready=False, leader=status.leader, why=why)).body)
+        return json_reply(Ready(ready=True, leader=status.leader))
+    return Reply(UNAVAILABLE, json_reply(NotReady(ready=False, leader=status.leader, why=why)).body)

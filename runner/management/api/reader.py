@@ -17,7 +17,7 @@ from fencepost.models.runs import ShowForm
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import (
-    answered,
+    json_reply,
 )
 from fencepost.runner.management.api.request_kinds import (
     Page,
@@ -46,12 +46,12 @@ class Reader:
         if isinstance(form, ShowForm) and self.log_url is not None:
             form = replace(form, log_url=render_log_url(self.log_url, form, self.clock.wall_ms()))
         if not isinstance(form, Page):
-            return answered(form, stale_index=stale_index)
+            return json_reply(form, stale_index=stale_index)
         left, rows = iter(form.rows), list[object]()
         while piece := await self.work(lambda: list(islice(left, form.at_once))):
             rows += piece
             await asyncio.sleep(0)
-        return answered(rows, stale_index=stale_index, next_page=form.next)
+        return json_reply(rows, stale_index=stale_index, next_page=form.next)
 
     async def resolve(self, found: object) -> object:
         """Follow nested reads and steps to their final value, yielding to the event loop in between."""
@@ -59,7 +59,7 @@ class Reader:
             if isinstance(found, Read):
                 found = await self.read(self._query(found))
                 continue
-            come_to = await self.work(partial(_stepped, found))
+            come_to = await self.work(partial(_advance, found))
             if come_to is None:
                 await asyncio.sleep(0)
             else:
@@ -94,7 +94,7 @@ class Reader:
             return piece()
 
 
-def _stepped(steps: Steps[object]) -> tuple[object] | None:
+def _advance(steps: Steps[object]) -> tuple[object] | None:
     """Advance a generator. Return its result in a tuple once it finishes, otherwise None."""
     try:
         next(steps)

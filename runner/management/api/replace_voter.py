@@ -13,14 +13,14 @@ from fencepost.runner.checkpoint.ops import Line, Note
 from fencepost.runner.checkpoint.ops.management_ops import LineFields
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
-from fencepost.runner.management.api.replies import answered, not_applied, unavailable, uncertain
+from fencepost.runner.management.api.replies import json_reply, not_applied, outcome_unknown, unavailable
 
 REPLACE_S: Final = 8.0  # shorter than the relay timeout
 
 _log = structlog.get_logger("runner.management")
 
 
-async def replaced(node: Member, owner: Owner, body: ReplaceBody, principal: str) -> Reply:
+async def replace_disk(node: Member, owner: Owner, body: ReplaceBody, principal: str) -> Reply:
     """Admit a replacement disk, as the leader.
 
     The default is the disk that is connected now. Admitting the same disk again succeeds.
@@ -50,11 +50,13 @@ async def replaced(node: Member, owner: Owner, body: ReplaceBody, principal: str
         raise not_applied(fault) from fault
     except OutcomeUnknown as fault:
         said.warning("replacement outcome unknown")
-        raise uncertain("Leadership was lost or the request timed out while the replacement was pending") from fault
+        raise outcome_unknown(
+            "Leadership was lost or the request timed out while the replacement was pending"
+        ) from fault
     said.info("disk replaced", entry=entry)
     line = Line(principal, "replace_voter", f"{body.voter}, by disk {disk_id}", LineFields(body.voter, disk_id))
     try:
         await owner.submit(Note((line,)))
     except (NotApplied, OutcomeUnknown) as fault:  # the replacement itself is already committed
         said.warning("the audit log may lack this replacement", why=str(fault))
-    return answered(Replaced(body.voter, disk_id, entry))
+    return json_reply(Replaced(body.voter, disk_id, entry))

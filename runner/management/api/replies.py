@@ -50,7 +50,7 @@ UNPROCESSABLE: Final = frozenset(
 )
 
 
-def answered(form: object, *, stale_index: int | None = None, next_page: str | None = None) -> Reply:
+def json_reply(form: object, *, stale_index: int | None = None, next_page: str | None = None) -> Reply:
     """Return a 200 with a JSON body.
 
     Args:
@@ -62,14 +62,14 @@ def answered(form: object, *, stale_index: int | None = None, next_page: str | N
     return Reply(body=msgspec.json.encode(form), headers=headers)
 
 
-def decided(result: OpResult, says: Mapping[str, object] = MappingProxyType({})) -> Reply:
+def result_reply(result: OpResult, says: Mapping[str, object] = MappingProxyType({})) -> Reply:
     """Return the response for a committed result. A refusal is final and had no effect.
 
     Args:
         says: further fields of a successful response.
     """
     if result.kind == "done":
-        return answered({**result.detail, **says, "again": result.again})
+        return json_reply({**result.detail, **says, "again": result.again})
     reason = result.reason or result.kind
     problem = refusal(reason, {**result.detail, "reason": reason, "again": result.again})
     return Reply(problem.status, problem.body(), CONTENT_TYPE)
@@ -121,13 +121,13 @@ def unavailable(detail: str) -> Problem:
     return Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=RETRY_S)
 
 
-def demand_tables(status: Status) -> None:
+def require_tables(status: Status) -> None:
     """Raise a 503 if this voter has not yet received the cluster's state."""
     if status.no_tables is not None:
         raise unavailable(f"{status.name} does not have the cluster's tables yet: {status.no_tables}")
 
 
-def uncertain(detail: str) -> Problem:
+def outcome_unknown(detail: str) -> Problem:
     """Return a 503 for a change whose outcome is unknown."""
     detail = f"{detail}; repeat it with the same Idempotency-Key."
     return Problem(503, "Outcome Unknown", detail, "unknown", retry_after_s=RETRY_S)

@@ -90,7 +90,7 @@ class LocalEnd:
         try:
             return await self._answer(principal, method, target, body, headers)
         except Problem as problem:
-            _tell(self._refused, problem, principal, "standard input")
+            _report_refusal(self._refused, problem, principal, "standard input")
             return Reply(problem.status, problem.body(), CONTENT_TYPE, problem.headers)
 
     async def _answer(
@@ -151,7 +151,7 @@ class RelayEnd:
         try:
             return await self._answer(principal, relayed)
         except Problem as problem:
-            _tell(self.refused, problem, principal, "another voter")
+            _report_refusal(self.refused, problem, principal, "another voter")
             raise
 
     async def _answer(self, principal: Principal | None, relayed: RelayRequest) -> Reply:
@@ -179,7 +179,7 @@ class RelayEnd:
         )
 
 
-def _tell(refused: Refused, problem: Problem, principal: Principal | None, where: str) -> None:
+def _report_refusal(refused: Refused, problem: Problem, principal: Principal | None, where: str) -> None:
     """Report a 401 or 403 for the audit log."""
     if problem.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN}:
         refused(Refusal(None if principal is None else principal.name, where, "management"))

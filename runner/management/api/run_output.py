@@ -12,10 +12,10 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.runs import OutputForm
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.api.parameters import bad, known, number
+from fencepost.runner.management.api.parameters import allow_only, bad_request, number
 from fencepost.runner.management.api.permissions import visible_run
 from fencepost.runner.management.api.ports import Member, Owner
-from fencepost.runner.management.api.replies import answered, unavailable
+from fencepost.runner.management.api.replies import json_reply, unavailable
 from fencepost.runner.management.forms.explain import has_keeper
 from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.output_requests import NotRead
@@ -35,19 +35,19 @@ class ReadOutput:
     back: bool = False
 
 
-def parsed(request: Request) -> ReadOutput:
+def parse(request: Request) -> ReadOutput:
     """Parse an output request, or raise a 400."""
-    known(request, {"attempt", "stream", "offset", "before"})
+    allow_only(request, {"attempt", "stream", "offset", "before"})
     stream = next((each for each in _STREAMS if each == request.query.get("stream", "out")), None)
     if stream is None:
-        raise bad(f"stream is {request.query['stream']!r}; use out or err.")
+        raise bad_request(f"stream is {request.query['stream']!r}; use out or err.")
     back = "before" in request.query
     if back and "offset" in request.query:
-        raise bad("offset and before are mutually exclusive; give one of them.")
+        raise bad_request("offset and before are mutually exclusive; give one of them.")
     name = "before" if back else "offset"
     offset = request.query.get(name, "0")
     if not (offset.isascii() and offset.isdigit() and len(offset) < len(str(LARGEST))):
-        raise bad(f"{name} is {offset!r}; give a number of bytes.")
+        raise bad_request(f"{name} is {offset!r}; give a number of bytes.")
     attempt = number(request, "attempt") if "attempt" in request.query else None
     return ReadOutput(request.params["id"], attempt, stream, int(offset), back)
 
@@ -79,7 +79,7 @@ async def output(node: Member, owner: Owner, wanted: ReadOutput, principal: Prin
         data=piece.data,
         may_grow=piece.may_grow,
     )
-    return answered(form)
+    return json_reply(form)
 
 
 def _attempt(db: sqlite3.Connection, wanted: ReadOutput, principal: Principal) -> Attempt:

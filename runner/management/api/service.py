@@ -26,18 +26,18 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
-from fencepost.runner.management.api.idempotency_key import demand_near, is_ahead, operation_of
+from fencepost.runner.management.api.idempotency_key import is_ahead, operation_of, reject_future_key
 from fencepost.runner.management.api.parameters import resolve_relative_times
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import Member, Owner, Relay, Terms
 from fencepost.runner.management.api.reader import Reader
 from fencepost.runner.management.api.replies import (
     STALE,
-    decided,
-    demand_tables,
     not_applied,
+    outcome_unknown,
+    require_tables,
+    result_reply,
     unavailable,
-    uncertain,
 )
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -134,7 +134,7 @@ class Management:
         if reply is not None:
             return reply
         status = self.node.status()
-        demand_tables(status)
+        require_tables(status)
         applied_index = status.applied_index
         try:
             return await self.reader(principal).reply(parsed, stale_index=applied_index)
@@ -176,7 +176,7 @@ class Management:
         """
 
         def query(db: sqlite3.Connection) -> object:
-            kept = queries.kept_operation(db, operation.key)
+            kept = queries.stored_result(db, operation.key)
             return parsed.query(db) if kept is None else parsed.again
 
         change = await self.reader(principal).resolve(Read(query))
@@ -197,7 +197,7 @@ class Management:
         """Validate a change's Idempotency-Key and apply the rate limit."""
         operation = operation_of(request)
         if is_ahead(operation, self.clock.wall_ms()):
-            await self.node.read(partial(demand_near, operation=operation))
+            await self.node.read(partial(reject_future_key, operation=operation))
         self._demand_pace(request.principal)
         return operation
 
@@ -213,7 +213,7 @@ class Management:
         if (known_refusal := endpoint.known_refusal) is not None and await self._still_leads():
             refused = await self.node.read(lambda db: known_refusal(db, op))
             if refused is not None:
-                return decided(refused)
+                return result_reply(refused)
         terms = change.from_terms(self.terms)
         said = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
         try:
@@ -223,9 +223,9 @@ class Management:
             raise not_applied(fault) from fault
         except OutcomeUnknown as fault:
             said.warning("change outcome unknown")
-            raise uncertain("Leadership was lost while the change was pending") from fault
+            raise outcome_unknown("Leadership was lost while the change was pending") from fault
         said.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
-        return decided(result, {**change.says, **change.explain(result.detail), **terms})
+        return result_reply(result, {**change.says, **change.explain(result.detail), **terms})
 
     def _demand_pace(self, principal: Principal) -> None:
         """Raise a 429 if a credential exceeds its rate limit. Standard input is exempt."""
@@ -267,7 +267,7 @@ class Management:
         except Unreachable as fault:
             raise unavailable(f"The owner {owner} cannot be reached from {self.name}; try another voter") from fault
         except ReplyLost as fault:
-            raise uncertain(f"The response of the owner {owner} was lost") from fault
+            raise outcome_unknown(f"The response of the owner {owner} was lost") from fault
 
     def _other_owner(self) -> str | None:
         owner = self.owner.owner()

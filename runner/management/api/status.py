@@ -25,12 +25,12 @@ from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, freeze_of
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
-from fencepost.runner.checkpoint.tables.planned import calling
+from fencepost.runner.checkpoint.tables.planned import task_schedules
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.permissions import hears_work, may_touch
+from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
-from fencepost.runner.management.api.resources.webhooks import untold
-from fencepost.runner.management.forms.blocked import uncalled
+from fencepost.runner.management.api.resources.webhooks import undelivered_notifications
+from fencepost.runner.management.forms.blocked import describe_missing_worker
 from fencepost.runner.management.forms.endpoints import advice
 from fencepost.worker.protocol.slots import Places, Taken
 
@@ -49,7 +49,7 @@ def workers_form(db: sqlite3.Connection, owner: Owner, principal: Principal, emp
     workers = [each for each in _workers(db, owner) if _credential(each.name) in employed]
     refused = {name: why for name, why in sorted(owner.refused().items()) if name in employed}
     unheard = sorted({*employed} - {_credential(each.name) for each in workers} - queries.drained(db).keys())
-    calls = list(islice(_uncalled(db, owner, principal), MOST_TROUBLED))
+    calls = list(islice(_tasks_without_worker(db, owner, principal), MOST_TROUBLED))
     return WorkersForm(workers, unheard, refused, calls, owner.clock_state())
 
 
@@ -58,17 +58,17 @@ def _credential(worker: str) -> str:
     return worker.partition("/")[0]
 
 
-def _uncalled(db: sqlite3.Connection, owner: Owner, principal: Principal) -> Iterator[UncalledForm]:
+def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Principal) -> Iterator[UncalledForm]:
     drained = queries.drained(db)
-    for place, name, digest in calling(db, MOST_CALLS):
-        if may_touch(principal, place.namespace):
+    for place, name, digest in task_schedules(db, MOST_CALLS):
+        if may_access(principal, place.namespace):
             target = queries.target(db, digest)
             call = owner.call_trouble(target, place.pool, place.namespace, drained=drained)
             if call is not None and call.waits:
-                yield UncalledForm(f"{place.namespace}/{name}", uncalled(call))
+                yield UncalledForm(f"{place.namespace}/{name}", describe_missing_worker(call))
 
 
-def _held_up(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
+def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
     for row in queries.endpoints(db, namespaces=principal.namespaces, troubled=True):
         waiting, says = queries.waiting_for(db, row), advice(row)
         if says and (waiting or not row.off):
@@ -111,7 +111,7 @@ def ahead_s(clocks: Iterable[PeerClock], wall_ms: int, mono_s: float) -> dict[st
 
 def _freeze(freeze: Freeze, principal: Principal) -> FreezeForm:
     """Describe a freeze. Its reason is shown only to principals that could read it in the audit log."""
-    may_read = principal.namespaces is None and hears_work(principal)
+    may_read = principal.namespaces is None and may_read_output(principal)
     return FreezeForm(instant_text(freeze.since_ms), freeze.by, freeze.because if may_read else None)
 
 
@@ -178,14 +178,14 @@ def status_form(
         frozen=None if freeze is None else _freeze(freeze, principal),
         backup=None if backup_ms is None else instant_text(backup_ms),
         timing=deprecated.with_old_timing_keys(timing),
-        unresolved=attestable.unresolved(db),
+        unresolved=attestable.count_unresolved(db),
         troubled=[
             TroubledForm(f"{namespace}/{name}", by)
             for namespace, name, by in schedule_lists.troubled(db, principal.namespaces, MOST_TROUBLED)
         ],
-        held_up=list(islice(_held_up(db, principal), MOST_TROUBLED)),
+        held_up=list(islice(_blocked_endpoints(db, principal), MOST_TROUBLED)),
         uncovered_namespaces=uncovered_namespaces(db, principal.namespaces, MOST_TROUBLED),
-        untold=untold(db, principal),
+        untold=undelivered_notifications(db, principal),
         trouble=status.trouble,
         certificates=dict(certificates),
     )

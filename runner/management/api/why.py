@@ -16,22 +16,22 @@ from fencepost.runner.checkpoint.states.occurrence import HAS_RUN, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
-from fencepost.runner.management.api.backfill import Span, refused, span_of, too_many
+from fencepost.runner.management.api.backfill import Span, span_of, too_many, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.lines import Line, Lines, meets
+from fencepost.runner.management.api.lines import Chain, Chains, describe_slot_holder
 from fencepost.runner.management.api.permissions import visible_schedule
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps
-from fencepost.runner.management.forms.next_instants import dated, once_succeeded, planned_until_ms
+from fencepost.runner.management.forms.next_instants import occurrence_forms, once_succeeded, planned_until_ms
 from fencepost.runner.management.forms.why import (
-    awaited,
     classified,
-    gathered,
+    explain_before_dependency,
+    explain_dependent,
+    explain_future,
+    explain_run,
+    explain_skip,
     never_planned,
-    not_followed,
-    ran,
-    skipped,
-    to_come,
+    with_backfill_commands,
 )
 from fencepost.worker.protocol import WebhookTarget
 
@@ -55,31 +55,31 @@ def last_day(namespace: str, name: str, last: str) -> Span:
     return replace(span, first_ms=span.last_ms - DAY_MS)
 
 
-def parsed(span: Span, principal: Principal, *, newest: bool = False) -> Read:
+def explain_range(span: Span, principal: Principal, *, newest: bool = False) -> Read:
     """Return the read that explains a range.
 
     Args:
         newest: truncate a range with too many occurrences to the latest ones, instead of refusing it.
     """
-    return Read(partial(_looked, span=span, principal=principal, newest=newest), of_calls=True)
+    return Read(partial(_read_schedule, span=span, principal=principal, newest=newest), of_calls=True)
 
 
-def _looked(db: sqlite3.Connection, span: Span, principal: Principal, newest: bool, calls: Calls) -> Steps[Read]:  # noqa: FBT001 - by its name
+def _read_schedule(db: sqlite3.Connection, span: Span, principal: Principal, newest: bool, calls: Calls) -> Steps[Read]:  # noqa: FBT001 - by its name
     row = visible_schedule(db, principal, (span.namespace, span.name))
-    lines = Lines(db, calls)
+    lines = Chains(db, calls)
     line = lines.of(row)
-    held, met = lines.blocked(line), meets(db, row)
+    held, met = lines.blocked(line), describe_slot_holder(db, row)
     planned_ms = planned_until_ms(line[-1], queries.head(db), held)
 
     def forms(after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
-        found = dated(line[-1], after_ms, planned_ms, explain=True, blocked=held, meets=met)
+        found = occurrence_forms(line[-1], after_ms, planned_ms, explain=True, blocked=held, meets=met)
         return found if len(line) == 1 else once_succeeded(found, row, line[1])
 
-    return _worked_out(span, line, forms, newest=newest)
+    return _enumerate(span, line, forms, newest=newest)
 
 
-def _worked_out(
-    span: Span, line: Line, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
+def _enumerate(
+    span: Span, line: Chain, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
 ) -> Steps[Read]:
     """Enumerate the stored definition's occurrences in a range, in steps.
 
@@ -92,7 +92,7 @@ def _worked_out(
     planned: Planned = {}
     try:
         if newest:
-            span = yield from _end_of(span, line[-1])
+            span = yield from _latest_part(span, line[-1])
         for at_ms, form in forms(span.first_ms - 1):
             if at_ms > span.last_ms:
                 break
@@ -103,13 +103,14 @@ def _worked_out(
             if len(planned) % STEP == 0:
                 yield
     except BadExpression as fault:
-        raise refused(str(fault)) from fault
+        raise unprocessable(str(fault)) from fault
 
     def compare(skips: Sequence[SkipRange]) -> Steps[Read]:
         slices = yield from calendar_evidence.slices_of(line[-1], skips, span.first_ms, span.last_ms)
         calendar = _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
         return Read(
-            partial(_told, span=span, revisions=_revisions(line), calendar=calendar, newest=newest), of_calls=True
+            partial(_explain_all, span=span, revisions=_revisions(line), calendar=calendar, newest=newest),
+            of_calls=True,
         )
 
     return Read(
@@ -117,7 +118,7 @@ def _worked_out(
     )
 
 
-def _end_of(span: Span, planner: Schedule) -> Steps[Span]:
+def _latest_part(span: Span, planner: Schedule) -> Steps[Span]:
     """Shorten a range to its last `MAX_WAITING` occurrences.
 
     Searches backward hour by hour, because calendars only iterate forward and a day may have 86,400.
@@ -137,11 +138,11 @@ def _end_of(span: Span, planner: Schedule) -> Steps[Span]:
     return span if len(found) < MAX_WAITING else replace(span, first_ms=found[-MAX_WAITING])
 
 
-def _revisions(line: Line) -> list[int]:
+def _revisions(line: Chain) -> list[int]:
     return [each.definition_revision for each in line]
 
 
-def _told(
+def _explain_all(
     db: sqlite3.Connection,
     span: Span,
     revisions: list[int],
@@ -151,7 +152,7 @@ def _told(
 ) -> list[WhyForm]:
     """Explain each occurrence, including recorded ones from earlier definitions."""
     row = queries.schedule_named(db, span.namespace, span.name)
-    lines = Lines(db, calls)
+    lines = Chains(db, calls)
     line = () if row is None else lines.of(row)
     if row is None or _revisions(line) != revisions:
         raise refusal("stale_plan")
@@ -169,14 +170,14 @@ def _told(
     shifted = calendar_evidence.shifted(db, line[-1], list(planned))
     rows: list[tuple[WhyForm, str | None]] = []
     for at_ms in instants:
-        form = _of(db, head, line, at_ms, planned.get(at_ms), held)
+        form = _explain_one(db, head, line, at_ms, planned.get(at_ms), held)
         decided = _decided_by(db, head, line, at_ms, shifted=at_ms in shifted, reproduced=at_ms in calendar.reproduced)
         rows.append((form, None) if decided is None else classified(form, head, *decided))
-    return gathered(rows)
+    return with_backfill_commands(rows)
 
 
 def _decided_by(
-    db: sqlite3.Connection, head: Head, line: Line, at_ms: int, *, shifted: bool, reproduced: bool
+    db: sqlite3.Connection, head: Head, line: Chain, at_ms: int, *, shifted: bool, reproduced: bool
 ) -> tuple[Schedule, Verdict] | None:
     """Return the schedule of an `after` chain at which an occurrence stopped, and its class; None if it is undecided."""
     for row, upstream in zip(line, (*line[1:], None), strict=True):
@@ -188,24 +189,24 @@ def _decided_by(
     return None
 
 
-def _of(
-    db: sqlite3.Connection, head: Head, line: Line, at_ms: int, form: ExplainedForm | None, held: BlockedForm | None
+def _explain_one(
+    db: sqlite3.Connection, head: Head, line: Chain, at_ms: int, form: ExplainedForm | None, held: BlockedForm | None
 ) -> WhyForm:
-    row, found = line[0], queries.on_record(db, line[0].schedule_id, at_ms)
+    row, found = line[0], queries.run_or_skip_at(db, line[0].schedule_id, at_ms)
     if isinstance(found, Run):
-        return ran(instant_text(at_ms), found, held)
+        return explain_run(instant_text(at_ms), found, held)
     form = form or ExplainedForm(instant_text(at_ms), "", None, None, None)
     if found is not None:
         blocker = None if found.blocked_by is None else queries.run(db, found.blocked_by)
         target = row.spec.target
-        return skipped(form, found, blocker, target.endpoint if isinstance(target, WebhookTarget) else None)
+        return explain_skip(form, found, blocker, target.endpoint if isinstance(target, WebhookTarget) else None)
     if line[1:] and at_ms <= row.watermark_ms:
-        return not_followed(form, row, line[1])
+        return explain_before_dependency(form, row, line[1])
     for above in line[1:]:
-        theirs = queries.on_record(db, above.schedule_id, at_ms)
+        theirs = queries.run_or_skip_at(db, above.schedule_id, at_ms)
         if theirs is not None:
-            return awaited(form, theirs)
+            return explain_dependent(form, theirs)
     planner = line[-1]
     if at_ms <= planner.watermark_ms:
         return never_planned(form, planner, at_ms)
-    return to_come(form, row, held, is_due=at_ms <= head.now_ms)
+    return explain_future(form, row, held, is_due=at_ms <= head.now_ms)

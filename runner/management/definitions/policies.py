@@ -5,7 +5,7 @@ from typing import Final
 from fencepost.models.common import Overlap
 from fencepost.models.requests import CatchUpBody, RetryBody
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
-from fencepost.runner.checkpoint.states.retry_backoff import LONGEST_PAUSE_MS
+from fencepost.runner.checkpoint.states.retry_backoff import MAX_BACKOFF_MS
 from fencepost.runner.schedule_spec import DEFAULT_DEADLINE_S, CatchUp, Retry
 
 MOST: Final = 2**31 - 1
@@ -45,9 +45,9 @@ def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = T
     factor_milli = round(body.factor * _MILLI)
     if factor_milli / _MILLI != body.factor:
         raise BadPolicy(("retry", "factor"), f"{body.factor} has more than three decimals")
-    if body.max_ms > LONGEST_PAUSE_MS:
+    if body.max_ms > MAX_BACKOFF_MS:
         raise BadPolicy(
-            ("retry", "max_ms"), f"it is longer than {LONGEST_PAUSE_MS // 86_400_000} days, the maximum backoff"
+            ("retry", "max_ms"), f"it is longer than {MAX_BACKOFF_MS // 86_400_000} days, the maximum backoff"
         )
     if body.backoff_ms > body.max_ms:
         raise BadPolicy(("retry", "backoff_ms"), "the first delay is longer than max; raise max or lower backoff")
@@ -67,7 +67,7 @@ def retention_of(retention_s: int) -> int:
 def keep_of(keep: int | None) -> int | None:
     """Validate `keep`, the number of finished runs to retain."""
     if keep is not None:
-        _within(("keep",), keep, MOST)
+        _require_in_range(("keep",), keep, MOST)
     return keep
 
 
@@ -76,7 +76,7 @@ def catch_up_of(body: CatchUpBody) -> CatchUp:
     if not 1 <= body.window_s <= MAX_WINDOW_S:
         words = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
         raise BadPolicy(("catch_up", "window_s"), words)
-    _within(("catch_up", "limit"), body.limit, MAX_WAITING)
+    _require_in_range(("catch_up", "limit"), body.limit, MAX_WAITING)
     return CatchUp(body.window_s, body.policy, body.limit)
 
 
@@ -107,38 +107,38 @@ def expect_of(expect_s: int | None) -> int | None:
 def max_runs_of(max_runs: int | None) -> int | None:
     """Validate `max_runs`."""
     if max_runs is not None:
-        _within(("max_runs",), max_runs, MOST)
+        _require_in_range(("max_runs",), max_runs, MOST)
     return max_runs
 
 
 def max_concurrent_of(overlap: Overlap, max_concurrent: int | None) -> int | None:
     """Return the concurrency limit, which only `allow` has."""
     if overlap != "allow":
-        _absent("max_concurrent", max_concurrent, "allow", overlap)
+        _require_unset("max_concurrent", max_concurrent, "allow", overlap)
         return None
     if max_concurrent is None:
         return DEFAULT_CONCURRENT
-    _within(("max_concurrent",), max_concurrent, MAX_WAITING)
+    _require_in_range(("max_concurrent",), max_concurrent, MAX_WAITING)
     return max_concurrent
 
 
 def queue_limit_of(overlap: Overlap, queue_limit: int | None) -> int:
     """Return the queue limit, which only `queue_all` may set."""
     if overlap != "queue_all":
-        _absent("queue_limit", queue_limit, "queue_all", overlap)
+        _require_unset("queue_limit", queue_limit, "queue_all", overlap)
     if queue_limit is None:
         return DEFAULT_QUEUED
-    _within(("queue_limit",), queue_limit, MAX_WAITING)
+    _require_in_range(("queue_limit",), queue_limit, MAX_WAITING)
     return queue_limit
 
 
-def _within(keys: tuple[str, ...], value: int, most: int) -> None:
+def _require_in_range(keys: tuple[str, ...], value: int, most: int) -> None:
     if not 1 <= value <= most:
         shown = value if abs(value) < _LONGEST_SHOWN else "the number"
         raise BadPolicy(keys, f"{shown} is out of range; use 1 to {most}")
 
 
-def _absent(key: str, value: int | None, goes_with: Overlap, overlap: Overlap) -> None:
+def _require_unset(key: str, value: int | None, goes_with: Overlap, overlap: Overlap) -> None:
     if value is not None:
         words = f'{value} requires overlap = "{goes_with}", not "{overlap}"; leave it out or change overlap'
         raise BadPolicy((key,), words)

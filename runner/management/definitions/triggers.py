@@ -128,12 +128,12 @@ def excluded_of(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, .
             f"{len(body.exclude)} entries are too many; at most {MAX_ENTRIES} are allowed: put dates into a calendar"
         )
         raise BadPolicy(("exclude",), words)
-    entries = [_meant(("exclude", i), partial(entry, text)) for i, text in enumerate(body.exclude)]
+    entries = [_with_key_path(("exclude", i), partial(entry, text)) for i, text in enumerate(body.exclude)]
     taken: dict[str, NamedDates] = {}
     for i, each in enumerate(entries):
         if isinstance(each, Named) and each.name not in taken:
             taken[each.name] = calendars.take(each.name, ("exclude", i))
-    _meant(("exclude",), partial(exclusions, entries, calendars.dates(taken)))
+    _with_key_path(("exclude",), partial(exclusions, entries, calendars.dates(taken)))
     return tuple(taken.values())
 
 
@@ -152,7 +152,7 @@ def _simple(body: TriggerBody, timezone: str, within: Keys) -> Simple:
 
 
 def _checked(trigger: Simple, timezone: str, keys: Keys) -> Simple:
-    _meant(keys, partial(check_trigger, trigger, timezone))
+    _with_key_path(keys, partial(check_trigger, trigger, timezone))
     return trigger
 
 
@@ -170,7 +170,7 @@ def _instants(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, .
 
 
 def _instant(text: str, timezone: str, keys: Keys, key: Key) -> int:
-    return _meant(keys, partial(parse_timestamp_ms, text, timezone, key))
+    return _with_key_path(keys, partial(parse_timestamp_ms, text, timezone, key))
 
 
 def _date(index: int, place: int, text: str) -> Dates:
@@ -184,7 +184,7 @@ def _date(index: int, place: int, text: str) -> Dates:
     return found
 
 
-def _meant(keys: Keys, check: Callable[[], T]) -> T:
+def _with_key_path(keys: Keys, check: Callable[[], T]) -> T:
     """Call a calendar function, converting its error to a BadPolicy at `keys`."""
     try:
         return check()

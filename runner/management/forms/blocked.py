@@ -49,9 +49,9 @@ def blocked_form(
         summary = f"the cluster was frozen at {instant_text(freeze.since_ms)} by {freeze.by}"
         return _form("frozen", Advice(summary, "resume with {}", "fencepost unfreeze"))
     if uncertain is not None:
-        return _form("blocked", in_the_way(uncertain), uncertain.run_id)
+        return _form("blocked", describe_blocker(uncertain), uncertain.run_id)
     return (
-        _form("no_task", Advice(uncalled(call), "see {}", "fencepost status"))
+        _form("no_task", Advice(describe_missing_worker(call), "see {}", "fencepost status"))
         if call is not None and call.waits
         else None
     )
@@ -81,7 +81,7 @@ def after_freeze(spec: ScheduleSpec) -> str:
     return f"waits for the unfreeze; then {then}; `fencepost unfreeze` ends the freeze"
 
 
-def uncalled(call: CallTrouble) -> str:
+def describe_missing_worker(call: CallTrouble) -> str:
     """Explain that a schedule's runs wait because no worker can run its task."""
     return f"{call.words}; its runs wait for a compatible worker"
 
@@ -91,13 +91,13 @@ def name_of(row: Schedule) -> str:
     return f"{row.spec.namespace}/{row.spec.name}"
 
 
-def in_the_way(run: Run) -> Advice:
+def describe_blocker(run: Run) -> Advice:
     """Describe a blocking run and the next step."""
-    state = stands(run)
+    state = describe_run(run)
     return state._replace(summary=f"a run is in the way: it {state.summary}")
 
 
-def stands(run: Run) -> Advice:
+def describe_run(run: Run) -> Advice:
     """Describe a run's state as a predicate ("is still running"), with the next command to run."""
     if run.state is RunState.ACTIVE:
         return Advice(_STATES[run.state], "to stop it, run {}", f"fencepost cancel {run.run_id}")

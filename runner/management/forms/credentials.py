@@ -13,11 +13,14 @@ from fencepost.runner.ids import instant_text
 def credential_forms(db: sqlite3.Connection, own: Iterable[Principal]) -> list[CredentialForm]:
     """Return all credentials, by name; `own` are those of the voter's files."""
     now_ms = queries.head(db).now_ms
-    kept = [_kept(db, each) for each in own]
-    return sorted([*kept, *(_shared(db, each, now_ms) for each in credentials.listed(db))], key=lambda one: one.name)
+    kept = [_file_credential(db, each) for each in own]
+    return sorted(
+        [*kept, *(_replicated_credential(db, each, now_ms) for each in credentials.listed(db))],
+        key=lambda one: one.name,
+    )
 
 
-def _kept(db: sqlite3.Connection, who: Principal) -> CredentialForm:
+def _file_credential(db: sqlite3.Connection, who: Principal) -> CredentialForm:
     return CredentialForm(
         name=who.name,
         role=who.role,
@@ -27,7 +30,7 @@ def _kept(db: sqlite3.Connection, who: Principal) -> CredentialForm:
     )
 
 
-def _shared(db: sqlite3.Connection, row: Credential, now_ms: int) -> CredentialForm:
+def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int) -> CredentialForm:
     is_late = row.invited is Invited.OPEN and now_ms >= row.invited_until_ms
     older_goes_on = row.older_until_ms is not None and now_ms < row.older_until_ms
     return CredentialForm(

@@ -10,7 +10,7 @@ from fencepost.models.requests import EndpointBody
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
-from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, against, state_of
+from fencepost.runner.checkpoint.states.endpoint import PROBE_EVERY_MS, denial_reason, state_of
 from fencepost.runner.ids import instant_text
 from fencepost.worker.protocol import Value
 
@@ -55,7 +55,7 @@ def endpoint_body(row: Endpoint) -> EndpointBody:
 def held_back_by(row: Endpoint, now_ms: int) -> WaitingForm | None:
     """Return why an endpoint delays its deliveries, or None."""
     name = f"{row.namespace}/{row.name}"
-    match against(row, now_ms):
+    match denial_reason(row, now_ms):
         case None:
             return None
         case Reason.ENDPOINT_FULL:

@@ -24,19 +24,28 @@ def uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
     """Explain each unconfirmed or attested outcome. Quoted evidence always has its own paragraph."""
     uncertain = [attempt for attempt in attempts if _is_uncertain(attempt)]
     if not uncertain:
-        return [text for attempt in attempts if attempt.state is AttemptState.QUIESCED for text in _quiesced(attempt)]
+        return [
+            text
+            for attempt in attempts
+            if attempt.state is AttemptState.QUIESCED
+            for text in _describe_quiesced(attempt)
+        ]
     if all(attempt.released for attempt in uncertain):
         impact = "Its schedule releases Unknown runs, so it holds no slot and needs no action. It will not be retried."
     else:
         slot = " and the schedule's overlap slot" if run.holds_slot else ""
         impact = f"Until this is resolved, the run keeps its slot in pool {run.pool}{slot}, and is not retried."
-    return [*(text for attempt in uncertain for text in _attempt(run, attempt)), impact, _hope(run, uncertain)]
+    return [
+        *(text for attempt in uncertain for text in _describe_attempt(run, attempt)),
+        impact,
+        _next_step(run, uncertain),
+    ]
 
 
 def unknown_because(run: Run, attempts: Sequence[Attempt]) -> str | None:
     """Return `uncertainty` as one text, followed by the attest commands. Released clients split it at their lead-in."""
     text = " ".join(uncertainty(run, attempts))
-    commands = " and ".join(_attest(attempt) for attempt in attempts if _is_uncertain(attempt))
+    commands = " and ".join(_attest_command(attempt) for attempt in attempts if _is_uncertain(attempt))
     return f"{text.removesuffix('.')}, then say so: {commands}" if commands else text or None
 
 
@@ -82,7 +91,7 @@ def waits_for(
         return WaitingForm("backoff", f"its next attempt, at {instant_text(run.not_before_ms)}")
     if pool is not None and pool.held >= pool.limit:
         return WaitingForm("pool_full", f"a slot in pool {pool.name}: {pool.held} of {pool.limit} are in use")
-    return WaitingForm("no_worker", _worker_for(run, call, shared=shared), "fencepost status")
+    return WaitingForm("no_worker", _describe_needed_worker(run, call, shared=shared), "fencepost status")
 
 
 def waiting_text(waiting: WaitingForm) -> str:
@@ -91,7 +100,7 @@ def waiting_text(waiting: WaitingForm) -> str:
     return str(Advice(waiting.summary, fix if waiting.command else "", waiting.command))
 
 
-def _worker_for(run: Run, call: CallTrouble | None, *, shared: bool) -> str:
+def _describe_needed_worker(run: Run, call: CallTrouble | None, *, shared: bool) -> str:
     if call is not None and call.waits:
         return f"a worker that can take it: {call.words}"
     what = "has a free slot" if run.endpoint is None else "sends webhooks and has a free slot"
@@ -108,12 +117,16 @@ def waits_for_unfreeze(freeze: Freeze) -> WaitingForm:
     return WaitingForm("frozen", f"the unfreeze: {since}", "fencepost unfreeze")
 
 
-def _quiesced(attempt: Attempt) -> list[str]:
+def _describe_quiesced(attempt: Attempt) -> list[str]:
     who = "its host proved this" if attempt.reason == PROVED else "recovery staff attested to this"
-    return [f"Attempt {attempt.n} has stopped: {who}.", _permit(attempt), "Its result and effects remain unknown."]
+    return [
+        f"Attempt {attempt.n} has stopped: {who}.",
+        _describe_permit(attempt),
+        "Its result and effects remain unknown.",
+    ]
 
 
-def _hope(run: Run, uncertain: Sequence[Attempt]) -> str:
+def _next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     """Explain what can still resolve these attempts, and what to verify before attesting."""
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
         later = "Set `on_unknown` in the schedule to release future runs automatically."
@@ -151,36 +164,36 @@ def _is_uncertain(attempt: Attempt) -> bool:
     return attempt.state is AttemptState.UNKNOWN or lost_stop
 
 
-def _attempt(run: Run, attempt: Attempt) -> list[str]:
+def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
     wanted = (
         "was cancelled, and its stop is not confirmed" if attempt.state is AttemptState.CANCELLING else "is unknown"
     )
     where = f" on worker {attempt.worker} (incarnation {attempt.incarnation})" if attempt.incarnation else ""
     return [
-        f"Attempt {attempt.n}{where} {wanted}: {_sentence(why_uncertain(run, attempt))}",
-        _permit(attempt),
-        *_launch(attempt, has_ended=_ended_with_its_process(run, attempt)),
-        *(f"Evidence: {_sentence(report_sentence(each))}" for each in reports_of(attempt)),
+        f"Attempt {attempt.n}{where} {wanted}: {_with_full_stop(why_uncertain(run, attempt))}",
+        _describe_permit(attempt),
+        *_describe_launch(attempt, has_ended=_ended_with_its_process(run, attempt)),
+        *(f"Evidence: {_with_full_stop(report_sentence(each))}" for each in reports_of(attempt)),
     ]
 
 
-def _attest(attempt: Attempt) -> str:
+def _attest_command(attempt: Attempt) -> str:
     words = "--attester NAME --statement TEXT --evidence TEXT"
     row = f"{attempt.run_id} {attempt.n} --row-revision {attempt.revision}"
     return f"fencepost attest {row} --config DIR/recovery.toml {words}"
 
 
-def _sentence(text: str) -> str:
+def _with_full_stop(text: str) -> str:
     return text if text.endswith((".", "!", "?")) else f"{text}."
 
 
-def _permit(attempt: Attempt) -> str:
+def _describe_permit(attempt: Attempt) -> str:
     if attempt.token is None or attempt.admitted_ms is None:
         return "Known: no permit was recorded."
     return f"Known: its permit was committed at {instant_text(attempt.admitted_ms)} (token {attempt.token})."
 
 
-def _launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
+def _describe_launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
     if attempt.execution_id is None:
         return ["Not known: whether it was launched, whether it is alive, and how it ended."]
     since = f", started at {instant_text(attempt.started_ms)}" if attempt.started_ms is not None else ""

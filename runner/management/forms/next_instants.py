@@ -14,7 +14,7 @@ from fencepost.runner.calendar.local_clock import local_text
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.blocked import after_freeze, name_of, stands
+from fencepost.runner.management.forms.blocked import after_freeze, describe_run, name_of
 from fencepost.runner.schedule_spec import window_ms
 
 MOST_COUNTED: Final = 1_000
@@ -29,7 +29,7 @@ def planned_until_ms(planner: Schedule, head: Head, blocked: BlockedForm | None)
     return planner.watermark_ms if is_frozen else max(planner.watermark_ms, head.now_ms)
 
 
-def dated(
+def occurrence_forms(
     row: Schedule,
     after_ms: int,
     planned_ms: int,
@@ -50,7 +50,7 @@ def dated(
     """
     when = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     start_ms = partial(_start_ms, row, when) if row.spec.jitter_ms else None
-    left = _left(row, when, planned_ms, after_ms)
+    left = _remaining_runs(row, when, planned_ms, after_ms)
     explain = explain or blocked is not None
     for found in occurrences(when, after_ms) if explain else _runs(when, after_ms):
         if found.at_ms > planned_ms and left == 0:
@@ -90,7 +90,7 @@ def awaited_form(run: Run, timezone: str) -> ExplainedForm:
     """Describe the dependent occurrence that waits for this upstream run."""
     assert run.scheduled_for_ms is not None, "only planned runs are waited for"
     skipped = "blocked" if run.state is RunState.UNKNOWN else None
-    because = f"waits for {run.namespace}/{run.schedule}: its run {stands(run)}"
+    because = f"waits for {run.namespace}/{run.schedule}: its run {describe_run(run)}"
     local = local_text(run.scheduled_for_ms, zone(timezone))
     return ExplainedForm(instant_text(run.scheduled_for_ms), local, None, skipped, because)
 
@@ -113,7 +113,7 @@ def explained(when: Timing, after_ms: int) -> Iterator[ExplainedForm]:
     return (_explained(when, found, None) for found in occurrences(when, after_ms))
 
 
-def _left(row: Schedule, when: Timing, planned_ms: int, after_ms: int) -> int | None:
+def _remaining_runs(row: Schedule, when: Timing, planned_ms: int, after_ms: int) -> int | None:
     """Return how much of `max_runs` remains at `after_ms`; None if unlimited or too much to count."""
     if row.spec.max_runs is None:
         return None
@@ -144,7 +144,7 @@ def _explained(when: Timing, found: Occurrence, start_ms: StartMs | None) -> Exp
         local=_local(when, found),
         rule=_rule(found, start_ms),
         skipped=found.skipped,
-        because=_why(describe_rule(when, found), found.at_ms, starts),
+        because=_with_jitter_note(describe_rule(when, found), found.at_ms, starts),
         starts=UNSET if starts is None else instant_text(starts),
     )
 
@@ -164,7 +164,7 @@ def _rule(found: Occurrence, start_ms: StartMs | None) -> str | None:
     return "jitter" if start_ms(found.at_ms) > found.at_ms else None
 
 
-def _why(words: str | None, at_ms: int, starts: int | None) -> str | None:
+def _with_jitter_note(words: str | None, at_ms: int, starts: int | None) -> str | None:
     if starts is None or starts == at_ms:
         return words
     delay = f"jitter delays the start by {(starts - at_ms) / 1000:g} s"

@@ -43,12 +43,12 @@ def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: i
         body=body.body,
         enabled=row.enabled,
         waiting=waiting,
-        says=_says(row, endpoint, tried),
+        says=_delivery_problem(row, endpoint, tried),
         row_revision=row.revision,
     )
 
 
-def _says(row: Schedule, endpoint: Endpoint | None, tried: int) -> str | None:
+def _delivery_problem(row: Schedule, endpoint: Endpoint | None, tried: int) -> str | None:
     name = f"{row.spec.namespace}/{row.spec.name}"
     if endpoint is not None and state_of(endpoint) != "well":
         return f"its endpoint is {state_of(endpoint)}; see `fencepost endpoints`"

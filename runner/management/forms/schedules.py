@@ -11,7 +11,7 @@ from fencepost.models.schedules import BlockedForm, CalendarSize, PlannedForm, R
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.next_instants import dated
+from fencepost.runner.management.forms.next_instants import occurrence_forms
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, Retry, ScheduleSpec, TriggerSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
 
@@ -117,6 +117,6 @@ def _next(row: Schedule, now_ms: int) -> PlannedForm | None:
     """Return the next occurrence that runs."""
     planned_ms = max(row.watermark_ms, now_ms)
     try:
-        return next((form for _, form in dated(row, planned_ms, planned_ms)), None)
+        return next((form for _, form in occurrence_forms(row, planned_ms, planned_ms)), None)
     except BadExpression:
         return None  # accepted under time zone data that this voter does not have; the owner's decides

@@ -25,7 +25,7 @@ from fencepost.runner.checkpoint.states.occurrence import (
 )
 from fencepost.runner.checkpoint.states.run import MISSED_WINDOW, TERMINAL
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.blocked import name_of, stands
+from fencepost.runner.management.forms.blocked import describe_run, name_of
 from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
 
@@ -49,14 +49,14 @@ _DOUBTS: Final = MappingProxyType(
 )
 
 
-def ran(at: str, run: Run, blocked: BlockedForm | None) -> WhyForm:
+def explain_run(at: str, run: Run, blocked: BlockedForm | None) -> WhyForm:
     """Explain an occurrence that has a run."""
     if run.state is RunState.PENDING and blocked is not None and blocked.why == "no_task":
         return WhyForm(at, run.state.value, run.run_id, blocked.says)
-    return WhyForm(at, run.state.value, run.run_id, f"its run {stands(run)}")
+    return WhyForm(at, run.state.value, run.run_id, f"its run {describe_run(run)}")
 
 
-def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint: str | None = None) -> WhyForm:
+def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint: str | None = None) -> WhyForm:
     """Explain a skipped occurrence.
 
     Args:
@@ -64,7 +64,7 @@ def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint:
         endpoint: the endpoint's name, for a webhook.
     """
     if skip.blocked_by is not None:
-        since = "has been pruned" if blocker is None else stands(blocker)
+        since = "has been pruned" if blocker is None else describe_run(blocker)
         other = "another schedule" if blocker is None else f"{blocker.namespace}/{blocker.schedule}"
         if skip.reason == REDEFINED:
             waited = f"it waited for run {skip.blocked_by} of {other} when the schedule was edited"
@@ -79,13 +79,13 @@ def skipped(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endpoint:
     return _without_run(form.at, skip.reason, says)
 
 
-def not_followed(form: ExplainedForm, row: Schedule, above: Schedule) -> WhyForm:
+def explain_before_dependency(form: ExplainedForm, row: Schedule, above: Schedule) -> WhyForm:
     """Explain an occurrence that predates a schedule's dependency."""
     since = instant_text(row.watermark_ms)
     return WhyForm(form.at, BEFORE_CREATION, None, f"it runs after {name_of(above)} only for occurrences since {since}")
 
 
-def awaited(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
+def explain_dependent(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
     """Explain a dependent occurrence that has no run.
 
     Args:
@@ -96,7 +96,7 @@ def awaited(form: ExplainedForm, theirs: Run | SkipRange) -> WhyForm:
         says = f"{other} did not run; `fencepost why {other} --from {form.at} --to {form.at}` says why"
         return WhyForm(form.at, theirs.reason, None, says)
     if theirs.state not in TERMINAL:
-        return WhyForm(form.at, "waits", theirs.run_id, f"waits for {other}: its run {stands(theirs)}")
+        return WhyForm(form.at, "waits", theirs.run_id, f"waits for {other}: its run {describe_run(theirs)}")
     says = f"the schedule was disabled or had reached `max_runs` when the run of {other} finished"
     return WhyForm(form.at, "disabled", theirs.run_id, says)
 
@@ -153,7 +153,7 @@ def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
     return f"fencepost backfill {name_of(row)} {{span}}{' --include-skipped' if replays else ''}"
 
 
-def gathered(rows: Iterable[tuple[WhyForm, str | None]]) -> list[WhyForm]:
+def with_backfill_commands(rows: Iterable[tuple[WhyForm, str | None]]) -> list[WhyForm]:
     """Append the backfill command to each explanation; neighbours with the same explanation share one."""
     answer: list[WhyForm] = []
     for (_, says, command), alike in groupby(rows, key=lambda each: (each[0].what, each[0].says, each[1])):
@@ -165,7 +165,7 @@ def gathered(rows: Iterable[tuple[WhyForm, str | None]]) -> list[WhyForm]:
     return answer
 
 
-def to_come(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, is_due: bool) -> WhyForm:
+def explain_future(form: ExplainedForm, row: Schedule, blocked: BlockedForm | None, *, is_due: bool) -> WhyForm:
     """Explain an occurrence that is not planned yet."""
     if is_due and form.skipped is None and blocked is not None:
         return WhyForm(form.at, blocked.why, blocked.run_id, blocked.says)

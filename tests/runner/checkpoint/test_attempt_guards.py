@@ -28,7 +28,7 @@ CLAIMS = [
 ]
 
 
-def refusal(attempt: Attempt | None, command: words.Command, facts: Facts = words.NOTHING_BESIDE) -> Reason:
+def refusal(attempt: Attempt | None, command: words.Command, facts: Facts = words.NO_FACTS) -> Reason:
     after, decision = step(attempt, command, facts, now_ms=pairs.now_for(command))
     assert isinstance(decision, Denied), decision
     assert after is attempt

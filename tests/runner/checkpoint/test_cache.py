@@ -37,7 +37,7 @@ def test_a_story_goes_alike_however_memory_is_treated(path: Path, monkeypatch: p
 
 def test_memory_is_bounded_and_a_bound_makes_no_difference(monkeypatch: pytest.MonkeyPatch) -> None:
     stories = [commands_of(path, monkeypatch) for path in STORIES[-3:]]
-    monkeypatch.setattr(cache, "MAX_KNOWN", 2)
+    monkeypatch.setattr(cache, "MAX_CACHED", 2)
     assert [difference(CLUSTER, each) for each in stories] == [None] * 3
     book = owned_book(*(spec(f"s{n}", schedule_id=f"id{n}") for n in range(9)))
     book.now_ms = 1_000

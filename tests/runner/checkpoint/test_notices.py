@@ -193,13 +193,15 @@ def test_status_names_a_rule_as_soon_as_one_of_its_notices_did_not_arrive() -> N
     book = told()
     ended(book, 1_000, succeeded=False)
     (notice,) = notices(book)
-    assert webhooks.untold(book.db, TENANT) == []
+    assert webhooks.undelivered_notifications(book.db, TENANT) == []
     book.claim(notice.run_id)
     book.admit(notice.run_id, reservation=notice.run_id)
     book.report(Finish, notice.run_id, succeeded=False, reason="no_answer", exit_code=None, ended_ms=book.now_ms)
-    assert webhooks.untold(book.db, TENANT) == ["demo/on-call: 1 notification undelivered; see `fencepost deliveries`"]
+    assert webhooks.undelivered_notifications(book.db, TENANT) == [
+        "demo/on-call: 1 notification undelivered; see `fencepost deliveries`"
+    ]
     elsewhere = Principal("theo", "operator", namespaces=frozenset({"other"}))
-    assert webhooks.untold(book.db, elsewhere) == []
+    assert webhooks.undelivered_notifications(book.db, elsewhere) == []
 
 
 def test_notices_go_out_while_the_cluster_is_frozen() -> None:

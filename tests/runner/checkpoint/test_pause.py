@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.checkpoint.states.retry_backoff import pause_ms
+from fencepost.runner.checkpoint.states.retry_backoff import retry_delay_ms
 from tests.rigs import pairs
 from tests.rigs.checkpoint import owned_book, spec
 from tests.rigs.rows import run
@@ -50,14 +50,14 @@ def fenced(n: int = 1) -> Attempt:
     ],
 )
 def test_pause_of_the_default_policy(attempts: tuple[Attempt, ...], pause: int) -> None:
-    assert pause_ms(run(), attempts) == pause
+    assert retry_delay_ms(run(), attempts) == pause
 
 
 def test_a_reopened_run_starts_anew() -> None:
     attempts = (failed(), failed(2), failed(3))
-    assert pause_ms(run(reopened_after=3), attempts) == 0
-    assert pause_ms(run(reopened_after=2), attempts) == 1_000
-    assert pause_ms(run(reopened_after=1), attempts) == 2_000
+    assert retry_delay_ms(run(reopened_after=3), attempts) == 0
+    assert retry_delay_ms(run(reopened_after=2), attempts) == 1_000
+    assert retry_delay_ms(run(reopened_after=1), attempts) == 2_000
 
 
 @given(
@@ -75,15 +75,15 @@ def test_the_formula(backoff_ms: int, factor_milli: int, max_ms: int, failures: 
     wanted = Fraction(backoff_ms)
     for _ in range(failures - 1):
         wanted *= Fraction(factor_milli, 1_000)
-    assert pause_ms(policy, numbered) == min(int(wanted), max_ms, 7 * DAY_MS)
+    assert retry_delay_ms(policy, numbered) == min(int(wanted), max_ms, 7 * DAY_MS)
 
 
 def test_a_factor_just_over_one_outgrows_every_pause_within_the_bound() -> None:
     one = failed()
     many = tuple(pairs.replace(one, n=n) for n in range(1, 21_002))
     policy = run(backoff_ms=1, factor_milli=1_001, max_backoff_ms=7 * DAY_MS)
-    assert pause_ms(policy, many) == 7 * DAY_MS
-    assert pause_ms(run(backoff_ms=1, factor_milli=1_000, max_backoff_ms=7 * DAY_MS), many) == 1
+    assert retry_delay_ms(policy, many) == 7 * DAY_MS
+    assert retry_delay_ms(run(backoff_ms=1, factor_milli=1_000, max_backoff_ms=7 * DAY_MS), many) == 1
 
 
 def test_a_run_waits_by_the_policy_that_it_froze() -> None:

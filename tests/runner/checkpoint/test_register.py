@@ -163,7 +163,7 @@ def test_an_operation_key_stands_for_one_change_and_its_answer() -> None:
     other = msgspec.structs.replace(first, operation=book.operation("k", digest="other"))
     assert book.do(other).reason == "key_reused"
     assert book.do(first).again
-    assert queries.kept_operation(book.db, "k") == ("d", msgspec.structs.replace(done, changed=()))
+    assert queries.stored_result(book.db, "k") == ("d", msgspec.structs.replace(done, changed=()))
     another = msgspec.structs.replace(first, operation=book.operation("k", principal="bob"))
     assert book.do(another).detail == done.detail, "whoever repeats it, and from wherever"
     assert queries.counts(book.db)["Pending"] == 1
@@ -191,12 +191,12 @@ def test_a_kept_result_is_forgotten_only_when_its_key_is_refused() -> None:
     forget = ops.ForgetOperations(before_ms=1 << 40, limit=10)
     book.now_ms += KEPT_MS
     book.do(forget)
-    assert queries.kept_operation(book.db, key_at(book.now_ms - KEPT_MS)) is not None
+    assert queries.stored_result(book.db, key_at(book.now_ms - KEPT_MS)) is not None
     book.now_ms += 1
     assert book.do(forget).detail == {"forgotten": 2}
     late = ops.CancelOp(operation=book.operation(key_at(10 * KEPT_MS)), run_id="x")
     assert book.do(late).reason == "key_too_old"
-    assert queries.kept_operation(book.db, key_at(ahead_ms)) is not None
+    assert queries.stored_result(book.db, key_at(ahead_ms)) is not None
     book.now_ms = ahead_ms + KEPT_MS + 1
     assert book.do(msgspec.structs.replace(forget, limit=-1)).detail == {"forgotten": 0}
     assert book.do(forget).detail == {"forgotten": 1}

@@ -9,7 +9,7 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, Served, Walk, claimable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, Served, claimable
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.forms.fact_text import evidence_lines
@@ -190,7 +190,7 @@ def tried(book: Book, run_id: str) -> int:
 def candidates(book: Book) -> list[Claimable]:
     served: Served = {"default": None}
     sent, _ = deliverable(book.db, served, book.now_ms, None, {"default": 10})
-    return [*claimable(book.db, served, book.now_ms, Walk())[0], *sent]
+    return [*claimable(book.db, served, book.now_ms, ScanCursor())[0], *sent]
 
 
 def test_no_number_of_an_attempt_comes_twice_however_often_the_same_image_is_restored() -> None:

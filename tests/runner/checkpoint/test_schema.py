@@ -130,7 +130,7 @@ def lists(book: Book) -> None:
     queries.counts(book.db)
     queries.open_runs(book.db, SCHEDULE)
     schedule_lists.recent(book.db, SCHEDULE, 20)
-    slot_queue.line(book.db, SCHEDULE)
+    slot_queue.queued_runs(book.db, SCHEDULE)
     queries.attempts(book.db, "r")
 
 
@@ -161,12 +161,12 @@ def test_tallies_are_what_counting_says() -> None:
     for n in range(1, 8):
         book.now_ms = n * 1_000
         book.materialise(book.now_ms)
-        (run_id,) = slot_queue.line(book.db, SCHEDULE)[:1] or (None,)
+        (run_id,) = slot_queue.queued_runs(book.db, SCHEDULE)[:1] or (None,)
         if run_id is not None and book.claim(run_id).kind == "claimed" and n % 3:
             book.admit(run_id)
         if n % 2:
             book.materialise(book.now_ms, name="other")
-    book.cancel(slot_queue.line(book.db, OTHER_SCHEDULE)[0])
+    book.cancel(slot_queue.queued_runs(book.db, OTHER_SCHEDULE)[0])
     book.now_ms = 20_000
     book.do(ops.Prune(SCHEDULE, 3_000, 100))
     told = {state: count for state, count in queries.counts(book.db).items() if count}

@@ -5,7 +5,7 @@ import pytest
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.tables import claimable as waiting
-from fencepost.runner.checkpoint.tables.claimable import Claimable, Walk, claimable
+from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, claimable
 from fencepost.worker.protocol import TaskTarget
 from tests.rigs.checkpoint import HOUR_MS, Book, owned_book, spec
 
@@ -26,7 +26,7 @@ def many(book: Book, count: int, *, namespace: str = "demo", pool: str = "defaul
 
 
 def seen(book: Book, served: waiting.Served, looks: int) -> list[list[Claimable]]:
-    found, walk = [], Walk()
+    found, walk = [], ScanCursor()
     for _ in range(looks):
         one, walk = claimable(book.db, served, book.now_ms, walk)
         found.append(list(one))
@@ -80,7 +80,7 @@ def test_a_look_ends_once_there_is_enough_for_the_room_that_there_is() -> None:
     many(book, 25)
     statements: list[str] = []
     book.db.set_trace_callback(statements.append)
-    found, walk = waiting.claimable(book.db, {"default": None}, book.now_ms, waiting.Walk(), 2)
+    found, walk = waiting.claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 2)
     book.db.set_trace_callback(None)
     assert len(found) == 2
     assert sum("RECURSIVE" in each for each in statements) == 1
@@ -94,12 +94,12 @@ def test_a_look_goes_on_past_schedules_whose_slot_is_taken() -> None:
     ready = sorted(book.claimable())
     for run_id in ready[:-1]:
         assert book.claim(run_id).kind == "claimed"
-    found, _ = waiting.claimable(book.db, {"default": None}, book.now_ms, waiting.Walk(), 1)
+    found, _ = waiting.claimable(book.db, {"default": None}, book.now_ms, waiting.ScanCursor(), 1)
     assert [one.run_id for one in found] == ready[-1:]
 
 
 def test_more_namespaces_than_one_look_takes_are_seen_in_turn(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(waiting, "MAX_PLACES", 6)
+    monkeypatch.setattr(waiting, "MAX_SCOPES", 6)
     book = owned_book(spec())
     for n in range(8):
         many(book, 1, namespace=f"n{n:04}")
@@ -127,7 +127,7 @@ def test_every_step_of_a_look_is_a_seek() -> None:
     book = owned_book(spec())
     values = {"pool": "p", "namespace": "n", "after_ms": 0, "after": "", "limit": 5, "now_ms": 0, "does": ""}
     values["only_notices"] = False
-    beside = [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {waiting._ASIDE}", values)]
+    beside = [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {waiting._CONCURRENT}", values)]
     assert [step for step in beside if step.startswith("SCAN") or "TEMP B-TREE" in step] == []
     assert "runs_beside" in beside[0], "in order, and no further than the limit"
     plan = [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {waiting._HEADS}", values)]
@@ -149,7 +149,7 @@ def test_calls_that_no_program_can_make_hide_no_other_work() -> None:
     book.send(*(ops.Trigger(book.operation(), "demo", name) for name in names))
 
     def offered(*does: str) -> set[tuple[str, str | None]]:
-        found, _ = claimable(book.db, {"default": None}, book.now_ms, Walk(), room=2, does=does)
+        found, _ = claimable(book.db, {"default": None}, book.now_ms, ScanCursor(), room=2, does=does)
         return {(book.run(one.run_id).schedule, one.needs) for one in found}
 
     assert offered("", "close") == {("close", "close"), ("command", None)}
@@ -174,5 +174,7 @@ def test_arguments_that_no_program_takes_hide_no_other_work(
     def is_taken(run: Claimable) -> bool:
         return b"month" in (run.call or b"")
 
-    found, _ = claimable(book.db, {"default": None}, book.now_ms, Walk(), room=1, does=("close",), is_taken=is_taken)
+    found, _ = claimable(
+        book.db, {"default": None}, book.now_ms, ScanCursor(), room=1, does=("close",), is_taken=is_taken
+    )
     assert [book.run(one.run_id).schedule for one in found] == ["new"]

@@ -3,7 +3,7 @@ import pytest
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.authorization import MANAGEMENT, ROLES
 from fencepost.runner.checkpoint.apply import quota
-from fencepost.runner.management.api.permissions import may_touch
+from fencepost.runner.management.api.permissions import may_access
 from tests.rigs.live_management import TICK, change, live_cluster
 from tests.rigs.management import (
     NOW_MS,
@@ -81,7 +81,7 @@ async def test_a_tenant_sees_who_changed_its_schedules_and_nobody_elses() -> Non
 
 
 def test_namespaces_bound_a_credential_and_none_means_all() -> None:
-    assert may_touch(Principal("olga", "operator"), "demo")
-    assert may_touch(Principal("tina", "operator", frozenset({"demo"})), "demo")
-    assert not may_touch(Principal("tina", "operator", frozenset({"demo"})), "other")
-    assert not may_touch(Principal("nobody", "operator", frozenset()), "demo")
+    assert may_access(Principal("olga", "operator"), "demo")
+    assert may_access(Principal("tina", "operator", frozenset({"demo"})), "demo")
+    assert not may_access(Principal("tina", "operator", frozenset({"demo"})), "other")
+    assert not may_access(Principal("nobody", "operator", frozenset()), "demo")

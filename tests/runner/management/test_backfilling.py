@@ -103,7 +103,7 @@ async def test_a_rehearsal_is_of_one_definition() -> None:
     owner, _, _ = live_cluster()
     await change(owner, "/v1/apply", {"schedules": [HOURLY]}, 1)
     span = {"first": SPAN["from"], "last": SPAN["to"]}
-    rehearsal = backfill.parsed(BackfillBody(**NAME, **span, dry_run=True))
+    rehearsal = backfill.parse(BackfillBody(**NAME, **span, dry_run=True))
     assert isinstance(rehearsal, Read)
     verdicts = _worked_out(rehearsal.query(owner.db))
     assert isinstance(verdicts, Read)

@@ -204,7 +204,7 @@ def test_what_is_watched_is_found_by_seeks(namespaces: frozenset[str] | None) ->
     said: list[str] = []
     voter.db.set_trace_callback(said.append)
     watched.by_name(voter.db, namespaces, ("", ""), 10)
-    watched.in_trouble(voter.db, namespaces, 10)
+    watched.unhealthy(voter.db, namespaces, 10)
     voter.db.set_trace_callback(None)
     assert len(said) == 2
     for statement in said:

@@ -8,7 +8,7 @@ import pytest
 from fencepost.cli.output import parse_time
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.cursors import BadMark, EventMark, RunMark
+from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
 from fencepost.runner.ids import instant_text
 from tests.rigs.management import (
     NOW_MS,
@@ -186,22 +186,22 @@ def test_a_tenants_list_costs_no_query_per_schedule_and_no_walk_over_the_others(
     assert len(said) == 10, "one for each state, one for the ranges"
 
 
-@pytest.mark.parametrize("mark", [RunMark(-5, 0, "s1"), RunMark(NOW_MS, 1, run_id(NOW_MS)), EventMark(7, 3)])
-def test_a_mark_is_read_as_it_was_written(mark: RunMark | EventMark) -> None:
+@pytest.mark.parametrize("mark", [RunCursor(-5, 0, "s1"), RunCursor(NOW_MS, 1, run_id(NOW_MS)), EventCursor(7, 3)])
+def test_a_mark_is_read_as_it_was_written(mark: RunCursor | EventCursor) -> None:
     assert type(mark).read(str(mark)) == mark
 
 
 @pytest.mark.parametrize("text", ["", "1", "1.2.3", "1.0.", "x.0.s", "1.0.s'; --", "1.0.s\n", "9" * 30 + ".0.s"])
 def test_no_other_text_is_a_mark(text: str) -> None:
-    with pytest.raises(BadMark):
-        RunMark.read(text)
+    with pytest.raises(InvalidCursor):
+        RunCursor.read(text)
     if text not in {"1", "1.2.3"}:
-        with pytest.raises(BadMark):
-            EventMark.read(text)
+        with pytest.raises(InvalidCursor):
+            EventCursor.read(text)
 
 
 def test_a_revision_alone_stands_before_all_that_it_did() -> None:
-    assert EventMark.read("7") == EventMark(7, 0)
+    assert EventCursor.read("7") == EventCursor(7, 0)
 
 
 @pytest.mark.parametrize("path", ["/v1/status", "/metrics", "/v1/notify"])

@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.reopen import reopened
+from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
 from fencepost.runner.checkpoint.ops import Backfill
@@ -112,7 +112,7 @@ def select_v1(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfi
     """Choose as cluster version 1 does: every occurrence without a record, unless it was pruned or restored."""
     left: dict[int, str] = {}
     for at_ms in op.instants:
-        lost, found = lost_history(head, schedule, at_ms), queries.on_record(db, schedule.schedule_id, at_ms)
+        lost, found = lost_history(head, schedule, at_ms), queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
         if lost is not None or found is not None:
             left[at_ms] = lost or (found.reason if isinstance(found, SkipRange) else HAS_RUN)
     chosen = {at_ms: Verdict(Launch.NEVER, UNPLANNED) for at_ms in op.instants if at_ms not in left}
@@ -141,7 +141,7 @@ def enqueue(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | N
     run = planned_run(commit, schedule, at_ms, placement)
     if (found := run_with_history(commit, run.run_id)) is not None:
         skipped, history = found
-        result = reopened(
+        result = reopen_run(
             commit, replace(skipped, backlog=backlog), history, Reopen(run.closes_ms, skipped=True), cause
         )
         assert result.kind == "done", "only a Skipped run is selected"
@@ -154,7 +154,7 @@ def enqueue(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | N
 
 def _delay_waiting(commit: Commit, schedule: Schedule) -> None:
     """Keep the live runs in line from expiring: older, backfilled runs are about to overtake them."""
-    for run_id in slot_queue.line(commit.tables, schedule.schedule_id):
+    for run_id in slot_queue.queued_runs(commit.tables, schedule.schedule_id):
         run = commit.cache.run(run_id)
         if run is not None and run.backlog is None and not run.holds_slot:
             closing_ms = None if run.closing_ms is None else LATEST_INSTANT_MS
@@ -169,7 +169,7 @@ def _redefine(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict])
         if isinstance(old := verdict.record, Run) and old.schedule_revision != schedule.definition_revision:
             new = planned_run(commit, schedule, at_ms, NewRunPlacement(skipped=None, holds_slot=False))
             commit.db.execute(_REDEFINE, (*(getattr(new, name) for name in _DEFINITION), old.run_id))
-            payloads.forget_unused(commit.db, old.digest)
+            payloads.delete_unused(commit.db, old.digest)
 
 
 def no_backfill(schedule: Schedule, *, replays: bool = False) -> str | None:

@@ -5,7 +5,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.new_runs.backfill import enqueue
 from fencepost.runner.checkpoint.apply.new_runs.materialise import insert_skip
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.overlap import Displaced, in_the_way, make_way, slot_state_of
+from fencepost.runner.checkpoint.apply.overlap import Displaced, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
 from fencepost.runner.checkpoint.records import BACKFILLED, Run, RunState, Schedule
 from fencepost.runner.checkpoint.states.occurrence import NOT_SUCCEEDED, lost_history
@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.tables import coverage, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 
 
-def follow(commit: Commit) -> tuple[str, ...]:
+def trigger_dependants(commit: Commit) -> tuple[str, ...]:
     """Decide the dependent occurrences of each scheduled run that just finished; return the runs cancelled for them.
 
     Where that run succeeded, the instant runs if overlap allows. Any other end skips it, and a rerun that succeeds
@@ -26,7 +26,7 @@ def follow(commit: Commit) -> tuple[str, ...]:
         for schedule_id in commit.cache.dependants(run.namespace, run.schedule):
             schedule = commit.cache.schedule(schedule_id)
             assert schedule is not None, "it was listed a moment ago"
-            follows = _instant_of(run) > schedule.watermark_ms or run.backlog in BACKFILLED
+            follows = _scheduled_ms(run) > schedule.watermark_ms or run.backlog in BACKFILLED
             if schedule.enabled and follows and not schedule.has_run_out:
                 cancelled += _decide(commit, schedule, run)
     return tuple(cancelled)
@@ -34,7 +34,7 @@ def follow(commit: Commit) -> tuple[str, ...]:
 
 def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
     """Record a dependent occurrence as a run or a skip, once. Return the runs cancelled for it."""
-    at_ms, succeeded = _instant_of(run), run.state is RunState.SUCCEEDED
+    at_ms, succeeded = _scheduled_ms(run), run.state is RunState.SUCCEEDED
     if commit.cache.has_run(schedule.schedule_id, at_ms) or _predates_dependency(commit, schedule, at_ms):
         return ()
     skip = commit.cache.skip_at(schedule.schedule_id, at_ms)
@@ -52,7 +52,7 @@ def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
     fact = Fact("after", run_id=run.run_id)
     if run.backlog in BACKFILLED:
         enqueue(commit, schedule, at_ms, "backfill", Cause(commit.voter, "after", fact=fact))
-        _count(commit, schedule)
+        _count_toward_max_runs(commit, schedule)
         return ()
     return _place(commit, schedule, at_ms, fact, delayed=run.backlog is not None)
 
@@ -77,12 +77,12 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delaye
         displaced = (
             Displaced(schedule.slot_run_id)
             if stays
-            else make_way(commit, schedule, commit.voter, Fact("superseded", run_id=fact.run_id))
+            else cancel_previous(commit, schedule, commit.voter, Fact("superseded", run_id=fact.run_id))
         )
         slot, cancelled = slot.cleared(displaced), displaced.cancelled
     place = slot.place(caught_up=False)
     if place.skipped is not None:
-        insert_skip(commit, schedule, (at_ms, at_ms, 1), place.skipped, in_the_way(commit, schedule_id))
+        insert_skip(commit, schedule, (at_ms, at_ms, 1), place.skipped, blocking_run(commit, schedule_id))
         return cancelled
     placement = NewRunPlacement(
         skipped=None,
@@ -93,15 +93,15 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delaye
         backlog=place.backlog,
     )
     insert_run(commit, planned_run(commit, schedule, at_ms, placement), Cause(commit.voter, "after", fact=fact))
-    _count(commit, schedule)
+    _count_toward_max_runs(commit, schedule)
     return cancelled
 
 
-def _count(commit: Commit, schedule: Schedule) -> None:
+def _count_toward_max_runs(commit: Commit, schedule: Schedule) -> None:
     commit.cache.move_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
     commit.note(f"schedule:{schedule.schedule_id}")
 
 
-def _instant_of(run: Run) -> int:
+def _scheduled_ms(run: Run) -> int:
     assert run.scheduled_for_ms is not None, "only planned runs are followed"
     return run.scheduled_for_ms

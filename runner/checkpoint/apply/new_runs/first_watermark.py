@@ -62,7 +62,7 @@ def watermark_ms(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> int
     return reached_ms if late_ms is None else min(reached_ms, late_ms - 1)
 
 
-def never_comes(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> bool:
+def all_times_passed(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> bool:
     """Return whether a new trigger consists only of `at` times that can no longer be planned.
 
     Such a time is outside the catch-up window, or already planned, pruned or lost to a restore.
@@ -72,27 +72,27 @@ def never_comes(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> bool
     if not is_new or not all(isinstance(part, At) for part in parts):
         return False
     floor_ms = _floor_ms(spec, stored, head)
-    return all(at_ms <= floor_ms for at_ms in _named(spec.trigger))
+    return all(at_ms <= floor_ms for at_ms in _at_times(spec.trigger))
 
 
 def names_too_many(spec: ScheduleSpec) -> bool:
     """Return whether `at` lists more times than one plan can hold."""
-    return sum(1 for _ in _named(spec.trigger)) > MAX_WAITING
+    return sum(1 for _ in _at_times(spec.trigger)) > MAX_WAITING
 
 
 def _new_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> list[int]:
     """Return the times that `at` names for the first time and that would still be planned."""
     floor_ms = _floor_ms(spec, stored, head)
     gone = stored is None or stored.deleted_ms is not None
-    known = frozenset() if stored is None or gone else frozenset(_named(stored.spec.trigger))
-    return sorted({at_ms for at_ms in _named(spec.trigger) if at_ms > floor_ms and at_ms not in known})
+    known = frozenset() if stored is None or gone else frozenset(_at_times(stored.spec.trigger))
+    return sorted({at_ms for at_ms in _at_times(spec.trigger) if at_ms > floor_ms and at_ms not in known})
 
 
 def _parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | OnNews, ...]:
     return trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
 
 
-def _named(trigger: TriggerSpec) -> Iterator[int]:
+def _at_times(trigger: TriggerSpec) -> Iterator[int]:
     return (at_ms for part in _parts(trigger) if isinstance(part, At) for at_ms in part.instants_ms)
 
 

@@ -8,7 +8,7 @@ from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 
 
-def let_go(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
+def skip_awaited(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
     """Skip the occurrences that wait for upstream runs, unless the new definition keeps waiting.
 
     One command records a bounded number; the watermark prevents the rest from running.
@@ -22,7 +22,7 @@ def let_go(commit: Commit, stored: Schedule, spec: ScheduleSpec) -> None:
     most = max(0, commit.displaceable)
     for run in queries.planned_and_open(commit.tables, above.schedule_id, stored.watermark_ms, most):
         at_ms = run.scheduled_for_ms
-        if at_ms is not None and queries.on_record(commit.tables, stored.schedule_id, at_ms) is None:
+        if at_ms is not None and queries.run_or_skip_at(commit.tables, stored.schedule_id, at_ms) is None:
             insert_skip(commit, stored, (at_ms, at_ms, 1), reason, None if stored.spec.shadow else run.run_id)
             commit.displaceable -= 1
 

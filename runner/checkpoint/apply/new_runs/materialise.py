@@ -15,8 +15,8 @@ from fencepost.runner.checkpoint.apply.overlap import (
     Displaced,
     Placement,
     SlotState,
-    in_the_way,
-    make_way,
+    blocking_run,
+    cancel_previous,
     slot_state_of,
 )
 from fencepost.runner.checkpoint.apply.write_run import insert_run
@@ -70,7 +70,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
         return OpResult("refused", reason, detail={"watermark_ms": schedule.watermark_ms})
     slot = slot_state_of(commit, schedule, op.due[0] if op.due else op.until_ms)
     planning = _Planning(schedule, slot, schedule.tail_skip_ms, schedule.planned_runs)
-    displaced = _make_way(commit, planning, op)
+    displaced = _cancel_previous(commit, planning, op)
     made: list[str] = []
     skipped = {"overlap": 0}
     missed = 0
@@ -87,9 +87,11 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
             # One row per occurrence, regardless of the watermark.
             place = planning.slot.place(caught_up=each.caught_up)
             if place.skipped is None:
-                made.append(_make(commit, planning, each, place))
+                made.append(_create_run(commit, planning, each, place))
             else:
-                _skip(commit, planning, (each.at_ms, each.at_ms, 1), place.skipped, in_the_way(commit, op.schedule_id))
+                _skip(
+                    commit, planning, (each.at_ms, each.at_ms, 1), place.skipped, blocking_run(commit, op.schedule_id)
+                )
                 skipped[place.skipped] = skipped.get(place.skipped, 0) + 1
     commit.cache.move_schedule(
         op.schedule_id,
@@ -114,14 +116,14 @@ def count_for_dependants(commit: Commit, schedule: Schedule, possible_runs: int)
         count_for_dependants(commit, dependant, possible_runs)
 
 
-def _make_way(commit: Commit, planning: _Planning, op: Materialise) -> Displaced | None:
+def _cancel_previous(commit: Commit, planning: _Planning, op: Materialise) -> Displaced | None:
     """Apply `cancel_previous`; None if the batch creates no run or no earlier run is unfinished."""
     if planning.has_run_out or not planning.slot.stops_others:
         return None
     first_ms = next((at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms)), None)
     if first_ms is None:
         return None
-    displaced = make_way(
+    displaced = cancel_previous(
         commit, planning.schedule, commit.voter, Fact("superseded", scheduled_for=instant_text(first_ms))
     )
     planning.slot = planning.slot.cleared(displaced)
@@ -137,7 +139,7 @@ def _refusal(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
         return "not_yet"
     if op.due and schedule.spec.shadow:
         return "malformed_plan"  # another scheduler runs them
-    return _bar(commit, schedule, op)
+    return _forbidden_reason(commit, schedule, op)
 
 
 def _records_restore(commit: Commit, op: Materialise) -> bool:
@@ -145,7 +147,7 @@ def _records_restore(commit: Commit, op: Materialise) -> bool:
     return commit.version >= OCCURRENCE_RULES and not op.due and op.until_ms <= (commit.head.restored_ms or -1)
 
 
-def _bar(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
+def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
     """Return the reason code if pruning, a freeze or a restore forbids this plan."""
     if schedule.pruned_before_ms is not None and op.after_ms < schedule.pruned_before_ms:
         return "pruned"
@@ -175,7 +177,7 @@ def _in_order(schedule: Schedule, op: Materialise) -> list[Missed | _Due] | None
         found = list(merge(found, op.missed, key=_first_ms))
     latest_ms = op.after_ms
     for each in found:
-        if _first_ms(each) <= latest_ms or not (isinstance(each, _Due) or _is_range(each)):
+        if _first_ms(each) <= latest_ms or not (isinstance(each, _Due) or _is_valid_range(each)):
             return None
         latest_ms = each.at_ms if isinstance(each, _Due) else each.last_ms
     return found if latest_ms <= op.until_ms else None
@@ -185,12 +187,12 @@ def _first_ms(each: Missed | _Due) -> int:
     return each.at_ms if isinstance(each, _Due) else each.first_ms
 
 
-def _is_range(missed: Missed) -> bool:
+def _is_valid_range(missed: Missed) -> bool:
     width_ms = missed.last_ms - missed.first_ms
     return missed.count == 1 if width_ms == 0 else 1 < missed.count <= width_ms + 1
 
 
-def _make(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> str:
+def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> str:
     placement = NewRunPlacement(
         skipped=None,
         holds_slot=place.holds_slot,
@@ -223,7 +225,7 @@ def _skip(
     insert_skip(commit, schedule, skipped, reason, blocked_by)
     planning.tail_skip_ms = first_ms
     if reason == MISSED_WINDOW:
-        notices.of_missed(commit, schedule, *skipped)
+        notices.on_missed(commit, schedule, *skipped)
 
 
 def insert_skip(

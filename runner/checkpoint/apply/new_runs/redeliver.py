@@ -7,7 +7,7 @@ from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
-from fencepost.runner.checkpoint.apply.reopen import reopened
+from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
 from fencepost.runner.checkpoint.ops import MissedInstants, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
@@ -30,13 +30,13 @@ def redeliver(commit: Commit, op: Redeliver) -> OpResult:
     runs: list[str] = []
     left: list[dict[str, str]] = []
     for run_id in op.run_ids:
-        refused = _again(commit, op, run_id)
+        refused = _reopen_delivery(commit, op, run_id)
         if refused is None:
             runs.append(run_id)
         else:
             left.append(refused)
     for each in op.missed:
-        made = _made_up_for(commit, op, each)
+        made = _create_missed_runs(commit, op, each)
         runs += made
         left += [] if made else [{"schedule_id": each.schedule_id, "why": "stale_plan"}]
     if left and not runs:
@@ -45,7 +45,7 @@ def redeliver(commit: Commit, op: Redeliver) -> OpResult:
     return OpResult("done", detail={"runs": runs, "left": left})
 
 
-def _again(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
+def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
     """Reopen a delivery with a fresh retry budget. Return the reason if that is impossible."""
     found = run_with_history(commit, run_id)
     if found is None:
@@ -64,20 +64,20 @@ def _again(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
     assert schedule is not None, "a schedule's row outlives its runs"
     until_ms = commit.now_ms + window_ms(schedule.spec) + 1
     cause = Cause(op.operation.principal, "redeliver", fact=Fact("redelivered", until=instant_text(until_ms - 1)))
-    result = reopened(commit, run, history, runs_of.Reopen(until_ms), cause)
+    result = reopen_run(commit, run, history, runs_of.Reopen(until_ms), cause)
     assert result.kind == "done", "a delivery that has ended can be opened again"
     return None
 
 
-def _made_up_for(commit: Commit, op: Redeliver, each: MissedInstants) -> list[str]:
+def _create_missed_runs(commit: Commit, op: Redeliver, each: MissedInstants) -> list[str]:
     """Create runs for missed occurrences; none if the range or the definition has changed."""
-    schedule, skip = commit.cache.schedule(each.schedule_id), _range(commit, each)
+    schedule, skip = commit.cache.schedule(each.schedule_id), _missed_range(commit, each)
     if schedule is None or skip is None or not _may_run(schedule, each) or not _covers(skip, each):
         return []
     if any(commit.cache.has_run(each.schedule_id, at_ms) for at_ms in each.instants):
         return []  # a forced backfill put a run inside the range
     cause = Cause(op.operation.principal, "redeliver")
-    skip_ranges.replace_range(commit, skip, _left(each), cause)
+    skip_ranges.replace_range(commit, skip, _remainder(each), cause)
     made = []
     for at_ms in each.instants:
         placement = NewRunPlacement(
@@ -89,8 +89,8 @@ def _made_up_for(commit: Commit, op: Redeliver, each: MissedInstants) -> list[st
     return made
 
 
-def _range(commit: Commit, each: MissedInstants) -> SkipRange | None:
-    found = queries.on_record(commit.tables, each.schedule_id, each.first_ms)
+def _missed_range(commit: Commit, each: MissedInstants) -> SkipRange | None:
+    found = queries.run_or_skip_at(commit.tables, each.schedule_id, each.first_ms)
     is_missed = isinstance(found, SkipRange) and found.first_ms == each.first_ms
     return found if is_missed and isinstance(found, SkipRange) and found.reason == runs_of.MISSED_WINDOW else None
 
@@ -104,11 +104,11 @@ def _may_run(schedule: Schedule, each: MissedInstants) -> bool:
 
 def _covers(skip: SkipRange, each: MissedInstants) -> bool:
     """Return whether the selected occurrences and the remainder add up to exactly the range."""
-    parts = sorted([*((at_ms, at_ms, 1) for at_ms in each.instants), *_left(each)])
+    parts = sorted([*((at_ms, at_ms, 1) for at_ms in each.instants), *_remainder(each)])
     return bool(each.instants) and skip_ranges.covers(skip, parts)
 
 
-def _left(each: MissedInstants) -> list[skip_ranges.Part]:
+def _remainder(each: MissedInstants) -> list[skip_ranges.Part]:
     return [(part.first_ms, part.last_ms, part.count) for part in each.left]
 
 

@@ -76,7 +76,7 @@ def unresolved(
     listed: list[dict[str, object]] = []
     for skip in coverage.skips_within(db, schedule.schedule_id, instants[0], instants[-1], MAX_WAITING):
         if skip.reason in REPLAYABLE and skip.first_ms not in sliced:
-            ends = (queries.on_record(db, skip.schedule_id, at_ms) for at_ms in {skip.first_ms, skip.last_ms})
+            ends = (queries.run_or_skip_at(db, skip.schedule_id, at_ms) for at_ms in {skip.first_ms, skip.last_ms})
             count = skip.count - sum(not isinstance(each, Run) for each in ends)
             span = {"from": instant_text(skip.first_ms), "to": instant_text(skip.last_ms)}
             listed += [{**span, "count": count, "why": skip.reason}] if count > 0 else []

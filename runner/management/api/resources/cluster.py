@@ -23,13 +23,13 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.management.api.parameters import (
-    known,
+    allow_only,
     plain_body,
 )
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.replace_voter import replaced
+from fencepost.runner.management.api.replace_voter import replace_disk
 from fencepost.runner.management.api.replies import (
-    answered,
+    json_reply,
 )
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -48,7 +48,7 @@ def _require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op
     """Raise a 404 for an unknown worker, because a typo would drain nothing. A retry still gets its stored result."""
     polling = (each.name for each in voter.owner.workers())
     right = sorted({*voter.bearers.names("worker"), *polling, *queries.drained(db), *queries.busy_workers(db)})
-    if op.worker in right or queries.kept_operation(db, op.operation.key) is not None:
+    if op.worker in right or queries.stored_result(db, op.operation.key) is not None:
         return
     if credentials.was_revoked(db, op.worker.partition("/")[0]):
         detail = f"The credential of worker {op.worker} was revoked: it already gets no new runs."
@@ -64,11 +64,11 @@ def _require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op
 
 @router.get("/v1/workers", WorkersForm)
 def get_workers(request: Request) -> ParsedRequest:
-    known(request, set())
+    allow_only(request, set())
 
     async def answer(voter: Voter) -> Reply:
         employed = voter.bearers.names("worker")
-        return answered(await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, employed)))
+        return json_reply(await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, employed)))
 
     return OwnerRequest(answer)
 
@@ -112,4 +112,6 @@ def post_backup(request: Request) -> ParsedRequest:
 @router.post("/v1/voters/replace", ReplaceBody, changes.Replaced)
 def post_replace_voter(request: Request) -> ParsedRequest:
     body = plain_body(request, ReplaceBody)
-    return OwnerRequest(lambda voter: replaced(voter.node, voter.owner, body, request.principal.name), is_change=True)
+    return OwnerRequest(
+        lambda voter: replace_disk(voter.node, voter.owner, body, request.principal.name), is_change=True
+    )

@@ -16,7 +16,7 @@ from fencepost.models.requests import (
     RotateCredentialBody,
 )
 from fencepost.runner.authorization import HANDS_OUT, JOIN
-from fencepost.runner.checkpoint.apply.credentials import refused_to_join
+from fencepost.runner.checkpoint.apply.credentials import join_refusal
 from fencepost.runner.checkpoint.ops import (
     AddCredential,
     JoinCredential,
@@ -27,13 +27,13 @@ from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.parameters import (
-    known,
+    allow_only,
     plain_body,
 )
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.runner.management.api.ports import Terms, Voter
 from fencepost.runner.management.api.replies import (
-    answered,
+    json_reply,
 )
 from fencepost.runner.management.api.request_kinds import (
     Change,
@@ -55,16 +55,16 @@ def _require_unused_name(_: sqlite3.Connection, voter: Voter, __: Principal, op:
 
 def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential) -> OpResult | None:
     """Reject a join from stored state where possible, so that retries cannot fill the disks."""
-    is_retry = queries.kept_operation(db, op.operation.key) is not None
-    return None if is_retry else refused_to_join(db, op, queries.head(db).now_ms)
+    is_retry = queries.stored_result(db, op.operation.key) is not None
+    return None if is_retry else join_refusal(db, op, queries.head(db).now_ms)
 
 
 @router.get("/v1/credentials", CredentialForm)
 def get_credentials(request: Request) -> ParsedRequest:
-    known(request, set())
+    allow_only(request, set())
 
     async def answer(voter: Voter) -> Reply:
-        return answered(await voter.node.read(partial(credential_forms, own=voter.bearers.own)))
+        return json_reply(await voter.node.read(partial(credential_forms, own=voter.bearers.own)))
 
     return OwnerRequest(answer)
 
@@ -77,7 +77,7 @@ def post_add_credential(request: Request) -> ParsedRequest:
         detail = f"A credential of role {who.role!r} can add the role {may}, but not {body.role[:64]!r}."
         raise Problem(403, "Forbidden", detail, "not_done")
     if body.pools is not None and body.role != "worker":
-        raise parameters.bad("Only a worker has pools.")
+        raise parameters.bad_request("Only a worker has pools.")
     namespaces, pools = (None if names is None else tuple(names) for names in (body.namespaces, body.pools))
     return Change(
         lambda operation, _: AddCredential(operation, body.name, body.role, namespaces, pools, body.invitation),
@@ -104,7 +104,7 @@ def post_revoke_credential(request: Request) -> ParsedRequest:
 def post_join(request: Request) -> ParsedRequest:
     body = plain_body(request, JoinBody)
     if not is_one_plain_line(body.host):
-        raise parameters.bad("host is not one line of plain text.")
+        raise parameters.bad_request("host is not one line of plain text.")
     invitation = digest_of(request.headers["authorization"].encode("utf-8", "surrogateescape")).hex()
     return Change(
         lambda operation, _: JoinCredential(operation, invitation, body.digest, body.host),

@@ -12,11 +12,11 @@ from fencepost.models.runs import EventForm
 from fencepost.runner.checkpoint.ops import REFUSED
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.cursors import EventMark
+from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import fact_of
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.parameters import known, mark, named, number
-from fencepost.runner.management.api.permissions import hears_work, may_touch, visible_run
+from fencepost.runner.management.api.parameters import allow_only, cursor, number, qualified_name
+from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_run
 from fencepost.runner.management.api.request_kinds import (
     MOST_ROWS,
     PLAIN_ROWS,
@@ -35,15 +35,15 @@ router: Final = Router()
 
 @router.get("/v1/events", EventForm)
 def get_events(request: Request) -> ParsedRequest:
-    known(request, {"run_id", "schedule", "changes", "before", "limit"})
+    allow_only(request, {"run_id", "schedule", "changes", "before", "limit"})
     return Read(
         partial(
             events,
             principal=request.principal,
             run_id=request.query.get("run_id"),
             changes=parameters.flag(request, "changes"),
-            named=named(request),
-            before=mark(request, EventMark.read),
+            named=qualified_name(request),
+            before=cursor(request, EventCursor.read),
             limit=number(request),
         )
     )
@@ -53,7 +53,7 @@ def events(
     db: sqlite3.Connection,
     principal: Principal,
     run_id: str | None,
-    before: EventMark | None,
+    before: EventCursor | None,
     limit: int,
     changes: bool = False,  # noqa: FBT001, FBT002 -- given by name, where the request is read
     named: tuple[str, str] | None = None,
@@ -71,30 +71,32 @@ def events(
         visible_run(db, principal, run_id)
     if named is None and (principal.namespaces is None or run_id is not None):
         rows = queries.events(db, run_id=run_id, limit=limit, before=before, changes=changes)
-        return _trail(principal, rows, rows[-1] if len(rows) >= limit else None, _whose(db, rows))
+        return _page(principal, rows, rows[-1] if len(rows) >= limit else None, _schedules_by_run(db, rows))
     looked = queries.events(db, run_id=run_id, limit=MOST_ROWS, before=before, changes=changes or named is not None)
-    whose = _whose(db, looked)
-    found = [event for event in looked if _concerns(principal, event, whose) and _defines(event, named)]
+    whose = _schedules_by_run(db, looked)
+    found = [event for event in looked if _is_visible(principal, event, whose) and _changes_schedule(event, named)]
     seen = found[:limit]
     if changes and len(found) > limit:
         seen += takewhile(lambda event: event.revision == seen[-1].revision, found[limit:])
     last = seen[-1] if len(seen) >= limit else looked[-1] if len(looked) >= MOST_ROWS else None
-    return _trail(principal, seen, last, whose)
+    return _page(principal, seen, last, whose)
 
 
-def _whose(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tuple[str, str]]:
+def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tuple[str, str]]:
     return queries.schedules_of(db, {event.run_id for event in events if event.run_id is not None})
 
 
-def _trail(
+def _page(
     principal: Principal, rows: Sequence[Event], last: Event | None, whose: Mapping[str, tuple[str, str]]
 ) -> Page:
     """Build a page of events, with a cursor at `last`."""
-    forms = (event_form(event, whose.get(event.run_id or ""), with_evidence=hears_work(principal)) for event in rows)
-    return Page(forms, None if last is None else str(EventMark.of(last)), PLAIN_ROWS)
+    forms = (
+        event_form(event, whose.get(event.run_id or ""), with_evidence=may_read_output(principal)) for event in rows
+    )
+    return Page(forms, None if last is None else str(EventCursor.of(last)), PLAIN_ROWS)
 
 
-def _defines(event: Event, named: tuple[str, str] | None) -> bool:
+def _changes_schedule(event: Event, named: tuple[str, str] | None) -> bool:
     """Return whether an event changed the named schedule; True if none is named."""
     if named is None:
         return True
@@ -102,7 +104,7 @@ def _defines(event: Event, named: tuple[str, str] | None) -> bool:
     return fact is not None and fact.code == "schedule" and (fact.namespace, fact.name) == named
 
 
-def _concerns(principal: Principal, event: Event, whose: Mapping[str, tuple[str, str]]) -> bool:
+def _is_visible(principal: Principal, event: Event, whose: Mapping[str, tuple[str, str]]) -> bool:
     """Return whether an event belongs to the principal's namespaces, or records a refusal of its own credential.
 
     Args:
@@ -116,4 +118,4 @@ def _concerns(principal: Principal, event: Event, whose: Mapping[str, tuple[str,
         fact = fact_of(event)
         return fact is not None and fact.code in _OF_DEFINITIONS and fact.namespace in principal.namespaces
     owned_by = whose.get(event.run_id or "")
-    return owned_by is not None and may_touch(principal, owned_by[0])
+    return owned_by is not None and may_access(principal, owned_by[0])

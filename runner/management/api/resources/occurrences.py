@@ -29,15 +29,15 @@ from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.management.api import backfill, parameters, why
-from fencepost.runner.management.api.lines import Lines, meets
+from fencepost.runner.management.api.lines import Chains, describe_slot_holder
 from fencepost.runner.management.api.parameters import (
-    known,
+    allow_only,
     namespaced_body,
     number,
 )
 from fencepost.runner.management.api.permissions import (
-    living_schedule,
-    may_touch,
+    live_schedule,
+    may_access,
 )
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import (
@@ -48,7 +48,12 @@ from fencepost.runner.management.api.request_kinds import (
     Read,
 )
 from fencepost.runner.management.api.router import Router
-from fencepost.runner.management.forms.next_instants import awaited_form, dated, once_succeeded, planned_until_ms
+from fencepost.runner.management.forms.next_instants import (
+    awaited_form,
+    occurrence_forms,
+    once_succeeded,
+    planned_until_ms,
+)
 from fencepost.runner.planning.due_schedules import starting
 from fencepost.runner.schedule_spec import Every
 
@@ -60,7 +65,7 @@ router: Final = Router()
 
 @router.get("/v1/next", PlannedForm, ExplainedForm)
 def get_next(request: Request) -> ParsedRequest:
-    known(request, {"namespace", "name", "n", "after", "explain"})
+    allow_only(request, {"namespace", "name", "n", "after", "explain"})
     return Read(
         partial(
             planned,
@@ -76,7 +81,7 @@ def get_next(request: Request) -> ParsedRequest:
 
 @router.get("/v1/upcoming", UpcomingForm)
 def get_upcoming(request: Request) -> ParsedRequest:
-    known(request, {"until", "limit"})
+    allow_only(request, {"until", "limit"})
     until_ms = parameters.instant_ms(request, "until")
     limit = number(request, most=MOST_UPCOMING)
 
@@ -89,16 +94,16 @@ def get_upcoming(request: Request) -> ParsedRequest:
 
 @router.get("/v1/why", WhyForm)
 def get_why(request: Request) -> ParsedRequest:
-    known(request, {"namespace", "name", "from", "to"})
+    allow_only(request, {"namespace", "name", "from", "to"})
     named, last = parameters.schedule(request), request.query.get("to", "")
     if "from" not in request.query:
-        return why.parsed(why.last_day(*named, last), request.principal, newest=True)
-    return why.parsed(backfill.span_of(*named, request.query["from"], last), request.principal)
+        return why.explain_range(why.last_day(*named, last), request.principal, newest=True)
+    return why.explain_range(backfill.span_of(*named, request.query["from"], last), request.principal)
 
 
 @router.post("/v1/backfill", BackfillBody, changes.Backfilled, BackfillForm)
 def post_backfill(request: Request) -> ParsedRequest:
-    return backfill.parsed(namespaced_body(request, BackfillBody))
+    return backfill.parse(namespaced_body(request, BackfillBody))
 
 
 def planned(
@@ -120,8 +125,8 @@ def planned(
     Raises:
         Problem: 404 or 409: there is no such schedule, or it was deleted.
     """
-    row, head = living_schedule(db, principal, named), queries.head(db)
-    lines = Lines(db, calls)
+    row, head = live_schedule(db, principal, named), queries.head(db)
+    lines = Chains(db, calls)
     line = lines.of(row)
     above, planner = line[1:], line[-1]
     held = lines.blocked(line)
@@ -130,7 +135,9 @@ def planned(
     if from_ms is None:
         held_up = starting(planner, head, head.now_ms) if planned_ms < head.now_ms else []
         from_ms = held_up[0] - 1 if held_up else max(planned_ms, head.now_ms)
-    forms = dated(planner, from_ms, planned_ms, explain=explain or bool(above), blocked=held, meets=meets(db, row))
+    forms = occurrence_forms(
+        planner, from_ms, planned_ms, explain=explain or bool(above), blocked=held, meets=describe_slot_holder(db, row)
+    )
     if above:
         waits = () if after_ms is not None else _awaited(db, row, above, count)
         forms = chain(waits, once_succeeded(forms, row, above[0]))
@@ -146,9 +153,9 @@ def upcoming(
         now_ms: wall time, because checkpoint time stops during a freeze.
     """
     rows = [row for each in schedule_ids if (row := queries.schedule(db, each)) is not None]
-    seen = [row for row in rows if may_touch(principal, row.spec.namespace)]
-    lines, head = Lines(db, calls, seen), queries.head(db)
-    found = [(row, lines.blocked(lines.of(row)), meets(db, row)) for row in seen]
+    seen = [row for row in rows if may_access(principal, row.spec.namespace)]
+    lines, head = Chains(db, calls, seen), queries.head(db)
+    found = [(row, lines.blocked(lines.of(row)), describe_slot_holder(db, row)) for row in seen]
     return Page((form for each in found if (form := _upcoming(*each, head, now_ms)) is not None), None)
 
 
@@ -159,7 +166,7 @@ def _upcoming(row: Schedule, held: BlockedForm | None, met: str | None, head: He
     if held is not None and held.why == "frozen":
         held_up = starting(row, head, now_ms)
         from_ms = held_up[-1] - 1 if held_up else max(planned_ms, now_ms)
-    forms = _planned(dated(row, from_ms, planned_ms, explain=True, blocked=held, meets=met))
+    forms = _planned(occurrence_forms(row, from_ms, planned_ms, explain=True, blocked=held, meets=met))
     form = next(forms, None)
     if form is None:
         return None

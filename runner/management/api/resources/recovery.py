@@ -24,17 +24,17 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import attestable, queries
-from fencepost.runner.checkpoint.tables.attestable import FIRST, Place
+from fencepost.runner.checkpoint.tables.attestable import FIRST, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.management.api.parameters import (
-    bad,
+    allow_only,
+    bad_request,
     check_statement,
-    known,
     number,
     plain_body,
 )
 from fencepost.runner.management.api.permissions import (
-    may_touch,
+    may_access,
     redact_output,
     require_visible_runs,
 )
@@ -62,14 +62,14 @@ router: Final = Router()
 
 @router.get("/v1/unknown", UnknownForm)
 def get_unknown(request: Request) -> ParsedRequest:
-    known(request, {"worker", "incarnation", "after", "limit"})
+    allow_only(request, {"worker", "incarnation", "after", "limit"})
     return Read(
         partial(
             unknown,
             principal=request.principal,
             worker=request.query.get("worker"),
             incarnation=request.query.get("incarnation"),
-            after=place_after(request.query.get("after")),
+            after=parse_cursor(request.query.get("after")),
             limit=number(request),
         )
     )
@@ -94,7 +94,7 @@ def unknown(
     principal: Principal,
     worker: str | None,
     incarnation: str | None,
-    after: attestable.Place,
+    after: attestable.Cursor,
     limit: int,
 ) -> Page:
     """Return a page of attestable attempts, optionally of one worker or incarnation.
@@ -105,7 +105,7 @@ def unknown(
         after = max(after, (worker, incarnation or "", "", 0))
     looked = list(islice(attestable.each_attestable(db, after), MOST_ROWS))
     whose = queries.schedules_of(db, {attempt.run_id for attempt in looked})
-    visible = {run_id for run_id, (namespace, _) in whose.items() if may_touch(principal, namespace)}
+    visible = {run_id for run_id, (namespace, _) in whose.items() if may_access(principal, namespace)}
     found: list[UnknownForm] = []
     for attempt in looked:
         if worker is not None and attempt.worker != worker:
@@ -117,15 +117,15 @@ def unknown(
         zones = timezones(db, {run.schedule_id})
         found.append(unknown_form(run, seen, attestable.last_moved_ms(db, attempt), zones[run.schedule_id]))
         if len(found) == limit:
-            return Page(found, _place(attempt))
-    return Page(found, _place(looked[-1]) if len(looked) == MOST_ROWS else None)
+            return Page(found, _cursor(attempt))
+    return Page(found, _cursor(looked[-1]) if len(looked) == MOST_ROWS else None)
 
 
-def _place(attempt: Attempt) -> str:
+def _cursor(attempt: Attempt) -> str:
     return "/".join(map(str, (attempt.worker, attempt.incarnation, attempt.run_id, attempt.n)))
 
 
-def place_after(text: str | None) -> Place:
+def parse_cursor(text: str | None) -> Cursor:
     """Parse the `after` cursor, or raise a 400."""
     if text is None:
         return FIRST
@@ -133,7 +133,7 @@ def place_after(text: str | None) -> Place:
     rest, _, run_id = rest.rpartition("/")
     worker, slash, incarnation = rest.rpartition("/")
     if not (slash and run_id and n.isascii() and n.isdigit() and len(n) <= MOST_DIGITS):
-        raise bad(f"after is {text[:100]!r}; use the Fencepost-Next header of the previous page.")
+        raise bad_request(f"after is {text[:100]!r}; use the Fencepost-Next header of the previous page.")
     return worker, incarnation, run_id, int(n)
 
 

@@ -24,7 +24,7 @@ from fencepost.models.runs import (
     WaitingForm,
 )
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
-from fencepost.runner.checkpoint.apply.overlap import beside_limit
+from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.ops import (
     CancelOp,
     Rerun,
@@ -32,24 +32,24 @@ from fencepost.runner.checkpoint.ops import (
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import queries, slot_queue
-from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.history import count_spans
 from fencepost.runner.checkpoint.tables.planned import planned_work
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
 from fencepost.runner.ids import instant_text, is_named
 from fencepost.runner.management.api import parameters, run_output
-from fencepost.runner.management.api.named_run import of_named
+from fencepost.runner.management.api.named_run import resolve_run
 from fencepost.runner.management.api.parameters import (
+    allow_only,
     check_statement,
-    known,
-    mark,
-    named,
+    cursor,
     number,
     plain_body,
+    qualified_name,
     state,
 )
 from fencepost.runner.management.api.permissions import (
-    hears_work,
+    may_read_output,
     redact_output,
     require_visible_runs,
     visible_run,
@@ -80,18 +80,18 @@ router: Final = Router()
 
 @router.get("/v1/runs", RunForm, RangeForm)
 def get_runs(request: Request) -> ParsedRequest:
-    known(request, {"schedule", "not", "state", "worker", "since", "until", "before", "limit"})
+    allow_only(request, {"schedule", "not", "state", "worker", "since", "until", "before", "limit"})
     without = request.query.get("not")
     return Read(
         partial(
             runs,
             principal=request.principal,
-            named=named(request),
+            named=qualified_name(request),
             state=state(request),
-            before=mark(request, RunMark.read),
+            before=cursor(request, RunCursor.read),
             limit=number(request),
             span_ms=(parameters.instant_ms(request, "since"), parameters.instant_ms(request, "until")),
-            without=() if without is None else [parameters.pair(each, "not") for each in without.split(",")],
+            without=() if without is None else [parameters.split_name(each, "not") for each in without.split(",")],
             worker=request.query.get("worker"),
         )
     )
@@ -99,20 +99,20 @@ def get_runs(request: Request) -> ParsedRequest:
 
 @router.get("/v1/runs/{id}", ShowForm)
 def get_run(request: Request) -> ParsedRequest:
-    known(request, set())
+    allow_only(request, set())
     principal = request.principal
-    return of_named(request.params["id"], principal, lambda db, run_id, calls: show(db, principal, run_id, calls))
+    return resolve_run(request.params["id"], principal, lambda db, run_id, calls: show(db, principal, run_id, calls))
 
 
 @router.get("/v1/runs/{id}/output", OutputForm)
 def get_output(request: Request) -> ParsedRequest:
-    wanted = run_output.parsed(request)
+    wanted = run_output.parse(request)
     return OwnerRequest(lambda voter: run_output.output(voter.node, voter.owner, wanted, request.principal))
 
 
 @router.get("/v1/history", SpanForm)
 def get_history(request: Request) -> ParsedRequest:
-    known(request, {"until", "span_s", "limit"})
+    allow_only(request, {"until", "span_s", "limit"})
     until_ms = parameters.instant_ms(request, "until")
     span_s = number(request, "span_s", SPAN_S, most=MOST_SPAN_S)
     spans = number(request, default=SPANS, most=MOST_SPANS)
@@ -141,7 +141,7 @@ def runs(
     principal: Principal,
     named: tuple[str, str] | None,
     state: RunState | None,
-    before: RunMark | None,
+    before: RunCursor | None,
     limit: int,
     span_ms: tuple[int | None, int | None] = (None, None),
     without: Sequence[tuple[str, str]] = (),
@@ -182,7 +182,7 @@ def runs(
         else run_form(row, tried[row.run_id], zones[row.schedule_id])
         for row in rows
     )
-    return Page(forms, None if last is None else str(RunMark.of(last)), PLAIN_ROWS)
+    return Page(forms, None if last is None else str(RunCursor.of(last)), PLAIN_ROWS)
 
 
 def history(
@@ -203,7 +203,7 @@ def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls
     """
     run = visible_run(db, principal, run_id)
     events = [
-        event_form(event, (run.namespace, run.schedule), with_evidence=hears_work(principal))
+        event_form(event, (run.namespace, run.schedule), with_evidence=may_read_output(principal))
         for event in queries.events(db, run_id=run_id, limit=MOST_ROWS)
     ]
     attempts, zones = redact_output(principal, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
@@ -222,7 +222,7 @@ def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | 
     if endpoint is not None and (waits := held_back_by(endpoint, now_ms)) is not None:
         return waits
     schedule = queries.schedule(db, run.schedule_id)
-    holder, first = (None, None) if run.beside or schedule is None else _ahead(db, schedule, run)
+    holder, first = (None, None) if run.beside or schedule is None else _blocker_and_queue_head(db, schedule, run)
     call = calls(None, run.pool, run.namespace)
     if call is None and (target := queries.claimed_target(db, run.digest)) is not None:
         call = calls(target, run.pool, run.namespace)
@@ -237,10 +237,10 @@ def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | 
     )
 
 
-def _ahead(db: sqlite3.Connection, schedule: Schedule, run: Run) -> tuple[str | None, str | None]:
+def _blocker_and_queue_head(db: sqlite3.Connection, schedule: Schedule, run: Run) -> tuple[str | None, str | None]:
     """Return the run that blocks this one, and the head of the queue."""
     holder = schedule.slot_run_id
     if holder in {None, run.run_id}:
-        beside = slot_queue.open_beside(db, schedule.schedule_id)
-        holder = beside[0] if len(beside) >= beside_limit(schedule.spec) else holder
-    return holder, next(iter(slot_queue.line(db, schedule.schedule_id)), None)
+        beside = slot_queue.concurrent_runs(db, schedule.schedule_id)
+        holder = beside[0] if len(beside) >= concurrency_limit(schedule.spec) else holder
+    return holder, next(iter(slot_queue.queued_runs(db, schedule.schedule_id)), None)

@@ -32,17 +32,17 @@ from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.apply import ahead, check, nothing, preview
-from fencepost.runner.management.api.lines import Lines
+from fencepost.runner.management.api.apply import check, empty_op, prepare, preview
+from fencepost.runner.management.api.lines import Chains
 from fencepost.runner.management.api.parameters import (
-    known,
-    named,
+    allow_only,
     namespaced_body,
     number,
+    qualified_name,
 )
 from fencepost.runner.management.api.permissions import (
-    living_schedule,
-    may_touch,
+    live_schedule,
+    may_access,
     protect_global_rules,
 )
 from fencepost.runner.management.api.request_kinds import (
@@ -69,40 +69,40 @@ router: Final = Router()
 
 @router.get("/v1/schedules", ScheduleForm)
 def get_schedules(request: Request) -> ParsedRequest:
-    known(request, {"schedule", "match", "only", "recent", "after", "limit"})
+    allow_only(request, {"schedule", "match", "only", "recent", "after", "limit"})
     only = next((each for each in ONLY if each == request.query.get("only")), None)
     if only is None and "only" in request.query:
-        raise parameters.bad(f"only is {request.query['only']!r}; write {' or '.join(ONLY)}.")
+        raise parameters.bad_request(f"only is {request.query['only']!r}; write {' or '.join(ONLY)}.")
     recent = number(request, "recent", 0, least=0, most=MOST_RECENT)
-    wanted = Listed(named(request), request.query.get("match", ""), only, recent)
-    after, limit = named(request, "after") or ("", ""), number(request, default=MOST_ROWS)
+    wanted = Filters(qualified_name(request), request.query.get("match", ""), only, recent)
+    after, limit = qualified_name(request, "after") or ("", ""), number(request, default=MOST_ROWS)
     query = partial(schedules, principal=request.principal, wanted=wanted, after=after, limit=limit)
     return Read(query, of_calls=True)
 
 
 @router.get("/v1/schedules/count", CountForm)
 def get_count(request: Request) -> ParsedRequest:
-    known(request, {"match"})
-    return Read(partial(counted, principal=request.principal, match=request.query.get("match", "")))
+    allow_only(request, {"match"})
+    return Read(partial(count_schedules, principal=request.principal, match=request.query.get("match", "")))
 
 
 @router.get("/v1/schedules/{namespace}/{name}", ApplyBody)
 def get_definition(request: Request) -> ParsedRequest:
-    known(request, set())
+    allow_only(request, set())
     name = request.params["namespace"], request.params["name"]
     return Read(partial(definition, principal=request.principal, named=name))
 
 
 @router.post("/v1/apply", ApplyBody, changes.Applied, PreviewForm, precondition=protect_global_rules)
 def post_apply(request: Request) -> ParsedRequest:
-    known(request, {"dry_run", "force"})
+    allow_only(request, {"dry_run", "force"})
     body = parameters.body_of(request, ApplyBody, decode_apply)
     check(body, request.principal)
     bounded = request.principal.namespaces is not None
     force = parameters.flag(request, "force")
     if parameters.flag(request, "dry_run"):
         return Read(partial(preview, body=body, bounded=bounded, force=force))
-    return DeferredChange(partial(ahead, body=body, bounded=bounded, force=force), again=Change(nothing))
+    return DeferredChange(partial(prepare, body=body, bounded=bounded, force=force), again=Change(empty_op))
 
 
 @router.post("/v1/trigger", ManualBody, changes.Triggered)
@@ -122,7 +122,7 @@ def post_enable(request: Request) -> ParsedRequest:
 @router.post("/v1/disable", DisableBody, changes.ScheduleSwitched, precondition=protect_global_rules)
 def post_disable(request: Request) -> ParsedRequest:
     body = namespaced_body(request, DisableBody)
-    until_ms = UNSET if body.until is None else parameters.moment_of(body.until, "until")
+    until_ms = UNSET if body.until is None else parameters.parse_timestamp(body.until, "until")
     return Change(
         lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=False, until_ms=until_ms)
     )
@@ -135,7 +135,7 @@ def post_delete(request: Request) -> ParsedRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class Listed:
+class Filters:
     """The filters of a schedule list.
 
     Attributes:
@@ -151,7 +151,7 @@ class Listed:
 
 
 def schedules(
-    db: sqlite3.Connection, principal: Principal, wanted: Listed, after: tuple[str, str], limit: int, calls: Calls
+    db: sqlite3.Connection, principal: Principal, wanted: Filters, after: tuple[str, str], limit: int, calls: Calls
 ) -> Page:
     """Return a page of schedules, ordered by namespace and name.
 
@@ -162,12 +162,12 @@ def schedules(
     """
     now_ms, of = queries.head(db).now_ms, principal.namespaces
     if wanted.named is not None:
-        found = [living_schedule(db, principal, wanted.named)]
+        found = [live_schedule(db, principal, wanted.named)]
     else:
         found = list(
-            schedule_lists.each(db, namespaces=of, after=after, limit=limit, match=wanted.match, only=wanted.only)
+            schedule_lists.page(db, namespaces=of, after=after, limit=limit, match=wanted.match, only=wanted.only)
         )
-    lines = Lines(db, calls, found)
+    lines = Chains(db, calls, found)
     rows = [
         (line, lines.blocked(line), queries.newest_ends(db, line[0].schedule_id), _recent(db, line[0], wanted.recent))
         for line in map(lines.of, found)
@@ -183,7 +183,7 @@ def _recent(db: sqlite3.Connection, row: Schedule, most: int) -> list[str] | Uns
     return schedule_lists.recent(db, row.schedule_id, most) if most else UNSET
 
 
-def counted(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:
+def count_schedules(db: sqlite3.Connection, principal: Principal, match: str) -> CountForm:
     """Count all, disabled and unhealthy matching schedules."""
     return CountForm(*schedule_lists.count(db, principal.namespaces, match))
 
@@ -196,8 +196,8 @@ def definition(db: sqlite3.Connection, principal: Principal, named: tuple[str, s
     Raises:
         Problem: 404 if none exists; 409 if the schedule was deleted, which erases its target.
     """
-    row = queries.endpoint(db, *named) if may_touch(principal, named[0]) else None
-    schedule = None if row is not None and _is_gone(db, named) else living_schedule(db, principal, named)
+    row = queries.endpoint(db, *named) if may_access(principal, named[0]) else None
+    schedule = None if row is not None and _is_missing_or_deleted(db, named) else live_schedule(db, principal, named)
     sent_to = {} if row is None else {row.name: row}
     if schedule is None:
         return ApplyBody(endpoints=tuple(map(endpoint_body, sent_to.values())))
@@ -213,6 +213,6 @@ def definition(db: sqlite3.Connection, principal: Principal, named: tuple[str, s
     return ApplyBody(schedules=(body_of(spec),), endpoints=endpoints, calendars=calendars)
 
 
-def _is_gone(db: sqlite3.Connection, named: tuple[str, str]) -> bool:
+def _is_missing_or_deleted(db: sqlite3.Connection, named: tuple[str, str]) -> bool:
     schedule = queries.schedule_named(db, *named)
     return schedule is None or schedule.deleted_ms is not None

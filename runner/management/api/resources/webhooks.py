@@ -19,15 +19,15 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
-from fencepost.runner.checkpoint.tables.cursors import RunMark
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.management.api import deliveries, parameters
 from fencepost.runner.management.api.parameters import (
-    known,
-    mark,
-    named,
+    allow_only,
+    cursor,
     namespaced_body,
     number,
     plain_body,
+    qualified_name,
     state,
 )
 from fencepost.runner.management.api.permissions import (
@@ -68,14 +68,14 @@ def post_enable_endpoint(request: Request) -> ParsedRequest:
 
 @router.get("/v1/deliveries", DeliveryForm, MissedRangeForm)
 def get_deliveries(request: Request) -> ParsedRequest:
-    known(request, {"endpoint", "state", "before", "limit"})
+    allow_only(request, {"endpoint", "state", "before", "limit"})
     return Read(
         partial(
-            deliveries.listed,
+            deliveries.list_deliveries,
             principal=request.principal,
-            named=named(request, "endpoint"),
+            named=qualified_name(request, "endpoint"),
             state=state(request),
-            before=mark(request, RunMark.read),
+            before=cursor(request, RunCursor.read),
             limit=number(request),
         )
     )
@@ -85,16 +85,18 @@ def get_deliveries(request: Request) -> ParsedRequest:
 def post_redeliver(request: Request) -> ParsedRequest:
     body = plain_body(request, RedeliverBody)
     if body.run_id is not None and (body.endpoint, body.since, body.dry_run) == (None, None, False):
-        of_run = partial(deliveries.one_run, run_id=body.run_id, principal=request.principal, delivered=body.delivered)
-        return DeferredChange(of_run, again=Change(deliveries.nothing))
+        of_run = partial(
+            deliveries.prepare_one, run_id=body.run_id, principal=request.principal, delivered=body.delivered
+        )
+        return DeferredChange(of_run, again=Change(deliveries.empty_op))
     if body.run_id is not None or body.endpoint is None or body.since is None:
-        raise parameters.bad("Name one run, or an endpoint and since.")
-    name = parameters.pair(body.endpoint, "endpoint")
-    asked = deliveries.Again(name, parameters.moment_of(body.since, "since"), body.delivered)
+        raise parameters.bad_request("Name one run, or an endpoint and since.")
+    name = parameters.split_name(body.endpoint, "endpoint")
+    asked = deliveries.RedeliveryRequest(name, parameters.parse_timestamp(body.since, "since"), body.delivered)
     if body.dry_run:
-        return Read(partial(deliveries.rehearsed, asked=asked, principal=request.principal))
-    again = Change(deliveries.nothing)
-    return DeferredChange(partial(deliveries.deferred, asked=asked, principal=request.principal), again=again)
+        return Read(partial(deliveries.preview, asked=asked, principal=request.principal))
+    again = Change(deliveries.empty_op)
+    return DeferredChange(partial(deliveries.prepare, asked=asked, principal=request.principal), again=again)
 
 
 @router.get("/v1/notify", NotifyForm)
@@ -104,8 +106,8 @@ def get_notify(request: Request) -> ParsedRequest:
 
 def _by_name(request: Request, query: Callable[..., Page]) -> Read:
     """Parse a request for a list that is ordered by namespace and name."""
-    known(request, {"after", "limit"})
-    after, limit = named(request, "after") or ("", ""), number(request, default=MOST_ROWS)
+    allow_only(request, {"after", "limit"})
+    after, limit = qualified_name(request, "after") or ("", ""), number(request, default=MOST_ROWS)
     return Read(partial(query, principal=request.principal, after=after, limit=limit))
 
 
@@ -118,19 +120,19 @@ def endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, st
 
 def rules(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
     """Return notification rules, ordered by namespace and name."""
-    found = list(schedule_lists.each(db, namespaces=principal.namespaces, after=after, limit=limit, rules=True))
-    rows = [_rule(db, row) for row in found]
+    found = list(schedule_lists.page(db, namespaces=principal.namespaces, after=after, limit=limit, rules=True))
+    rows = [_rule_form(db, row) for row in found]
     return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
 
 
-def untold(db: sqlite3.Connection, principal: Principal) -> list[str]:
+def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> list[str]:
     """Describe each enabled rule whose notifications may be undelivered."""
-    found = schedule_lists.each(db, rules=True, namespaces=principal.namespaces)
-    rows = (_rule(db, row) for row in found if row.enabled)
+    found = schedule_lists.page(db, rules=True, namespaces=principal.namespaces)
+    rows = (_rule_form(db, row) for row in found if row.enabled)
     return [f"{row.namespace}/{row.name}: {row.says}" for row in rows if row.says]
 
 
-def _rule(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
+def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
     target = row.spec.target
     sent_to = queries.endpoint(db, row.spec.namespace, target.endpoint) if isinstance(target, WebhookTarget) else None
     return notify_form(row, sent_to, *queries.waiting_notices(db, row.schedule_id))
