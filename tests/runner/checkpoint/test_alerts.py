@@ -22,10 +22,11 @@ from fencepost.runner.management.forms.notify import notify_body
 from fencepost.runner.management.forms.schedules import body_of
 from fencepost.runner.notification_text import TYPES, render
 from fencepost.schedules.file_text import file_text
-from tests.rigs import rows
+from tests.rigs import night, rows
 from tests.rigs.alert_services import ROUTING_KEY, accepts
 from tests.rigs.checkpoint import delivering, hook, spec
-from tests.rigs.management import OPERATOR, TENANT
+from tests.rigs.console import console
+from tests.rigs.management import OPERATOR, TENANT, decoded
 from tests.runner.checkpoint.test_notices import RULE_ID, ended, notices, sent
 
 PAGERDUTY = {"body": "pagerduty", "routing_key": {"secret": "key"}}
@@ -200,3 +201,18 @@ def test_the_last_duration_is_that_of_the_newest_finished_run():
         book.now_ms += duration_ms
         book.finish(run_id, succeeded=succeeded)
         last_ms = duration_ms
+
+
+async def test_status_and_the_console_show_an_endpoint_that_fails_for_one_run():
+    book = delivering()
+    run_id = book.a_run()
+    for n in range(1, 10):
+        attempt(book, run_id, n, 405)
+    voters = night.voters(book.db)
+    assert [each["name"] for each in decoded(await voters[0].ask("GET", "/v1/status"))["held_up"]] == ["demo/ledger"]
+    async with console(voters) as site:
+        await site.sign_in()
+        page = await site.get("deliveries")
+        assert "9 consecutive attempts failed" in page
+        assert "is healthy" not in page
+        assert "demo/ledger" in await site.get("")
