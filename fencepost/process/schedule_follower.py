@@ -28,6 +28,8 @@ MAX_RUNS: Final = 200
 PENDING_PREFIX: Final = "+"
 """In the state file, marks a name whose apply has started but may not have completed."""
 
+_COMMAND_AT_STOP: Final = "keeps running, and the next start reattaches to it"
+_TASK_AT_STOP: Final = "is a task: if it runs in this worker's process, it is cancelled after the drain period"
 
 T = TypeVar("T")
 
@@ -139,13 +141,16 @@ class ScheduleFollower:
             raise Failure(f"{self._state_file} cannot be written: {fault.strerror}") from fault
 
     def still_running_messages(self) -> list[str]:
-        """Return a message for each running command, which will outlive the worker."""
+        """Return a message for each running job, saying what stopping the worker does to it."""
         with suppress(Failure):
+            rows = self._client.read(api.runs(state="Active", limit=MAX_RUNS)).value
+            active = [row for row in rows if isinstance(row, RunForm) and not row.endpoint]
+            schedules = self._client.read_all(api.schedules()).value if active else []
+            tasks = {each.schedule_id for each in schedules if each.task}
             return [
-                f"{row.namespace}/{row.schedule} keeps running, and the next start reattaches to it;"
+                f"{row.namespace}/{row.schedule} {_TASK_AT_STOP if row.schedule_id in tasks else _COMMAND_AT_STOP};"
                 f" its run is {row.run_id}"
-                for row in self._client.read(api.runs(state="Active", limit=MAX_RUNS)).value
-                if isinstance(row, RunForm) and not row.endpoint
+                for row in active
             ]
         return []
 

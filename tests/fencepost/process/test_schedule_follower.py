@@ -202,3 +202,13 @@ def test_calendar_files_are_watched_even_while_missing_or_invalid(tmp_path):
         follower.apply_if_changed()
         follower.apply_if_changed()
     assert applied == [["2030-01-01"], ["2030-01-01", "2030-05-01"]]
+
+
+@pytest.mark.parametrize(("task", "expected"), [(None, "keeps running"), ("close", "cancelled after the drain period")])
+def test_stopping_does_not_promise_that_a_task_survives(tmp_path, task, expected):
+    runs = responds(list[RunForm], [{"run_id": "r1", "schedule_id": "s", "state": "Active", "endpoint": None}])
+    with ScriptedVoter(runs, responds(list[ScheduleForm], [{"schedule_id": "s", "task": task}])) as voter:
+        client = http_client(load_client(Path(operator(tmp_path, voter.url))), RetryPolicy(lambda: 0.0, lambda _: None))
+        follower = ScheduleFollower(tmp_path / "s.toml", tmp_path / "followed", client, print, lambda: 0)
+        (message,) = follower.still_running_messages()
+    assert expected in message
