@@ -72,7 +72,10 @@ class TypeContext:
             lambda union: " or ".join(_TYPE_NAMES.get(name, name) for name in union[1].split(" | ")),
             problem.replace(_NAME_CONSTRAINT, f"a name: {NAME_FORM}"),
         )
-        return keys, f"{quoted(last)}: {message[:1].lower()}{message[1:200]}{_type_hint(problem, expected, keys)}"
+        hint = _type_hint(problem, expected, keys)
+        if problem.startswith("Expected `object`") and (known := self._keys_at(within)):
+            hint = f"; write {{ KEY = … }}, where KEY is one of: {', '.join(known)}"
+        return keys, f"{quoted(last)}: {message[:1].lower()}{message[1:200]}{hint}"
 
     def enclosing_keys(self, within: Keys) -> dict[str, str]:
         """Map each key of the tables that enclose `within` to a description of where it belongs."""

@@ -152,10 +152,13 @@ def _check_argument(value: object, depth_left: int) -> None:
 
 
 def command_warning(spec: ScheduleSpec) -> str | None:
-    """Warn about a command line given as one `argv` item. It stays valid, since a path may contain spaces."""
+    """Warn about a command line given as `argv`. It stays valid, since any string can be a path or an argument."""
     if isinstance(spec.target, CommandTarget) and len(spec.target.argv) == 1 and " " in spec.target.argv[0]:
         fix = "list each argument separately, or use command.shell"
         return f"{spec.namespace}/{spec.name}: command.argv is a single program name that contains a space; {fix}"
+    if isinstance(spec.target, CommandTarget) and (found := {"|", "||", "&&", ">", ">>", "2>&1"} & {*spec.target.argv}):
+        fix = "use command.shell for pipes and redirections"
+        return f'{spec.namespace}/{spec.name}: command.argv passes "{min(found)}" to the program as an argument; {fix}'
     return None
 
 

@@ -48,6 +48,7 @@ def test_valid_files_need_no_configuration(validate, tmp_path):
         (schedule("a", 'every = "1h"', "end = 2020-01-01T00:00:00Z"), "no future occurrence"),
         (schedule("a", 'every = "1h"', 'pool = "gpu"'), "pool gpu is not defined"),
         (schedule("a", 'every = "1h"', command='argv = ["/bin/backup --full"]'), "single program name"),
+        (schedule("a", 'every = "1h"', command='argv = ["pg_dump", ">", "db.sql"]'), "use command.shell"),
     ],
 )
 def test_warnings_do_not_fail(validate, text, warning):
@@ -91,3 +92,7 @@ def test_schema_and_loader_both_reject(validate, line):
     text = schedule("a", 'every = "1h"', line)
     assert not Draft7Validator(schedule_file_schema()).is_valid(tomllib.loads(text))
     assert validate(text)[0] == 2
+
+
+def test_a_number_in_place_of_a_table_gets_the_syntax(validate):
+    assert "KEY is one of: attempts, backoff, " in validate(schedule("a", 'every = "1h"', "retry = 3"))[2]
