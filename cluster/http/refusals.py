@@ -48,7 +48,7 @@ class Refusals:
         It lists `MAX_AUTHENTICATED` authenticated entries, with each credential's most frequent before any second one, and
         `MAX_UNAUTHENTICATED` unauthenticated entries.
         """
-        strangers = self._of.pop(None, Counter[Refusal]()).most_common()
+        unauthenticated = self._of.pop(None, Counter[Refusal]()).most_common()
         ranked = [
             (rank, -count, refusal)
             for kinds in self._of.values()
@@ -56,8 +56,8 @@ class Refusals:
         ]
         known = [(refusal, -less) for _, less, refusal in sorted(ranked, key=itemgetter(0, 1))]
         self._of.clear()
-        told, others = (
-            known[:MAX_AUTHENTICATED] + strangers[:MAX_UNAUTHENTICATED],
-            known[MAX_AUTHENTICATED:] + strangers[MAX_UNAUTHENTICATED:],
+        listed, others = (
+            known[:MAX_AUTHENTICATED] + unauthenticated[:MAX_UNAUTHENTICATED],
+            known[MAX_AUTHENTICATED:] + unauthenticated[MAX_UNAUTHENTICATED:],
         )
-        return [*told, (OTHERS, sum(count for _, count in others))] if others else told
+        return [*listed, (OTHERS, sum(count for _, count in others))] if others else listed

@@ -28,7 +28,7 @@ def require_sqlite() -> None:
 
 
 def kernel_warning() -> str | None:
-    """Return what a worker lacks on this kernel, and the fix; None if nothing, or if this is not Linux.
+    """Return the unmet kernel requirement and its fix; None if all are met or this is not Linux.
 
     It probes instead of comparing versions, because distributions backport system calls and sandboxes block them.
     """

@@ -104,7 +104,10 @@ class Site:
         return handle
 
     def _authenticated(self, answer: _SessionHandler) -> _Handler:
-        """Wrap a handler so that it gets the session, or else the sign-in page is shown."""
+        """Wrap a handler with the cross-site checks and pass it the session.
+
+        Shows the sign-in page if there is no session. If the voters reject the credential, signs the user out first.
+        """
 
         async def handle(request: web.Request) -> web.StreamResponse:
             session = self.auth.session(request)

@@ -13,7 +13,7 @@ MAX_ATTESTED: Final = 1_000
 
 DEFAULT_RETENTION_S: Final = 30 * 86_400
 ClusterNewsKind: TypeAlias = Literal["no_worker", "voter_away"]
-"""What a rule may be told of the cluster itself."""
+"""Cluster-wide events that a notification rule can subscribe to."""
 NewsKind: TypeAlias = (
     Literal["failed", "recovered", "unknown", "missed", "overdue", "endpoint_off", "succeeded"] | ClusterNewsKind
 )

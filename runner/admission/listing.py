@@ -54,12 +54,12 @@ class Listing:
         )
 
 
-def hold_s(listing: Listing, told: Collection[PollItem], *, wait_s: float, repeat_s: float) -> float:
-    """Return how long to hold a poll, given the items in the previous response (`told`).
+def hold_s(listing: Listing, already_sent: Collection[PollItem], *, wait_s: float, repeat_s: float) -> float:
+    """Return how long to hold a poll, given the items in the previous response (`already_sent`).
 
     New items are sent immediately. Items already sent are repeated after `repeat_s`, in case the response was lost.
     """
-    if listing.retired or listing.keys - set(told):
+    if listing.retired or listing.keys - set(already_sent):
         return 0.0
     return min(wait_s, repeat_s) if listing.keys else wait_s
 
@@ -74,7 +74,8 @@ def listing_of(
 ) -> Listing:
     """Return a worker incarnation's claims and stop requests, oldest first and at most `MAX_ITEMS` of each.
 
-    Unresolved stops come last, so that those awaiting attestation cannot crowd out new ones.
+    Unresolved stops come last, so that those awaiting attestation cannot crowd out new ones. The listing also names
+    the handed-over or Unknown attempts that the worker monitors again, and whether the incarnation is retired.
 
     Args:
         incarnation: selects the claims. Stop requests are listed for all incarnations.

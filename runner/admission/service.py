@@ -199,8 +199,8 @@ class Admission:
             if listing.resumed and not resumed:
                 resumed = True
                 await self._resume(contact, listing.resumed)
-            told = owned.workers.last_answer(contact.worker)
-            longest_s = hold_s(listing, told, wait_s=held.wait_s, repeat_s=self._timing.repeat_s)
+            already_sent = owned.workers.last_answer(contact.worker)
+            longest_s = hold_s(listing, already_sent, wait_s=held.wait_s, repeat_s=self._timing.repeat_s)
             left_s = held.begun_mono_s + longest_s - self._clock.mono_s()
             if left_s <= 0 or bell.due or owned.ended or owned.outputs.has_unsent(contact.worker):
                 return listing

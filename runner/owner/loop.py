@@ -266,6 +266,6 @@ def _ownership_lost_error() -> OutcomeUnknown:
 def _log_event(news: News) -> None:
     """Log a notification event: recoveries as info, others as warnings."""
     about = {"run_id": news.run_id, "reason": news.reason, "exit_code": news.exit_code, "http_status": news.http_status}
-    told = {name: value for name, value in about.items() if value is not None}
+    fields = {name: value for name, value in about.items() if value is not None}
     log = _log.info if news.kind in {"recovered", "endpoint_recovered"} or news.is_over else _log.warning
-    log(news.kind, of=news.subject, **told)
+    log(news.kind, of=news.subject, **fields)

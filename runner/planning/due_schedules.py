@@ -157,7 +157,7 @@ def catch_up(row: Schedule, now_ms: int, barred: Sequence[Cutoff] = ()) -> tuple
 
 
 def before_edit(row: Schedule, head: Head, now_ms: int, version: int) -> tuple[list[Materialise], bool]:
-    """Return what must be committed before an edit, and whether that is all of it.
+    """Return the planning operations to commit before an edit, and whether they cover the whole backlog.
 
     A schedule that is disabled in a backup may have been enabled since, so its possible runs count toward `max_runs`.
     """

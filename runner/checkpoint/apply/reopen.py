@@ -22,7 +22,7 @@ from fencepost.runner.schedule_spec import window_ms
 def rerun(commit: Commit, op: Rerun) -> OpResult:
     """Rerun an occurrence now, with the same scheduled time and key and a higher fencing token.
 
-    Its retries begin anew. Refused while anything of it is uncertain, and for one that succeeded unless that is meant.
+    The retry count is reset. Refused while any attempt is unresolved; a successful run needs an override.
     A result from before a restore needs an override too: the run may have been rerun after the backup.
     """
     found = run_with_history(commit, op.run_id)

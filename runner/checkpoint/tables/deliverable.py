@@ -95,7 +95,7 @@ def _next_of(
     most: int,
     is_taken: Callable[[Claimable], bool],
 ) -> Sequence[Claimable]:
-    """Return what may be sent to one endpoint.
+    """Return the deliveries that may be sent to one endpoint.
 
     With an open circuit breaker, that is only the least recently attempted delivery.
     """

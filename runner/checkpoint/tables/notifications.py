@@ -33,7 +33,7 @@ SUBJECT_TYPES: Final = {
     "no_worker": "pool",
     "voter_away": "voter",
 }
-"""What each kind of event is about, if not a schedule."""
+"""The subject of each kind of event, if not a schedule."""
 _COVERING: Final = (
     "SELECT IIF(listens = 3, '*', namespace) FROM schedules, json_each(CAST(spec AS TEXT), '$.trigger.kinds')"
     " WHERE listens > 0 AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown')"

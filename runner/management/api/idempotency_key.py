@@ -1,4 +1,4 @@
-"""Operation keys: what a client mints so that a repeat is known as one (docs/design/architecture.md, Identity and keys)."""
+"""Client-generated idempotency keys that identify retries (docs/design/architecture.md, Identity and keys)."""
 
 import hashlib
 import sqlite3

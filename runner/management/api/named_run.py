@@ -62,18 +62,18 @@ class _Search:
         self._before: str | None = None
         for state in RunState:
             if state not in TERMINAL:
-                self._note(queries.run_ids(db, state))
+                self._add_suffix_matches(queries.run_ids(db, state))
 
     def look(self, db: sqlite3.Connection) -> object:
         """Scan the next batch of finished runs; return the next step or the response."""
         ids = queries.run_ids(db, self._left[0], before=self._before, limit=AT_ONCE)
-        self._note(ids)
+        self._add_suffix_matches(ids)
         self._before = ids[-1] if len(ids) == AT_ONCE else None
         if self._before is None:
             self._left.pop(0)
         return self._further() if self._left else self._answered(db)
 
-    def _note(self, ids: Iterable[str]) -> None:
+    def _add_suffix_matches(self, ids: Iterable[str]) -> None:
         self._matches.update(each for each in ids if each.endswith(self._ending))
 
     def _further(self) -> Steps[Read]:

@@ -77,13 +77,13 @@ class Reader:
     async def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
         """Run a query in this credential's turn. The turn is checked after waiting for the tables, when many readers wake."""
 
-        def asked(db: sqlite3.Connection) -> tuple[T] | None:
+        def query_in_turn(db: sqlite3.Connection) -> tuple[T] | None:
             if not self.turns.has_one(self.account):
                 return None
             with self.turns.taken(self.account, self.clock.mono_s):
                 return (query(db),)
 
-        while (found := await self.node.read(asked)) is None:
+        while (found := await self.node.read(query_in_turn)) is None:
             await self.turns.wait(self.account)
         return found[0]
 

@@ -48,7 +48,7 @@ class Read:
 
     Attributes:
         of_calls: the query is also given `Calls`, as `calls`.
-        of_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time stands still while it is idle.
+        of_clock: it is also given this voter's time, as `now_ms`; the checkpoint's time does not advance while it is idle.
     """
 
     query: Callable[..., object]

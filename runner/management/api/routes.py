@@ -53,7 +53,7 @@ def management_routes(management: Management) -> list[Route]:
 
 
 def probe_routes(management: Management) -> list[Route]:
-    """Return the routes of the probes listener. Its unauthenticated responses contain no details."""
+    """Return /healthz, /readyz and /metrics for the probes listener. Its unauthenticated responses contain no details."""
 
     async def readyz(request: Request) -> Reply:
         status = (await probes.get_readyz(management, request)).status

@@ -1,4 +1,4 @@
-"""What management answers of runs, attempts and events (docs/reference/http-api.md), and how rows become it.
+"""Converts run, attempt and event rows to API responses (docs/reference/http-api.md).
 
 They omit arguments and environments, which may contain secrets.
 """

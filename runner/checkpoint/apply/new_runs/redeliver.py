@@ -70,7 +70,7 @@ def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, st
 
 
 def _create_missed_runs(commit: Commit, op: Redeliver, each: MissedInstants) -> list[str]:
-    """Create runs for missed occurrences; none if the range or the definition has changed."""
+    """Replace missed occurrences in a skip range with runs; return their IDs, or none if the plan is stale."""
     schedule, skip = commit.cache.schedule(each.schedule_id), _missed_range(commit, each)
     if schedule is None or skip is None or not _may_run(schedule, each) or not _covers(skip, each):
         return []
