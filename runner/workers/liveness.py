@@ -20,17 +20,17 @@ def _why_may_be_running(workers: WorkerRegistry, attempt: Attempt, served_s: flo
     worker, contact = attempt.worker, workers.get(attempt.worker)
     if contact is None:
         heard_in_s = timing.contact_s - served_s
-        soon = f"nothing of worker {worker} yet; if it lives, this new owner hears it within {heard_in_s:.0f} s"
+        soon = f"worker {worker} has not polled the new owner yet; if it is running, it will within {heard_in_s:.0f} s"
         return soon if worker and heard_in_s > 0 else None
     row, ago_s = contact.held.get((attempt.run_id, attempt.n)), served_s - contact.served_s
     if row is None and not contact.complete and ago_s < timing.contact_s:
-        return f"worker {worker} has still to list all that it holds"
+        return f"worker {worker} has not listed all of its attempts yet"
     if row is None or row.phase == "ended" or ago_s >= timing.contact_s:
         return None
     polled = f"worker {worker} polled {ago_s:.0f} s ago and"
     if row.observable:
         return f"{polled} lists attempt {attempt.n} as {row.phase}"
-    return f"{polled} has still to report what it sees of attempt {attempt.n}" if attempt.last_word is None else None
+    return f"{polled} has not yet reported the status of attempt {attempt.n}" if attempt.last_word is None else None
 
 
 def awaits_report(workers: WorkerRegistry, attempt: Attempt) -> bool:

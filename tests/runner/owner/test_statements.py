@@ -36,7 +36,7 @@ def test_a_worker_that_is_heard_at_its_work_stands_against_a_statement_whoever_o
             two.node.elect()
             await two.driving()
             unheard = await attest(two, "a2")
-            assert (unheard.reason, "nothing of worker w1 yet" in str(unheard.detail["heard"])) == ("still_alive", True)
+            assert (unheard.reason, "w1 has not polled" in str(unheard.detail["heard"])) == ("still_alive", True)
             worker.voter = two
             await worker.poll()
             assert "lists attempt 1 as accepted" in str((await attest(two, "a3")).detail["heard"])

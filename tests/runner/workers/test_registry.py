@@ -169,11 +169,11 @@ def test_who_sees_the_work_or_has_still_to_tell_of_it_stands_against_a_statement
     seen, unseen = (replace(in_state(AttemptState.UNKNOWN), run_id=run_id, worker="w1") for run_id in ("r1", "r2"))
     told = replace(unseen, last_word="gone")
     known = WorkerRegistry()
-    assert "nothing of worker w1 yet" in (liveness.sign_of_life(known, [seen], 2.0, Timing()) or "")
+    assert "w1 has not polled" in (liveness.sign_of_life(known, [seen], 2.0, Timing()) or "")
     assert liveness.sign_of_life(known, [seen], 30.0, Timing()) is None, "whoever lives would have been heard"
     hear(known, poll(held=[Held("r1", 1, "accepted", observable=True), Held("r2", 1, "accepted", observable=False)]))
     assert "lists attempt 1 as accepted" in (liveness.sign_of_life(known, [told, seen], 2.0, Timing()) or "")
-    assert "has still to report" in (liveness.sign_of_life(known, [unseen], 2.0, Timing()) or "")
+    assert "has not yet reported" in (liveness.sign_of_life(known, [unseen], 2.0, Timing()) or "")
     assert liveness.sign_of_life(known, [told], 2.0, Timing()) is None, (
         "its process was started again, and has said what it sees"
     )
