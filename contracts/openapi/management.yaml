@@ -1854,7 +1854,10 @@ paths:
             Repr-Digest:
               $ref: '#/components/headers/Repr-Digest'
           content:
-            application/vnd.sqlite3: {}
+            application/vnd.sqlite3:
+              schema:
+                type: string
+                format: binary
         '400':
           $ref: '#/components/responses/BadRequest'
         '401':

@@ -179,7 +179,7 @@ def _answer(operation: Operation) -> dict[str, Any]:
     headers = (STALE if operation.stale else {}) | (NEXT if operation.paged else {})
     if operation.file is not None:
         headers |= VOTER | DIGEST
-        content = {operation.file: {}}  # without a schema: bytes that are no text
+        content = {operation.file: {"schema": {"type": "string", "format": "binary"}}}  # generators need a schema
     elif operation.answer is None:
         content = {"text/plain": {"schema": {"type": "string"}}}
     else:

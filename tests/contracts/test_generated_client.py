@@ -1,0 +1,74 @@
+"""Real success responses of every operation, parsed by our client and by one generated from the OpenAPI file."""
+
+import json
+import subprocess
+import sys
+from functools import reduce
+from importlib import import_module
+from operator import or_
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from fencepost.client import api
+from fencepost.client.decoding import decode
+from tests.contracts import test_management_answers as scenario
+from tests.contracts.management_operations import OPERATIONS
+from tests.rigs.night import a_bad_night
+
+DOCUMENT = Path(__file__).parents[2] / "contracts" / "openapi" / "management.yaml"
+
+
+@pytest.fixture
+async def successes(monkeypatch):
+    found = []
+
+    def record(_rig, method, path, response):
+        if response.status == 200:
+            found.append((OPERATIONS[method, path], response))
+
+    monkeypatch.setattr(scenario.Rig, "hold", record)
+    night = a_bad_night()
+    async with scenario.serving(scenario.served(night)[0]) as rig:
+        for step in (scenario.reads, scenario.changes, scenario.endings, scenario.attestations):
+            await step(rig, night)
+        await scenario.invitations(rig)
+        await scenario.oddities(rig, night)
+    await scenario.replays(whole_incarnation=True)
+    assert {operation.name for operation, _ in found} == {operation.name for operation in OPERATIONS.values()}
+    return found
+
+
+def test_mutations_match_the_documented_operations():
+    for mutation in (each for each in vars(api).values() if isinstance(each, api.Mutation)):
+        operation = OPERATIONS["POST", mutation.path]
+        assert (mutation.body, mutation.model) == (operation.body, operation.answer[0])
+
+
+@pytest.mark.slow
+def test_the_shared_models_decode_every_success_without_loss(successes):
+    for operation, response in successes:
+        if operation.answer:
+            model, body = reduce(or_, reversed(operation.answer)), json.loads(response.body)
+            encoded = msgspec.json.encode(decode(body, list[model] if operation.listed else model))
+            assert json.loads(encoded) == body, operation.name
+
+
+@pytest.mark.host
+def test_a_generated_client_parses_every_success(successes, tmp_path, monkeypatch):
+    config = tmp_path / "config.yaml"
+    config.write_text("post_hooks: []\ncontent_type_overrides: {application/vnd.sqlite3: application/octet-stream}\n")
+    options = ["--path", DOCUMENT, "--config", config, "--meta", "none", "--output-path", tmp_path / "generated"]
+    command = [sys.executable, "-m", "openapi_python_client", "generate", "--fail-on-warning", *options]
+    generator = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert generator.returncode == 0, generator.stderr
+    monkeypatch.syspath_prepend(tmp_path)
+    client = import_module("generated").Client("http://unused", raise_on_unexpected_status=True)
+    for operation, response in successes:
+        raw = import_module("httpx").Response(200, content=response.body)
+        parsed = import_module(f"generated.api.default.{operation.name}")._parse_response(client=client, response=raw)
+        assert parsed is not None, operation.name
+        if operation.answer:
+            body = [row.to_dict() for row in parsed] if operation.listed else parsed.to_dict()
+            assert body == json.loads(response.body), operation.name
