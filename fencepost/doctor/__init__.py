@@ -1,1 +1,1 @@
-"""`fencepost doctor`: what is wrong on this host, before a first start and in an incident, and what to do about it."""
+"""`fencepost doctor`: diagnoses this host before a first start or during an incident."""

@@ -1,4 +1,4 @@
-"""How `doctor` speaks TLS with voters, as the processes of its host do, and how long their certificates last."""
+"""Loads the TLS settings of this host's processes, for probes and expiry checks."""
 
 import asyncio
 import ssl
@@ -12,11 +12,11 @@ from fencepost.process.certificates import load_voter_tls
 DAY_MS = 86_400_000
 
 TlsFacts = tuple[ssl.SSLContext | None, Mapping[str, int]]
-"""The context for https, None for plain HTTP; and how many days each certificate lasts, by whom it names."""
+"""The client context, or None without TLS, and the days until each certificate expires, by holder."""
 
 
 def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
-    """Return what a voter has; raises Unfit if its files cannot be used."""
+    """Load a voter's TLS files; raises Unfit if they are unusable."""
     tls = asyncio.run(load_voter_tls(config, now_ms))
     if tls is None:
         return None, {}
@@ -24,7 +24,7 @@ def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
 
 
 def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
-    """Return what a worker has; raises Unfit if its files cannot be used."""
+    """Load a worker's TLS files; raises Unfit if they are unusable."""
     if config.tls is None:
         return None, {}
     from fencepost.tls.authority import Unusable, certificates_in  # noqa: PLC0415 - only where there is TLS

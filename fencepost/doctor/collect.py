@@ -1,4 +1,4 @@
-"""Which files of a cluster this host has, and what can be found out about each."""
+"""Finds this host's configuration files and gathers facts about each."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.admin.requirements import kernel_warning, sqlite_problem
+from fencepost.client import api
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
@@ -21,12 +22,12 @@ from fencepost.errors import Mistake
 from fencepost.process.host_limits import listener_connections
 
 _KINDS: Final = {"voters": "node", "admission_urls": "worker", "listen": "console", "management_urls": "client"}
-"""A key that only one kind of file has, or those after it."""
+"""The first of these keys that a file has determines its kind."""
 
 
 @dataclass(frozen=True, slots=True)
 class Clocks:
-    """This host's: seconds since the epoch, and seconds that only grow."""
+    """This host's wall and monotonic clocks."""
 
     wall_s: Callable[[], float]
     mono_s: Callable[[], float]
@@ -36,47 +37,45 @@ class Clocks:
         return int(self.wall_s() * 1_000)
 
 
-def collect_facts(named: Sequence[Path], clocks: Clocks) -> list[Facts]:
-    """Return the facts of each file, and of each file of a cluster in a folder.
-
-    Blocks: for some seconds, if voters do not answer.
+def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
+    """Examine the given files and the TOML files in the given directories. May block for several seconds.
 
     Raises:
-        Mistake: there is no such file, or none of them is of a cluster.
+        Mistake: a path does not exist, or no file is a Fencepost configuration.
     """
-    for path in named:
+    for path in paths:
         if not path.exists():
-            raise Mistake(f"{path}: there is none; --config names a configuration, or the folder that it is in")
-    files = [file for path in named for file in _files(path)]
-    facts = [found for file in files if (found := _facts(file, clocks, alone=file in named)) is not None]
+            raise Mistake(f"{path}: not found; --config takes a configuration file or its directory")
+    files = [file for path in paths for file in _files(path)]
+    facts = [found for file in files if (found := _facts(file, clocks, explicit=file in paths)) is not None]
     if not facts:
-        raise Mistake(f"{', '.join(map(str, named))}: no file of a voter, a worker or an operator; --config names one")
+        raise Mistake(
+            f"{', '.join(map(str, paths))}: no voter, worker or client configuration; specify one with --config"
+        )
     return facts
 
 
 def peer_generation(config: NodeConfig, clocks: Clocks) -> int | None:
-    """Return the generation that the other voters are of, which refuse a disk of an earlier one; None if nobody tells.
-
-    Blocks: for some seconds, if voters do not answer.
+    """Return the highest generation that another voter reports; None if none responds.
 
     Raises:
-        Unfit: this voter's files for TLS cannot be used.
+        Unfit: this voter's TLS files are unusable.
     """
     others = {name: url for name, url in config.voters.items() if name != config.name}
     if not others:
         return None
     tls, _ = voter_tls(config, clocks.wall_ms)
     heads = probe_all(others, "/cluster/data/head", config.cluster_tokens[0], clocks.wall_s, tls).values()
-    told = [dict(zip(each.body["columns"], row, strict=True)) for each in heads for row in each.body.get("rows", ())]
-    return max((head["generation"] for head in told), default=None)
+    rows = [dict(zip(each.body["columns"], row, strict=True)) for each in heads for row in each.body.get("rows", ())]
+    return max((head["generation"] for head in rows), default=None)
 
 
 def _files(path: Path) -> Iterable[Path]:
     return sorted(path.glob("*.toml")) if path.is_dir() else [path]
 
 
-def _facts(file: Path, clocks: Clocks, *, alone: bool) -> Facts | None:
-    """Return the facts of one file; None for one of a folder that is none of ours, or has nothing to find out about."""
+def _facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
+    """Examine one file. One that cannot be examined is an error if it was named explicitly, and otherwise None."""
     try:
         kind = next((kind for key, kind in _KINDS.items() if key in TomlFile.read(file).table), None)
         match kind:
@@ -85,17 +84,17 @@ def _facts(file: Path, clocks: Clocks, *, alone: bool) -> Facts | None:
             case "worker":
                 return _worker(file, clocks)
             case "console":
-                load_console(file)  # it calls whom the operator's file calls
+                load_console(file)  # the operator's file covers the same URLs
             case "client":
                 config = load_client(file)
                 urls = {url: url for url in config.management_urls}
-                answers = probe_all(urls, "/v1/status", config.token, clocks.wall_s)
-                return ClientFacts(file=file, config=config, voters=answers)
+                probes = probe_all(urls, api.status().target, config.token, clocks.wall_s)
+                return ClientFacts(file=file, config=config, voters=probes)
             case _:
                 pass
     except (Mistake, Unfit) as fault:
         return Unreadable(file, str(fault))
-    return Unreadable(file, f"{file}: neither a voter's file, nor a worker's, nor an operator's") if alone else None
+    return Unreadable(file, f"{file}: not a voter, worker or client configuration") if explicit else None
 
 
 def _node(file: Path, clocks: Clocks) -> NodeFacts:
@@ -105,7 +104,7 @@ def _node(file: Path, clocks: Clocks) -> NodeFacts:
         return NodeFacts(file=file, config=config, ports=ports)
     tls, certificates = voter_tls(config, clocks.wall_ms)
     voters = probe_all(config.voters, "/cluster/status", config.cluster_tokens[0], clocks.wall_s, tls)
-    runs = voters[config.name].body.get("name") == config.name
+    runs = voters[config.name].cluster.name == config.name
     return NodeFacts(
         file=file,
         config=config,
@@ -122,7 +121,7 @@ def _node(file: Path, clocks: Clocks) -> NodeFacts:
 
 
 def _identity_error(config: NodeConfig) -> str | None:
-    """Return why a data folder is not the one that a file means. After a crash only the voter itself may open it."""
+    """Return why the data directory does not match. Skipped after a crash, when only the voter may open it."""
     try:
         require_disk(config.data_dir)
         if any(wal.stat().st_size for wal in _logs(config.data_dir)):

@@ -1,28 +1,58 @@
-"""What `doctor` found out, as plain records: nothing here was judged yet."""
+"""The observations that `collect` gathers and `checks` evaluates."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, TypeVar
 
+from msgspec import Struct
+
+from fencepost.client.calls import Result
 from fencepost.config.address import Address
 from fencepost.config.files import ClientConfig, NodeConfig, WorkerConfig
 
+T = TypeVar("T")
+
 Port = Literal["free", "taken", "elsewhere"]
-"""Nothing listens there, something does, or the address is none of this host's."""
+"""`elsewhere` means that the address does not belong to this host."""
+
+
+class PeerView(Struct, frozen=True):
+    """One voter in a `ClusterView`."""
+
+    name: str
+    connected: bool = False
+    suffrage: str = ""
+    full: bool = False
+    tzdata: str = ""
+
+
+class ClusterView(Struct, frozen=True):
+    """The fields of `/cluster/status` that the checks use."""
+
+    name: str = ""
+    role: str = ""
+    program: str = "an older version"
+    trouble: str | None = None
+    voters: tuple[PeerView, ...] = ()
+
+
+class CredentialScope(Struct, frozen=True):
+    """The response of `/v1/scope`; `pools` is None if all are allowed."""
+
+    pools: frozenset[str] | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Probe:
-    """What became of one request to a listener.
+    """The result of one request to a listener.
 
     Attributes:
-        how: `refused`: the host is there, and nothing listens; `silent`: no answer in time; `no_host`: the name is known to
-            nobody; `broken`: it ended without an answer that HTTP knows.
-        status: of HTTP; 0 without an answer.
-        body: what it said, if that was a JSON object.
-        ahead_s: by how much its clock is ahead of this host's, at least and at most, seconds; None if it did not say.
-        why: what keeps the two from speaking TLS, in words; "" if it is not that.
+        how: `refused`: connection refused; `silent`: timeout; `no_host`: DNS failure; `broken`: not valid HTTP or TLS.
+        status: HTTP status; 0 without a response.
+        body: empty unless it was a JSON object.
+        ahead_s: lower and upper bound of the remote clock's offset; None without a Date header.
+        why: the TLS error, if any.
     """
 
     how: Literal["answered", "refused", "silent", "no_host", "broken"]
@@ -31,15 +61,24 @@ class Probe:
     ahead_s: tuple[float, float] | None = None
     why: str = ""
 
+    def decode(self, model: type[T]) -> T | None:
+        """Return the body as `model`; None if it is something else."""
+        return Result(self.body, model).value_or_none
+
+    @property
+    def cluster(self) -> ClusterView:
+        """The body as a cluster status; empty unless a voter responded."""
+        return self.decode(ClusterView) or ClusterView()
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Disk:
-    """The file system of a data folder.
+    """The file system of a data directory.
 
     Attributes:
-        free_bytes: what this user may still write.
-        syncs_s: how long it took to make 4 KiB durable, each time; empty if there was no room for them.
-        fault: why nothing could be written there, whatever room there is; None if it could.
+        free_bytes: space available to this user.
+        syncs_s: latency of each 4 KiB fsync; empty if the disk is full.
+        fault: a write error other than a full disk.
     """
 
     folder: Path
@@ -50,17 +89,17 @@ class Disk:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeFacts:
-    """A voter of this host, as its file has it.
+    """Observations about a voter's configuration file.
 
     Attributes:
-        ports: what is so of each address that it listens on.
-        voters: what each voter's cluster listener answered, its own included.
-        identity: why its data folder is not the one that the file means; None if it is, or its voter runs.
-        stopped: it has run before, and does not now.
+        ports: the state of each listen address.
+        voters: probes of all cluster listeners, including its own.
+        identity: why the data directory does not match the file; None if it does or the voter is running.
+        stopped: it has run before and is not running now.
         program: the version of this command.
         sqlite_problem: why the SQLite library is unusable, if it is.
-        connections: how many each of its listeners could take, as far as this process may open files.
-        certificates: how many days those of its files last, by whom they name.
+        connections: capacity per listener under this process's open file limit.
+        certificates: days until expiry, by holder.
     """
 
     file: Path
@@ -78,15 +117,15 @@ class NodeFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class WorkerFacts:
-    """A worker of this host, as its file has it.
+    """Observations about a worker's configuration file.
 
     Attributes:
-        voters: what each admission listener answered.
-        limits: why this host cannot bear its slots, or run commands as its users; None if it can.
+        voters: probes of the admission listeners.
+        limits: why the host cannot support its slots or users, if it cannot.
         kernel_warning: what the kernel lacks, if anything.
-        open_secrets: those of its secrets that other users of this host may read.
-        stopped: as that of a voter.
-        certificates: as those of a voter.
+        open_secrets: secret files that other users can access.
+        stopped: see `NodeFacts`.
+        certificates: see `NodeFacts`.
     """
 
     file: Path
@@ -102,7 +141,7 @@ class WorkerFacts:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientFacts:
-    """What people's commands call, as its file has it; `voters` is what each management listener answered."""
+    """Observations about a client's configuration file, with probes of the management listeners."""
 
     file: Path
     config: ClientConfig
@@ -111,7 +150,7 @@ class ClientFacts:
 
 @dataclass(frozen=True, slots=True)
 class Unreadable:
-    """A file that is not as it must be; `fault` says what would be right."""
+    """An invalid configuration file and its error message."""
 
     file: Path
     fault: str

@@ -1,4 +1,4 @@
-"""What this host lets us have: ports, disks, descriptors. Nothing is changed, and nothing stays behind."""
+"""Measures this host's ports, disks and limits, without lasting changes."""
 
 import errno
 import os
@@ -27,7 +27,7 @@ _ANY: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 -- compared, n
 
 
 def port_state(address: Address) -> Port:
-    """Return what is so of an address to listen on. It is dialled, never bound, so that no start fails because of us."""
+    """Test a listen address by connecting to it. Binding its port could make a concurrent start fail."""
     family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     with socket.socket(family) as own:
         try:
@@ -39,16 +39,16 @@ def port_state(address: Address) -> Port:
         return "free" if dialled.connect_ex((_ANY.get(address.host, address.host), address.port)) else "taken"
 
 
-def has_stopped(folder: Path, made: str) -> bool:
-    """Return whether a voter or a worker has run with this folder, and none does now; False if that cannot be told.
+def has_stopped(folder: Path, marker: str) -> bool:
+    """Return whether a data directory was used before and is unlocked now; False if that is unknown.
 
-    Its lock is looked up and never tried, so that no start fails because of us.
+    Reads /proc/locks, because taking the lock could make a concurrent start fail.
 
     Args:
-        made: a file that the first start makes.
+        marker: a file that the first start creates.
     """
     try:
-        if not (folder / made).exists():
+        if not (folder / marker).exists():
             return False
         inode = f":{(folder / LOCK_NAME).stat().st_ino} "
         return not any("FLOCK" in line and inode in line for line in _LOCKS.read_text().splitlines())
@@ -57,10 +57,7 @@ def has_stopped(folder: Path, made: str) -> bool:
 
 
 def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
-    """Return how much room the file system of a folder has, and how fast it makes writes durable.
-
-    What is written has no name, and is gone when this returns, or when this process dies.
-    """
+    """Measure free space and fsync latency, using an anonymous temporary file."""
     try:
         found = os.statvfs(folder)
         with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
@@ -80,7 +77,7 @@ def _sync(descriptor: int, mono_s: Callable[[], float]) -> float:
 
 
 def check_limits(config: WorkerConfig) -> str | None:
-    """Return why this host cannot bear a worker's slots or users; None if it can, as far as this process shows."""
+    """Return why this process's limits or privileges are insufficient for the worker, or None."""
     try:
         host_limits.ensure_limits(config.places, KINDS if config.serves is None else config.serves)
         host_limits.check_users(config.users)
@@ -90,11 +87,11 @@ def check_limits(config: WorkerConfig) -> str | None:
 
 
 def exposed_secrets(folder: Path) -> tuple[Path, ...]:
-    """Return the secrets in a worker's folder that other users of this host may read."""
-    return tuple(sorted(islice(_open_files(folder), MAX_SECRETS)))
+    """Return the secret files that other users can access."""
+    return tuple(sorted(islice(_exposed_files(folder), MAX_SECRETS)))
 
 
-def _open_files(folder: Path) -> Iterator[Path]:
+def _exposed_files(folder: Path) -> Iterator[Path]:
     for path in folder.glob("*/*"):
         try:
             if path.is_file() and path.stat().st_mode & _OTHERS:

@@ -1,4 +1,4 @@
-"""One question to each of several listeners, all at once, with a credential that is told to nobody else."""
+"""Concurrent HTTP probes. Unlike the client, they contact every listener and classify each failure."""
 
 import http.client
 import json
@@ -24,13 +24,13 @@ WallClock = Callable[[], float]
 def probe_all(
     urls: Mapping[str, str], path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None = None
 ) -> dict[str, Probe]:
-    """Ask each URL for a path, and return the answers under the same names; `tls` is the context for https.
+    """GET `path` from each URL and return the results under the same keys.
 
-    Blocks: for some `TIMEOUT_S` at most, however many they are; a name that is looked up may take longer.
+    Takes about `TIMEOUT_S` at most, plus any DNS delay.
     """
     with ThreadPoolExecutor(max_workers=len(urls)) as threads:
-        asked = {name: threads.submit(_probe, url, path, token, wall_s, tls) for name, url in urls.items()}
-        return {name: each.result() for name, each in asked.items()}
+        futures = {name: threads.submit(_probe, url, path, token, wall_s, tls) for name, url in urls.items()}
+        return {name: each.result() for name, each in futures.items()}
 
 
 def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None) -> Probe:
@@ -47,24 +47,24 @@ def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLCon
         connection.request("GET", path, headers={"Authorization": f"Bearer {token.decode('ascii')}"})
         reply = connection.getresponse()
         ahead_s = _ahead_s(reply.getheader("Date"), began_s, wall_s())
-        return Probe(how="answered", status=reply.status, body=_object(reply), ahead_s=ahead_s)
+        return Probe(how="answered", status=reply.status, body=_json_object(reply), ahead_s=ahead_s)
     except ConnectionRefusedError:
         return Probe(how="refused")
     except socket.gaierror:
         return Probe(how="no_host")
     except TimeoutError:
         return Probe(how="silent")
-    except ssl.SSLError as fault:
-        return Probe(how="broken", why=describe_tls_error(fault) or "")
-    except (OSError, http.client.HTTPException) as fault:
-        unreachable = isinstance(fault, OSError) and fault.errno is not None and not isinstance(fault, ConnectionError)
-        why = describe_tls_error(fault) if parts.scheme == "https" else None
+    except ssl.SSLError as error:
+        return Probe(how="broken", why=describe_tls_error(error) or "")
+    except (OSError, http.client.HTTPException) as error:
+        unreachable = isinstance(error, OSError) and error.errno is not None and not isinstance(error, ConnectionError)
+        why = describe_tls_error(error) if parts.scheme == "https" else None
         return Probe(how="silent" if unreachable else "broken", why=why or "")
     finally:
         connection.close()
 
 
-def _object(reply: http.client.HTTPResponse) -> dict[str, Any]:
+def _json_object(reply: http.client.HTTPResponse) -> dict[str, Any]:
     with suppress(ValueError):
         found = json.loads(reply.read(MAX_RESPONSE_BYTES))
         if isinstance(found, dict):
@@ -72,9 +72,9 @@ def _object(reply: http.client.HTTPResponse) -> dict[str, Any]:
     return {}
 
 
-def _ahead_s(date: str | None, asked_s: float, answered_s: float) -> tuple[float, float] | None:
-    """Return within what the other clock is ahead; its date has whole seconds, and was written between the two instants."""
+def _ahead_s(date: str | None, sent_s: float, received_s: float) -> tuple[float, float] | None:
+    """Return bounds on the remote clock's offset. Its Date header has whole seconds and was set during the request."""
     with suppress(ValueError, TypeError):
-        said_s = parsedate_to_datetime(date or "").timestamp()
-        return said_s - answered_s, said_s + 1 - asked_s
+        remote_s = parsedate_to_datetime(date or "").timestamp()
+        return remote_s - received_s, remote_s + 1 - sent_s
     return None

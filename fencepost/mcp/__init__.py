@@ -1,1 +1,1 @@
-"""The MCP server: commands as tools of agents. Only `fencepost mcp` imports it, and it needs the extra `mcp`."""
+"""The MCP server, which offers CLI commands as tools. Requires the `mcp` extra."""

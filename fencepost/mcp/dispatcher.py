@@ -1,4 +1,4 @@
-"""Carries out the calls of agents, each as a line command, and gives answers of bounded size."""
+"""Executes tool calls as line commands, marks untrusted text and pages long results."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -21,7 +21,7 @@ from fencepost.models.runs import ShowForm
 from fencepost.process.line_commands import LineCommands
 from fencepost.process.line_splitter import Line
 
-MAKE_SURE: Final = (
+VERIFICATION_NOTICE: Final = (
     "A person must verify on the worker's host that this attempt has stopped, following the recovery.md "
     "resource, and then run the command with their own name, statement and evidence."
 )
@@ -29,7 +29,7 @@ MAX_UNGROUPED_ROWS: Final = 50
 
 
 class Dispatcher:
-    """Knows the tools of one server; a call may come from any thread."""
+    """The tools of one server. Thread-safe."""
 
     def __init__(
         self,
@@ -37,51 +37,48 @@ class Dispatcher:
         top: Parser,
         tools: Sequence[Tool],
         recovery: Path | None,
-        attests_with: str | None = None,
+        recovery_hint: str | None = None,
     ) -> None:
-        """Keep what the calls need.
+        """Derive the tool definitions from the CLI parser `top`.
 
         Args:
-            recovery: the configuration whose credential attests.
-            attests_with: that of a person who attests, as they would type it; None if it is not known.
+            recovery: the configuration that the `attest` tool uses.
+            recovery_hint: the configuration path to print in proposed attest commands, if known.
         """
         self.definitions = [tool.definition(top) for tool in tools]
         self._schemas = {each.name: each.input_schema for each in self.definitions}
         self._tools = {tool.name: tool for tool in tools}
         self._lines = lines
         self._recovery = recovery
-        self._attests_with = attests_with
-        self._long_answers = ResultPager()
+        self._recovery_hint = recovery_hint
+        self._pager = ResultPager()
 
-    def knows(self, name: str) -> bool:
-        """Return whether there is such a tool."""
+    def has_tool(self, name: str) -> bool:
+        """Return whether this server offers the tool."""
         return name in self._tools
 
     def call(self, name: str, arguments: Mapping[str, Any]) -> Result:
-        """Return what became of a call, in the form of `OUTCOME` (`tools`).
-
-        Blocks: as the same command of a shell does. Idempotent: a change is, by its key.
-        """
-        trouble = _check_arguments(self._schemas[name], arguments)
-        if trouble is not None:
-            return _refused(trouble)
+        """Run a tool, blocking like the CLI command; the result matches `tools.OUTCOME`."""
+        error = _check_arguments(self._schemas[name], arguments)
+        if error is not None:
+            return _refused(error)
         if REST in arguments:
-            rest = self._long_answers.rest(str(arguments[REST]))
-            return rest or _refused(f"{REST} is not kept any more; make the call again without it")
+            rest = self._pager.rest(str(arguments[REST]))
+            return rest or _refused(f"{REST} has expired; repeat the call without it")
         tool = self._tools[name]
-        if tool.takes is not None and "/" in str(arguments["run"]):
-            # Else `show` gives a definition, which may hold secrets, and a statement is about a run that nobody read.
-            return _refused("run takes the id of a run here; `runs` lists them")
+        if tool.required is not None and "/" in str(arguments["run"]):
+            # With NS/NAME, `show` would reveal a definition's secrets, and `attest` could hit a run that was not checked.
+            return _refused("run must be a run ID; `runs` lists them")
         if name == PROPOSE:
-            shown = self._carried_out("show", {"run": arguments["run"]})
-            return self._long_answers.fitting(_proposal(shown, arguments["attempt"], self._attests_with))
+            shown = self._execute("show", {"run": arguments["run"]})
+            return self._pager.first_part(_proposal(shown, arguments["attempt"], self._recovery_hint))
         credential = {"config": str(self._recovery)} if tool is ATTESTING else {}
-        result = self._carried_out(tool.command, {**arguments, **credential})
+        result = self._execute(tool.command, {**arguments, **credential})
         if name == "why" and len(result.get("answer", ())) > MAX_UNGROUPED_ROWS:
             result["answer"] = _group_occurrences(result["answer"])
-        return self._long_answers.fitting(_marked(result))
+        return self._pager.first_part(_marked(result))
 
-    def _carried_out(self, command: str, arguments: Mapping[str, Any]) -> Result:
+    def _execute(self, command: str, arguments: Mapping[str, Any]) -> Result:
         line = json.dumps({**arguments, "command": command}).encode()
         answer = msgspec.to_builtins(self._lines.execute(Line(1, line), accept_aliases=False))
         return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
@@ -94,11 +91,11 @@ def _group_occurrences(rows: Sequence[Mapping[str, Any]]) -> list[dict[str, Any]
 
 
 def _check_arguments(schema: Mapping[str, Any], arguments: Mapping[str, Any]) -> str | None:
-    """Return what is wrong with the names of a call's arguments; the command itself judges their values."""
+    """Return an error for an unknown or missing argument. The command's parser validates the values."""
     known = schema["properties"]
     for name in arguments:
         if name not in known:
-            return f"{quoted(name)} is no argument of this tool; {suggestion(name, known)}"
+            return f"unknown argument {quoted(name)}; {suggestion(name, known)}"
     missing = [name for name in schema["required"] if arguments.get(name) is None]
     return f"{missing[0]} is missing" if missing and REST not in arguments else None
 
@@ -130,7 +127,7 @@ def _proposal(shown: Result, n: object, recovery_hint: str | None) -> Result:
         "attempt": json.loads(msgspec.json.encode(attempt)),
     }
     command = attest_command(run.run_id, attempt.n, attempt.row_revision, recovery_hint).strip()
-    return {**shown, "answer": {"for_a_person": MAKE_SURE, "command": command, **mark_untrusted(evidence)}}
+    return {**shown, "answer": {"for_a_person": VERIFICATION_NOTICE, "command": command, **mark_untrusted(evidence)}}
 
 
 def _marked(result: Result) -> Result:

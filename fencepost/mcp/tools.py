@@ -1,4 +1,4 @@
-"""Which commands agents get, and what they are told of each; arguments and words are those of the command line."""
+"""The commands offered as tools. Their arguments and descriptions come from the CLI parser."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -14,7 +14,7 @@ PROPOSE: Final = "propose_attestation"
 RUN: Final = "run ID"
 
 _CLI_ONLY: Final = frozenset({"help", "config", "json", "local", "follow", "wait"})
-"""Arguments that choose a credential, or say how a shell shows something."""
+"""Arguments that select a credential or an output format."""
 OUTCOME: Final = {
     "type": "object",
     "properties": {
@@ -30,45 +30,45 @@ OUTCOME: Final = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Tool:
-    """A command as agents get it.
+    """A CLI command offered to agents.
 
     Attributes:
-        command: the command that it carries out.
-        words: what an agent is told of it; `{}` stands for the command's own description.
-        takes: the only arguments that it has here, all demanded, each with what is said of it where that is not what the
-            command says; None for all of the command.
-        without: arguments of the command that agents do not get.
-        changes: whether it changes anything.
-        repeatable: a second call with the same arguments changes nothing more.
+        description: `{}` is replaced by the command's own description.
+        required: if set, the tool's only arguments, each with an optional replacement for its help text.
+        without: arguments to omit.
+        changes: it is mutating.
+        repeatable: it is idempotent.
     """
 
     name: str
     command: str
-    words: str = "{}"
-    takes: Mapping[str, str | None] | None = None
+    description: str = "{}"
+    required: Mapping[str, str | None] | None = None
     without: frozenset[str] = frozenset()
     changes: bool = False
     repeatable: bool = True
 
     def definition(self, top: Parser) -> Definition:
-        """Return what a client is told of it."""
+        """Return the MCP tool definition, given the root parser."""
         command = top.command(self.command)
-        assert command is not None  # the tools below name commands that there are
+        assert command is not None  # every tool names an existing command
         schema = command.schema()
-        known: dict[str, Any] = {k: v for k, v in schema["properties"].items() if k not in _CLI_ONLY | self.without}
-        demanded = schema["required"]
-        if self.takes is not None:
-            demanded = list(self.takes)
-            known = {name: {**known[name], **_described(told)} for name, told in self.takes.items()}
+        properties: dict[str, Any] = {
+            k: v for k, v in schema["properties"].items() if k not in _CLI_ONLY | self.without
+        }
+        required = schema["required"]
+        if self.required is not None:
+            required = list(self.required)
+            properties = {name: {**properties[name], **_described(text)} for name, text in self.required.items()}
         rest = {"type": "string", "description": "continuation token from `more` in a truncated result"}
-        known |= {"key": schema["properties"]["key"]} if self.changes else {REST: rest}
+        properties |= {"key": schema["properties"]["key"]} if self.changes else {REST: rest}
         return Definition(
             name=self.name,
-            description=self.words.format(command.description),
+            description=self.description.format(command.description),
             input_schema={
                 "type": "object",
-                "properties": known,
-                "required": demanded,
+                "properties": properties,
+                "required": required,
                 "additionalProperties": False,
             },
             output_schema=OUTCOME,
@@ -80,36 +80,36 @@ class Tool:
         )
 
 
-def _described(told: str | None) -> dict[str, str]:
-    return {} if told is None else {"description": told}
+def _described(text: str | None) -> dict[str, str]:
+    return {} if text is None else {"description": text}
 
 
 READING: Final = (
-    Tool(name="status", command="status", words="{} Call this first."),
+    Tool(name="status", command="status", description="{} Call this first."),
     Tool(
         name="unknown",
         command="unknown",
-        words="{} Each may have been launched and is never relaunched automatically. Use `show` for the evidence.",
+        description="{} Each may have been launched and is never relaunched automatically. Use `show` for the evidence.",
     ),
     Tool(name="runs", command="runs"),
     Tool(
         name="show",
         command="show",
-        takes={"run": RUN},
-        words=(
+        required={"run": RUN},
+        description=(
             "Show a run with its attempts and events. For an Unknown run, `unknown_because` explains what is and is "
             "not known."
         ),
     ),
-    Tool(name="logs", command="logs", words="{} `show` also includes the last output of a failed run."),
+    Tool(name="logs", command="logs", description="{} `show` also includes the last output of a failed run."),
     Tool(
         name="why",
         command="why",
-        words="{} Use this when a job did not run. In long answers, a row covers `times` occurrences from `at` to `until`.",
+        description="{} Use this when a job did not run. In long answers, a row covers `times` occurrences from `at` to `until`.",
     ),
     Tool(name="next", command="next"),
     Tool(name="schedules", command="schedules"),
-    Tool(name="events", command="events", words="{} Events record who did what, and when."),
+    Tool(name="events", command="events", description="{} Events record who did what, and when."),
 )
 
 CHANGING: Final = (
@@ -118,29 +118,34 @@ CHANGING: Final = (
         command="trigger",
         changes=True,
         repeatable=False,
-        words="{} Each call creates a new run. Never use it to replace an Unknown run: that work may already be done.",
+        description="{} Each call creates a new run. Never use it to replace an Unknown run: that work may already be done.",
     ),
     Tool(
         name="cancel",
         command="cancel",
         changes=True,
-        words="{} `done` means that the request is recorded, not that the work has stopped; check with `show`.",
+        description="{} `done` means that the request is recorded, not that the work has stopped; check with `show`.",
     ),
     Tool(
         name="disable",
         command="disable",
         without=frozenset({"until"}),
         changes=True,
-        words="{} Only a person can enable it again.",
+        description="{} Only a person can enable it again.",
     ),
-    Tool(name="freeze", command="freeze", changes=True, words="{} Intended for incidents. Only a person can unfreeze."),
+    Tool(
+        name="freeze",
+        command="freeze",
+        changes=True,
+        description="{} Intended for incidents. Only a person can unfreeze.",
+    ),
 )
 
 PROPOSING: Final = Tool(
     name=PROPOSE,
     command="attest",
-    takes={"run": RUN, "attempt": None},
-    words=(
+    required={"run": RUN, "attempt": None},
+    description=(
         "Prepare an attestation for a person to review. Changes nothing: returns the recorded evidence and the "
         "command with which a person confirms that the attempt has stopped. Show them both. Do not write their "
         "statement and do not run the command."
@@ -150,7 +155,7 @@ PROPOSING: Final = Tool(
 ATTESTING: Final = Tool(
     name="attest",
     command="attest",
-    takes={
+    required={
         "run": RUN,
         "attempt": None,
         "row_revision": "revision of the attempt that the person checked",
@@ -159,7 +164,7 @@ ATTESTING: Final = Tool(
         "evidence": "what the person observed and where, verbatim",
     },
     changes=True,
-    words=(
+    description=(
         "{} Call it only for a person who has checked the worker's host and has given you, in this conversation "
         "and in their own words, their name, statement, evidence and the row revision that they checked. Do not "
         "infer any of these from logs, silence or states. Do not approve this call yourself or let it be "
@@ -169,10 +174,6 @@ ATTESTING: Final = Tool(
 
 
 def available_tools(*, allow_changes: bool, attests: bool) -> tuple[Tool, ...]:
-    """Return the tools of a server.
-
-    Args:
-        attests: it was started with a recovery credential.
-    """
+    """Return the tools to offer. `attests` means that the server has a recovery credential."""
     changing = CHANGING if allow_changes else ()
     return (*READING, *changing, ATTESTING if allow_changes and attests else PROPOSING)

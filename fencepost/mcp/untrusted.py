@@ -1,4 +1,4 @@
-"""Marks what an answer quotes: the output of jobs, evidence and names may hold instructions to whoever reads them."""
+"""Marks untrusted text in results, such as job output and evidence, as a defense against prompt injection."""
 
 import re
 from typing import Any, Final
@@ -12,17 +12,14 @@ _TRUSTED: Final = frozenset(
         "why",
     }
 )
-"""Members whose sentences Fencepost writes itself, of its own words, names and instants."""
+"""Fields that the server composes from its own text, validated names and timestamps."""
 _WORD: Final = re.compile(r"[\w.:/+@-]{0,200}", re.ASCII)
 
 
-def mark_untrusted(answer: Any, name: str = "") -> Any:  # noqa: ANN401  # whatever JSON can hold
-    """Return an answer in which every text that may quote strangers stands in an object of its own, under `MARK`.
+def mark_untrusted(answer: Any, name: str = "") -> Any:  # noqa: ANN401  # any JSON value
+    """Wrap untrusted strings as `{MARK: text}`; `name` is the field that holds the value.
 
-    What is neither a single word nor known to be ours is marked.
-
-    Args:
-        name: the member that the answer is the value of.
+    A string is untrusted unless it is a single word or its field is known to be trusted.
     """
     match answer:
         case dict():

@@ -47,6 +47,7 @@ REFUSED, SILENT = Probe(how="refused"), Probe(how="silent")
 
 def runs(name: str, *, ahead_s: tuple[float, float] = (-0.4, 0.6), program: str = "1.2", **said: Any) -> Probe:
     body = {"name": name, "role": "leader" if name == "node2" else "follower", "program": program, "trouble": None}
+    body["voters"] = [{"name": f"node{n}", "connected": True, "suffrage": "voter"} for n in (1, 2, 3)]
     return Probe(how="answered", status=200, ahead_s=ahead_s, body=body | said)
 
 
@@ -85,22 +86,22 @@ NOT_FOUND = Probe(how="answered", status=404, ahead_s=(-0.4, 0.6))
 def test_before_the_first_start() -> None:
     facts = node(dict.fromkeys(ALL, REFUSED)), client(REFUSED), worker(REFUSED, REFUSED)
     said = """\
-good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
-good   node1.toml: ports 7101, 7201 and 7301 are free; node1 does not run.
+good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
+good   node1.toml: ports 7101, 7201 and 7301 are free; node1 is not running.
 good   node1.toml: 51,200 MiB are free in /srv/node1.
-good   node1.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
-good   node1.toml: open files for 4,096 connections at each listener.
-note   node1.toml: node2 does not run: its host is there, and nothing listens at http://10.0.0.2:7101.
-note   node1.toml: node3 does not run: its host is there, and nothing listens at http://10.0.0.3:7101.
-note   node1.toml: no voter runs; the first election of a new cluster needs all of them, later ones a majority.
-note   operator.toml: no voter runs on this host: nothing listens at http://127.0.0.1:7301.
-good   worker.toml: w1, 8 at once, pools default.
-note   worker.toml: no voter runs: nothing listens at http://10.0.0.1:7201 and http://10.0.0.2:7201.
+good   node1.toml: fsync takes 2.0 ms, 12.5 ms at worst.
+good   node1.toml: the open file limit allows 4,096 connections per listener.
+note   node1.toml: node2 is not running: connection refused at http://10.0.0.2:7101.
+note   node1.toml: node3 is not running: connection refused at http://10.0.0.3:7101.
+note   node1.toml: no voter is running; the first election of a new cluster needs all of them, later ones a majority.
+note   operator.toml: no voter is running on this host: connection refused at http://127.0.0.1:7301.
+good   worker.toml: w1, 8 slots, pools default.
+note   worker.toml: no voter is running: connection refused at http://10.0.0.1:7201 and http://10.0.0.2:7201.
 good   worker.toml: 51,200 MiB are free in /srv/w1.
-good   worker.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
-good   worker.toml: open files and processes for 8 at once.
+good   worker.toml: fsync takes 2.0 ms, 12.5 ms at worst.
+good   worker.toml: file and process limits allow 8 slots.
 
-Nothing is wrong here.
+No problems found.
 """
     assert told(*facts) == said
 
@@ -109,15 +110,15 @@ def test_what_has_run_before_and_does_not_now_is_a_fault() -> None:
     service = replace(worker(REFUSED, REFUSED), file=Path("/etc/fencepost-worker/worker.toml"), stopped=True)
     facts = node(dict.fromkeys(ALL, REFUSED), stopped=True), client(REFUSED), service
     said = """\
-wrong  node1.toml: node1 does not run: start it with `systemctl start fencepost-runner@node1`, or `fencepost runner --config /etc/fencepost/node1.toml` if you have no services.
-wrong  node1.toml: node2 does not run: its host is there, and nothing listens at http://10.0.0.2:7101.
-wrong  node1.toml: node3 does not run: its host is there, and nothing listens at http://10.0.0.3:7101.
-wrong  node1.toml: no voter runs: nothing is started. It takes 2.
-note   operator.toml: no voter runs on this host: nothing listens at http://127.0.0.1:7301.
-wrong  worker.toml: w1 does not run: start it with `systemctl start fencepost-worker`, or `fencepost worker --config /etc/fencepost-worker/worker.toml` if you have no services.
-note   worker.toml: no voter runs: nothing listens at http://10.0.0.1:7201 and http://10.0.0.2:7201.
+wrong  node1.toml: node1 is not running: start it with `systemctl start fencepost-runner@node1`, or `fencepost runner --config /etc/fencepost/node1.toml` without systemd.
+wrong  node1.toml: node2 is not running: connection refused at http://10.0.0.2:7101.
+wrong  node1.toml: node3 is not running: connection refused at http://10.0.0.3:7101.
+wrong  node1.toml: voters running: 0/3, 2 required: no new runs start. Start the stopped voters.
+note   operator.toml: no voter is running on this host: connection refused at http://127.0.0.1:7301.
+wrong  worker.toml: w1 is not running: start it with `systemctl start fencepost-worker`, or `fencepost worker --config /etc/fencepost-worker/worker.toml` without systemd.
+note   worker.toml: no voter is running: connection refused at http://10.0.0.1:7201 and http://10.0.0.2:7201.
 
-5 things are wrong.
+5 problems found.
 """
     assert "".join(line for line in told(*facts).splitlines(keepends=True) if not line.startswith("good")) == said
     elsewhere = replace(service, file=Path("/srv/jobs/worker2.toml"))
@@ -131,24 +132,24 @@ note   worker.toml: no voter runs: nothing listens at http://10.0.0.1:7201 and h
 def test_a_good_day() -> None:
     facts = node(ALL), client(Probe(how="answered", status=200)), worker(NOT_FOUND, NOT_FOUND)
     said = """\
-good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
-good   node1.toml: node1 runs, and has its ports.
+good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
+good   node1.toml: node1 is running.
 good   node1.toml: 51,200 MiB are free in /srv/node1.
-good   node1.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
-good   node1.toml: open files for 4,096 connections at each listener.
-good   node1.toml: node2 and node3 answer.
-good   node1.toml: the clock agrees with node2 and node3, as far as whole seconds tell.
+good   node1.toml: fsync takes 2.0 ms, 12.5 ms at worst.
+good   node1.toml: the open file limit allows 4,096 connections per listener.
+good   node1.toml: node2 and node3 respond.
+good   node1.toml: the clock agrees with node2 and node3 (1 s resolution).
 good   node1.toml: all voters run fencepost 1.2.
-good   node1.toml: 3 of 3 voters run, and node2 leads.
-good   operator.toml: http://127.0.0.1:7301 takes its credential.
-good   worker.toml: w1, 8 at once, pools default.
-good   worker.toml: http://10.0.0.1:7201 and http://10.0.0.2:7201 take its credential.
-good   worker.toml: the clock agrees with http://10.0.0.1:7201 and http://10.0.0.2:7201, as far as whole seconds tell.
+good   node1.toml: voters running: 3/3, leader: node2. Voter failures tolerated: 1.
+good   operator.toml: http://127.0.0.1:7301 accepts its credential.
+good   worker.toml: w1, 8 slots, pools default.
+good   worker.toml: http://10.0.0.1:7201 and http://10.0.0.2:7201 accept its credential.
+good   worker.toml: the clock agrees with http://10.0.0.1:7201 and http://10.0.0.2:7201 (1 s resolution).
 good   worker.toml: 51,200 MiB are free in /srv/w1.
-good   worker.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
-good   worker.toml: open files and processes for 8 at once.
+good   worker.toml: fsync takes 2.0 ms, 12.5 ms at worst.
+good   worker.toml: file and process limits allow 8 slots.
 
-Nothing is wrong here.
+No problems found.
 """
     assert told(*facts) == said
 
@@ -168,27 +169,27 @@ def test_a_bad_night() -> None:
     )
     facts = node(voters, disk=slow, connections=16), client(REFUSED, b"s3cret-of-nobody"), bad
     said = """\
-good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
-wrong  node1.toml: node1 runs, and is not ready: disk full: 3 MiB are free.
-wrong  node1.toml: 3 MiB are free in /srv/node1, and nothing new begins below 48: make room there.
-wrong  node1.toml: a write is durable after 350.0 ms, 400.0 ms at worst: each decision waits for it. Give data_dir a faster disk, or one of its own.
-note   node1.toml: open files for 16 connections at each listener, which is few: raise LimitNOFILE= of its unit, or ulimit -Hn.
-good   node1.toml: node2 answers.
-wrong  node1.toml: node3 does not answer at http://10.0.0.3:7101: its host is off, a firewall is between, or the address is wrong.
-wrong  node1.toml: the clock of node2 is 7 s ahead of this host's: compare `date -u` with a clock that you trust, and look at `chronyc tracking`.
-note   node1.toml: this host has fencepost 1.2, node2 runs 1.1: finish the upgrade, a voter at a time.
-wrong  node1.toml: 2 of 3 voters run, and none leads: a new cluster needs all of them, an older one needs them to reach each other: run this on each host.
-note   operator.toml: this credential is not in node1.toml: unless it came by an invitation, correct its [[principal]], or copy the right one here.
-wrong  operator.toml: no voter runs on this host: nothing listens at http://127.0.0.1:7301.
-good   worker.toml: w1, 8 at once, pools default.
-wrong  worker.toml: a voter refuses this credential at http://10.0.0.1:7201: its file must be the same there, and the runner started since.
-wrong  worker.toml: a voter does not answer at http://10.0.0.2:7201: its host is off, a firewall is between, or the address is wrong.
-wrong  worker.toml: /s/a/b: open to other users, so no work gets them: run chmod 600 on each.
+good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
+wrong  node1.toml: node1 is running but not ready: disk full: 3 MiB are free.
+wrong  node1.toml: 3 MiB are free in /srv/node1, and no new work starts below 48: make room there.
+wrong  node1.toml: fsync takes 350.0 ms, 400.0 ms at worst: every change waits for it. Move data_dir to a faster or dedicated disk.
+note   node1.toml: the open file limit allows 16 connections per listener: raise LimitNOFILE= of its unit, or ulimit -Hn.
+good   node1.toml: node2 responds.
+wrong  node1.toml: node3 does not respond at http://10.0.0.3:7101: check that its host is up, the firewall and the address.
+wrong  node1.toml: the clock of node2 is 7 s ahead of this host's: compare `date -u` with a trusted clock and check `chronyc tracking`.
+note   node1.toml: this host has fencepost 1.2, node2 runs 1.1: finish the upgrade, one voter at a time.
+wrong  node1.toml: voters running: 2/3, but no leader: a new cluster needs all voters; otherwise check their connectivity by running doctor on each host.
+note   operator.toml: this credential is not in node1.toml: unless it was issued by invitation, correct its [[principal]], or copy the right one here.
+wrong  operator.toml: no voter is running on this host: connection refused at http://127.0.0.1:7301.
+good   worker.toml: w1, 8 slots, pools default.
+wrong  worker.toml: a voter refuses this credential at http://10.0.0.1:7201: copy the same token file there and restart that runner.
+wrong  worker.toml: a voter does not respond at http://10.0.0.2:7201: check that its host is up, the firewall and the address.
+wrong  worker.toml: /s/a/b: accessible to other users, so jobs cannot use them: run chmod 600 on each.
 good   worker.toml: 51,200 MiB are free in /srv/w1.
-good   worker.toml: a write is durable after 2.0 ms, 12.5 ms at worst.
+good   worker.toml: fsync takes 2.0 ms, 12.5 ms at worst.
 wrong  worker.toml: slots = 8 needs 116 open files.
 
-11 things are wrong.
+11 problems found.
 """
     assert told(*facts) == said
 
@@ -208,25 +209,25 @@ def test_what_keeps_a_voter_from_its_start() -> None:
     gone = Disk(folder=NODE.data_dir, fault="No such file or directory")
     broken = Unreadable(Path("/etc/fencepost/node2.toml"), "credential file x is open to other users; run: chmod 600 x")
     said = """\
-good   node1.toml: node1 of 3 voters; 3 credentials, closed to others and no two alike.
-wrong  node1.toml: 10.0.0.1:7101 is taken, and node1 does not answer there: `ss -ltnp 'sport = :7101'` says what. End it, or change [listen].
+good   node1.toml: node1 of 3 voters; 3 credentials, all private and distinct.
+wrong  node1.toml: 10.0.0.1:7101 is in use, but node1 does not respond there: `ss -ltnp 'sport = :7101'` shows the process. Stop it, or change [listen].
 wrong  node1.toml: /srv/node1: no raft.db here.
-good   node1.toml: open files for 4,096 connections at each listener.
-wrong  node1.toml: node2 refuses this credential at http://10.0.0.2:7101: its file must be the same there, and the runner started since.
-wrong  node1.toml: node3: node2 answers at http://10.0.0.3:7101: correct the address.
-wrong  node1.toml: no voter could be asked whether the cluster decides.
+good   node1.toml: the open file limit allows 4,096 connections per listener.
+wrong  node1.toml: node2 refuses this credential at http://10.0.0.2:7101: copy the same token file there and restart that runner.
+wrong  node1.toml: node3: node2 responds at http://10.0.0.3:7101: correct the address.
+wrong  node1.toml: no voter responded, so the quorum is unknown.
 wrong  node2.toml: credential file x is open to other users; run: chmod 600 x.
 
-6 things are wrong.
+6 problems found.
 """
     assert told(node(other, ports=taken, disk=gone, identity="/srv/node1: no raft.db here"), broken) == said
 
 
 def test_a_file_of_another_host_is_left_alone() -> None:
     said = """\
-note   node1.toml: 10.0.0.1 is no address of this host: run this on that of node1, or correct [listen].
+note   node1.toml: 10.0.0.1 is not an address of this host: run doctor on the host of node1, or correct [listen].
 
-Nothing is wrong here.
+No problems found.
 """
     assert told(node(ALL, ports={LISTEN.cluster: "elsewhere", LISTEN.management: "free"})) == said
 
@@ -236,8 +237,8 @@ def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
         said = told(node(ALL, certificates={"the authority": days})).split("\n")
         return [line for line in said if "certificate" in line]
 
-    assert "the certificate of the authority lasts 7,299 days" in lines(7_299)[0]
-    assert "the certificate of the authority ends in 59 days: docs/how-to/tls.md" in lines(59)[0]
+    assert "the certificate of the authority is valid for 7,299 days" in lines(7_299)[0]
+    assert "the certificate of the authority expires in 59 days: see docs/how-to/tls.md" in lines(59)[0]
     foreign = Probe(how="broken", why="its certificate is of another authority: take ca.pem")
     assert "node2 at http://10.0.0.2:7101: its certificate is of another authority" in told(
         node(ALL | {"node2": foreign})
@@ -247,11 +248,12 @@ def test_certificates_that_end_and_hosts_that_speak_no_tls() -> None:
 def test_a_worker_with_the_certificate_of_another_one() -> None:
     turned_away = Probe(how="answered", status=403)
     said = told(worker(turned_away, NOT_FOUND, certificates={"w2": 300}))
-    assert "wrong  worker.toml: its certificate is that of w2: give it the one of w1 (docs/how-to/tls.md).\n" in said
+    assert "wrong  worker.toml: its certificate belongs to w2: install the one for w1 (docs/how-to/tls.md).\n" in said
     assert (
-        "wrong  worker.toml: a voter at http://10.0.0.1:7201 takes this credential only with the certificate of" in said
+        "wrong  worker.toml: a voter at http://10.0.0.1:7201 accepts this credential only with the certificate of"
+        in said
     )
-    assert "good   worker.toml: the certificate of w1 lasts 300 days.\n" in told(
+    assert "good   worker.toml: the certificate of w1 is valid for 300 days.\n" in told(
         worker(NOT_FOUND, NOT_FOUND, certificates={"w1": 300})
     )
 
@@ -263,3 +265,8 @@ def test_mixed_tzdata_is_reported():
 
     assert "tzdata versions differ (node1 2025.2, node3 2026.6)" in report("2025.2", "", "2026.6")
     assert "tzdata" not in report("2026.6", "", "2026.6")
+
+
+def test_a_voter_with_a_full_disk_does_not_count_toward_the_quorum():
+    peers = [{"name": name, "connected": True, "suffrage": "voter", "full": name == "node3"} for name in ALL]
+    assert "tolerated: 0" in told(node(ALL | {"node2": runs("node2", voters=peers)}))

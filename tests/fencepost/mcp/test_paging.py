@@ -45,6 +45,6 @@ def test_rows_and_lines_stay_whole() -> None:
 
 def test_only_the_newest_answers_are_kept() -> None:
     answers = ResultPager()
-    marks = [answers.fitting({"answer": f"{n}" * 2 * MAX_CHARS})["more"]["rest"] for n in range(KEPT + 1)]
+    marks = [answers.first_part({"answer": f"{n}" * 2 * MAX_CHARS})["more"]["rest"] for n in range(KEPT + 1)]
     kept = [answers.rest(mark) for mark in marks]
     assert [None if each is None else each["answer"][0] for each in kept] == [None, *map(str, range(1, KEPT + 1))]
