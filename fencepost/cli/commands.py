@@ -1,4 +1,4 @@
-"""The commands of `fencepost`, put together; a runner's standard input takes those that have a `do`."""
+"""The complete command-line parser."""
 
 import argparse
 import uuid
@@ -26,7 +26,7 @@ from fencepost.runner.checkpoint.states.attempt_numbers import MAX_GENERATION
 
 
 def parser() -> Parser:
-    """Return the parser; what it puts into `command` names the command, and `do` carries out one of a client."""
+    """Build the parser. API commands set a `do` handler, and only those are available on standard input."""
     top = RootParser(
         prog="fencepost",
         description="A highly available job scheduler for work that must not run twice.",
@@ -67,7 +67,7 @@ def parser() -> Parser:
 
 
 class _Version(argparse.Action):
-    """Prints which version this is, like a help."""
+    """Reports the version by raising Help."""
 
     def __init__(self, option_strings: Sequence[str], dest: str, help: str) -> None:  # noqa: A002 - argparse's own
         super().__init__(option_strings, dest, nargs=0, default=argparse.SUPPRESS, help=help)
@@ -78,11 +78,11 @@ class _Version(argparse.Action):
 
 def _add_one_machine(commands: Commands) -> None:
     reloads = "Reloads the file when it changes and keeps its state across restarts."
-    for name, what in (
+    for name, description in (
         ("dev", "Run a schedule file on this machine and print each result."),
         ("up", "Run a schedule file on this machine as a service. Like `dev`, without the live output."),
     ):
-        command = add_command(commands, name, f"{what} {reloads}")
+        command = add_command(commands, name, f"{description} {reloads}")
         command.add_argument("file", metavar="FILE", type=Path, help="schedule file (TOML)")
         command.add_argument(
             "--data", metavar="DIR", type=Path, help="data directory (default: .fencepost next to FILE)"
@@ -91,8 +91,8 @@ def _add_one_machine(commands: Commands) -> None:
 
 
 def _add_tasks(command: Parser) -> None:
-    what = "import this module to register its @task functions; repeatable"
-    command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=what)
+    description = "import this module to register its @task functions; repeatable"
+    command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
 
 
 def _add_init(commands: Commands) -> None:
@@ -129,8 +129,8 @@ def _add_init(commands: Commands) -> None:
 
 
 def _add_processes(commands: Commands) -> None:
-    what = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
-    runner = add_command(commands, "runner", what)
+    description = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
+    runner = add_command(commands, "runner", description)
     runner.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
     process = add_command(commands, "worker", "Run a worker, or invite a new one.")
     process.add_argument("--config", type=Path, metavar="FILE", help="worker configuration; required to run a worker")
@@ -152,8 +152,8 @@ def _add_processes(commands: Commands) -> None:
         ),
     )
     add_worker_actions(process)
-    what = "Serve the web console. Users sign in with their own credentials."
-    console = add_command(commands, "console", what)
+    description = "Serve the web console. Users sign in with their own credentials."
+    console = add_command(commands, "console", description)
     console.add_argument(
         "--config", type=Path, required=True, metavar="FILE", help="console configuration (console.toml)"
     )
@@ -164,8 +164,8 @@ def _add_processes(commands: Commands) -> None:
 
 
 def _add_import(commands: Commands) -> None:
-    what = "Convert cron, systemd, Kubernetes or dkron jobs. Prints a schedule file. Works offline."
-    other = add_command(commands, "import", what)
+    description = "Convert cron, systemd, Kubernetes or dkron jobs. Prints a schedule file. Works offline."
+    other = add_command(commands, "import", description)
     sources = "output of `crontab -l`, `systemctl cat A.timer A.service`, `kubectl get cronjobs -A -o yaml` or dkron's /v1/jobs"
     other.add_argument(
         "file",
@@ -206,8 +206,8 @@ def _add_import(commands: Commands) -> None:
 
 
 def _add_completion(commands: Commands) -> None:
-    what = "Print a shell completion script. Completes commands, options, files and schedule names."
-    completion = add_command(commands, "completion", what)
+    description = "Print a shell completion script. Completes commands, options, files and schedule names."
+    completion = add_command(commands, "completion", description)
     completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="shell to generate the script for")
 
 
@@ -233,11 +233,11 @@ def _add_voter(commands: Commands) -> None:
 
 
 def _add_restore(commands: Commands) -> None:
-    what = (
+    description = (
         "Rebuild all voters from a backup. Refuses while any old voter responds. You must attest that all old "
         "voters are permanently gone."
     )
-    restore = add_command(commands, "restore", what)
+    restore = add_command(commands, "restore", description)
     restore.add_argument("backup", metavar="BACKUP", type=Path, help="file written by `fencepost backup`")
     restore.add_argument("folder", metavar="DIR", type=Path, help="cluster directory created by `fencepost init`")
     add_statement(restore)
@@ -250,26 +250,28 @@ def _add_restore(commands: Commands) -> None:
 
 
 def _add_grow(commands: Commands) -> None:
-    what = "Convert a stopped single voter into a three-voter cluster. Keeps all data. Safe to repeat if interrupted."
-    grow = add_command(commands, "grow", what)
+    description = (
+        "Convert a stopped single voter into a three-voter cluster. Keeps all data. Safe to repeat if interrupted."
+    )
+    grow = add_command(commands, "grow", description)
     where = f"cluster directory (default: {FOLDER}, as created by `fencepost dev`)"
     grow.add_argument("folder", metavar="DIR", type=Path, nargs="?", default=Path(FOLDER), help=where)
-    what = "address of a voter; enables TLS. Give all three, or none to keep them on this machine"
-    grow.add_argument("--host", type=_host, action="append", default=[], metavar="NODE=ADDR", help=what)
+    description = "address of a voter; enables TLS. Give all three, or none to keep them on this machine"
+    grow.add_argument("--host", type=_host, action="append", default=[], metavar="NODE=ADDR", help=description)
 
 
 def _add_migrate(commands: Commands) -> None:
-    what = (
+    description = (
         "Convert the data of a stopped cluster from release 052dd86. Needs the data directory of every voter and keeps"
         " the old ones. Safe to repeat if interrupted. See docs/how-to/upgrade-from-052dd86.md."
     )
     where = "cluster directory, with the configuration of at least one voter"
-    add_command(commands, "migrate", what).add_argument("folder", metavar="DIR", type=Path, help=where)
+    add_command(commands, "migrate", description).add_argument("folder", metavar="DIR", type=Path, help=where)
 
 
 def _add_doctor(commands: Commands) -> None:
-    what = "Diagnose problems on this host and suggest fixes. Changes nothing. Exits with 1 if a check fails."
-    doctor = add_command(commands, "doctor", what)
+    description = "Diagnose problems on this host and suggest fixes. Changes nothing. Exits with 1 if a check fails."
+    doctor = add_command(commands, "doctor", description)
     doctor.add_argument(
         "--config",
         type=Path,
@@ -284,8 +286,10 @@ def _add_doctor(commands: Commands) -> None:
 
 
 def _add_mcp(commands: Commands) -> None:
-    what = "Serve MCP tools to AI agents on standard input and output. Read-only by default. Requires the `mcp` extra."
-    mcp = add_command(commands, "mcp", what)
+    description = (
+        "Serve MCP tools to AI agents on standard input and output. Read-only by default. Requires the `mcp` extra."
+    )
+    mcp = add_command(commands, "mcp", description)
     mcp.add_argument(
         "--config",
         type=Path,
@@ -305,11 +309,11 @@ def _cluster_id(text: str) -> str:
     with suppress(ValueError):
         if str(uuid.UUID(text)) == text:
             return text
-    raise argparse.ArgumentTypeError("the id that `fencepost restore` names is right, a UUID in lower case")
+    raise argparse.ArgumentTypeError("expected the lower-case UUID that `fencepost restore` prints")
 
 
 def _host(text: str) -> tuple[str, str]:
     node, equals, host = text.partition("=")
     if not node or not equals or not is_host(host):
-        raise argparse.ArgumentTypeError('a node, "=" and an IP address or host name is right, such as node1=10.0.0.5')
+        raise argparse.ArgumentTypeError('expected a node, "=" and an IP address or host name, such as node1=10.0.0.5')
     return node, host

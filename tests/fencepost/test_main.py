@@ -263,7 +263,7 @@ def test_the_cluster_of_the_folder_is_meant_if_nothing_else_is_said(
         config.write_text(config.read_text().replace("127.0.0.1", "192.0.2.1"))
         assert main(["schedules"]) == 2
     assert len(voter.heard) == 1
-    assert capsys.readouterr().err.count("if you trust it, say --config .fencepost/operator.toml") == 2
+    assert capsys.readouterr().err.count("if you trust it, pass --config .fencepost/operator.toml") == 2
 
 
 def test_without_a_configuration_the_one_that_is_there_is_named(
@@ -271,7 +271,7 @@ def test_without_a_configuration_the_one_that_is_there_is_named(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HOME", str(tmp_path / "anna"))
-    monkeypatch.setattr("fencepost.main.ETC", (tmp_path / "etc",))
+    monkeypatch.setattr("fencepost.commands.remote.ETC", (tmp_path / "etc",))
     assert main(["status"]) == 2
     assert "give --config DIR/operator.toml, or set" in capsys.readouterr().err
     (tmp_path / "anna" / "fencepost").mkdir(parents=True)
@@ -309,7 +309,7 @@ def test_a_definition_is_shown_with_a_word_of_its_latest_run_for_people_alone(
 def test_on_a_host_of_the_package_its_own_cluster_is_meant(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     with ScriptedVoter(answers(200, [])) as voter:
-        monkeypatch.setattr("fencepost.main.ETC", (Path(operator(tmp_path, voter.url)).parent,))
+        monkeypatch.setattr("fencepost.commands.remote.ETC", (Path(operator(tmp_path, voter.url)).parent,))
         assert main(["schedules"]) == 0
 
 
@@ -519,7 +519,7 @@ def test_what_runs_on_linux_alone_says_so_elsewhere_in_one_line(
 ) -> None:
     monkeypatch.setattr("platform.system", lambda: "Darwin")
     assert main(command) == 1
-    assert capsys.readouterr().err == f"fencepost: `fencepost {command[0]}` runs on Linux alone, and this is Darwin\n"
+    assert capsys.readouterr().err == f"fencepost: `fencepost {command[0]}` requires Linux; this system is Darwin\n"
 
 
 def test_the_command_that_attests_names_its_configuration_from_any_folder(

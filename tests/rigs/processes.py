@@ -118,7 +118,7 @@ class Cluster:
         """
         out, err = StringIO(), StringIO()
         with (
-            patch("fencepost.main.RetryPolicy", partial(RetryPolicy, total_s=patience_s)),
+            patch("fencepost.commands.remote.RetryPolicy", partial(RetryPolicy, total_s=patience_s)),
             patch.dict(os.environ, FENCEPOST_CONFIG=str(self.dir / config)),
             redirect_stdout(out),
             redirect_stderr(err),

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from fencepost import main as command_line
+from fencepost.commands import remote
 from fencepost.main import main
 from fencepost.models.changes import PreviewForm
 from fencepost.models.schedules import ScheduleForm
@@ -68,8 +68,8 @@ def test_nothing_is_changed_before_somebody_said_yes(
         words += ["--config", operator(tmp_path, voter.url)]
         assert main(words) == 2
         assert "this would delete ops/old; add --yes" in capsys.readouterr().err
-        monkeypatch.setattr(command_line, "_is_terminal", lambda: True)
-        monkeypatch.setattr(command_line, "_ask", lambda question: asked.append(question) or False)
+        monkeypatch.setattr(remote, "is_terminal", lambda: True)
+        monkeypatch.setattr(remote, "ask", lambda question: asked.append(question) or False)
         assert main(words) == 1
         assert posted(voter) == []
         assert main(words) == 0, "where nothing would delete nobody is asked"

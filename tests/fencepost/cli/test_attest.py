@@ -52,7 +52,7 @@ DONE = {
 @pytest.fixture
 def at_a_terminal(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], None]:
     def answers_with(text: str) -> None:
-        monkeypatch.setattr("fencepost.main._is_terminal", lambda: True)
+        monkeypatch.setattr("fencepost.commands.remote.is_terminal", lambda: True)
         monkeypatch.setattr("sys.stdin", io.StringIO(text))
 
     return answers_with

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 from fencepost_webhooks import verify
 
-from fencepost import main as command_line
 from fencepost.client.api import RunOrRange
+from fencepost.commands import remote
 from fencepost.main import main
 from tests.rigs.scripted_voter import ScriptedVoter, answers, operator, responds
 
@@ -35,7 +35,7 @@ def looks(monkeypatch: pytest.MonkeyPatch, number: int) -> None:
         if next(left, None) is None:
             raise KeyboardInterrupt
 
-    monkeypatch.setattr(command_line.time, "sleep", pause)
+    monkeypatch.setattr(remote.time, "sleep", pause)
 
 
 def test_what_is_new_is_copied_once_and_verifies(

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from fencepost import main as command_line
 from fencepost.client.api import RunOrRange
+from fencepost.commands import remote
 from fencepost.main import main
 from fencepost.models.changes import Triggered
 from fencepost.models.runs import ShowForm
@@ -64,7 +64,7 @@ def test_following_shows_each_line_when_it_is_whole_and_ends_with_the_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shown: list[str] = []
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: shown.append(capsys.readouterr().out))
+    monkeypatch.setattr(remote.time, "sleep", lambda _: shown.append(capsys.readouterr().out))
     script = (
         piece(b"one\ntw", may_grow=True),
         piece(b"", may_grow=True),
@@ -123,7 +123,7 @@ def test_waiting_shows_both_streams_where_they_were_written_to_or_why_there_is_n
     out: str,
     err: str,
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     run = responds(
         ShowForm, {"state": state, "attempts": [{"n": 2, "permit": 7, "tail": "", "exit_code": None, **attempt}]}
     )
@@ -140,7 +140,7 @@ def test_waiting_shows_both_streams_where_they_were_written_to_or_why_there_is_n
 def test_waiting_for_a_rerun_shows_its_new_attempt_alone_and_believes_no_voter_that_may_be_behind(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     first = {"n": 1, "permit": 7, "tail": "", "exit_code": 1, "ended_at": "x"}
     before = {"state": "Failed", "attempts": [first]}
     after = {"state": "Succeeded", "attempts": [first, {**first, "n": 2, "exit_code": 0}]}
@@ -165,7 +165,7 @@ def test_waiting_for_a_rerun_shows_its_new_attempt_alone_and_believes_no_voter_t
 def test_a_run_that_began_is_waited_for_though_no_voter_has_heard_of_it_yet(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     behind = problem(404, None, "There is no run 'r1'.", Fencepost_Stale="27")
     ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), behind, behind, ended) as voter:
@@ -176,7 +176,7 @@ def test_a_run_that_began_is_waited_for_though_no_voter_has_heard_of_it_yet(
 def test_what_is_written_while_no_owner_is_reached_is_shown_once_one_is(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     attempt = {"n": 1, "permit": 7, "tail": "two", "exit_code": 1}
     active, failed = (responds(ShowForm, {"state": state, "attempts": [attempt]}) for state in ("Active", "Failed"))
     script = (
@@ -204,7 +204,7 @@ def test_who_waits_is_told_once_that_no_owner_is_reached_and_when_one_is(
 ) -> None:
     slept_s: list[float] = []
     clock = SimpleNamespace(sleep=slept_s.append, monotonic=lambda: 0.0, time_ns=lambda: int(sum(slept_s) * 1e9))
-    monkeypatch.setattr(command_line, "time", clock)
+    monkeypatch.setattr(remote, "time", clock)
     alone = responds(ShowForm, {"state": "Pending", "attempts": []}, Fencepost_Stale="27")
     ended = responds(ShowForm, {"state": "Succeeded", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), *[alone] * 20, ended) as voter:
@@ -219,7 +219,7 @@ def test_who_waits_is_told_once_that_no_owner_is_reached_and_when_one_is(
 def test_a_run_is_waited_for_while_no_voter_can_be_reached(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     connect, tries = HTTPConnection.connect, count()
 
     def connects(connection: HTTPConnection) -> None:
@@ -240,7 +240,7 @@ def test_who_waits_no_longer_is_told_that_the_run_goes_on(
     def interrupted(_: float) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(command_line.time, "sleep", interrupted)
+    monkeypatch.setattr(remote.time, "sleep", interrupted)
     waits = responds(ShowForm, {"state": "Pending", "attempts": []})
     with ScriptedVoter(responds(Triggered, {"run_id": "r1"}), waits) as voter:
         assert main(["trigger", "ops/disk", "--wait", "--config", operator(tmp_path, voter.url)]) == 130
@@ -258,7 +258,7 @@ def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
     asked: tuple[str, ...],
     ends: str,
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     words = ["its turn", "a worker", "a worker", "a worker", None]
     looks = [responds(ShowForm, {"state": "Pending", "attempts": [], "waits_for": each}) for each in words]
     ended = responds(ShowForm, {"state": "Skipped", "attempts": []})
@@ -274,7 +274,7 @@ def test_who_waits_is_told_what_the_run_waits_for_once_it_lasts(
 def test_who_waits_is_told_once_how_each_try_of_a_webhook_failed(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     of_try = {"permit": 7, "ended_at": "x", "state": "Failed", "exit_code": None}
     refused = {**of_try, "n": 1, "http_status": None, "tail": "hooks.example: no network that is allowed\n"}
     broke = {**of_try, "n": 2, "http_status": 500, "tail": "<h1>\noops"}
@@ -327,7 +327,7 @@ def test_a_test_of_a_rule_says_how_it_was_answered_although_it_is_tried_again(
     says: str,
     code: int,
 ) -> None:
-    monkeypatch.setattr(command_line.time, "sleep", lambda _: None)
+    monkeypatch.setattr(remote.time, "sleep", lambda _: None)
     under_way = {"n": 1, "ended_at": None, "http_status": None, "exit_code": None, "tail": ""}
     runs = [
         {"state": "Pending", "attempts": each}

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from fencepost import main as command_line
+from fencepost.commands import remote
 from fencepost.main import main
 from fencepost.models.runs import ShowForm
 from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, operator, problem, responds
@@ -28,7 +28,7 @@ class Person(io.StringIO):
 
 
 def at_a_terminal(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
-    monkeypatch.setattr(command_line, "_is_terminal", lambda: True)
+    monkeypatch.setattr(remote, "is_terminal", lambda: True)
     monkeypatch.setattr("sys.stdin", Person(typed))
 
 

@@ -1,0 +1,1 @@
+"""Command implementations that use this process's files, streams, clock and environment."""

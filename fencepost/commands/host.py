@@ -1,0 +1,144 @@
+"""Commands that create, convert or diagnose this host's cluster files."""
+
+import os
+import secrets
+import sys
+import time
+import uuid
+from argparse import Namespace
+from dataclasses import asdict
+from getpass import getpass
+from pathlib import Path
+
+from fencepost.admin import init, prepare
+from fencepost.admin.requirements import kernel_warning
+from fencepost.cli.output import as_json
+from fencepost.client.sync import RetryPolicy
+from fencepost.commands.remote import ETC
+from fencepost.commands.stdio import is_terminal, render_page, report_done, warn, write_stdout
+from fencepost.config.files import load_node
+from fencepost.config.invitation import MAX_CHARS, Invitation
+from fencepost.config.layout import Layout, display_name
+from fencepost.errors import Exit, Mistake
+from fencepost.runner.ids import uuid7
+
+
+def init_cluster(arguments: Namespace) -> Exit:
+    """Create a cluster directory with new credentials."""
+    layout = Layout(
+        cluster_id=arguments.cluster_id or str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
+        voters=arguments.voters,
+        workers=arguments.workers,
+        base_port=arguments.base_port,
+        hosts=_hosts(arguments),
+        tls_from_ms=time.time_ns() // 1_000_000 if arguments.host else None,
+        name=display_name(arguments.folder.absolute().name),
+    )
+    init.create(arguments.folder, layout, secrets.token_hex)
+    if (warning := kernel_warning()) is not None:
+        warn(warning)
+    return report_done(
+        f"created {arguments.folder}: {', '.join(layout.files())}\n{_after_init(arguments)}",
+        f"created {arguments.folder}",
+    )
+
+
+def _hosts(arguments: Namespace) -> dict[str, str]:
+    known = {f"node{i}" for i in range(1, arguments.voters + 1)}
+    hosts: dict[str, str] = {}
+    for node, host in arguments.host:
+        if node not in known or node in hosts:
+            raise Mistake(f"--host {node}: name each of {', '.join(sorted(known))} at most once")
+        hosts[node] = host
+    return hosts
+
+
+def _after_init(arguments: Namespace) -> str:
+    folder = arguments.folder
+    if arguments.cluster_id:  # its voters are lost
+        return f"next: fencepost restore BACKUP {folder} (docs/how-to/disaster-recovery.md)"
+    voter = f"`fencepost runner --config {folder / 'node1.toml'}`"
+    return f"next: start each voter, as with {voter}, and then each worker, as with `fencepost worker`"
+
+
+def join_cluster(arguments: Namespace) -> Exit:
+    """Read an invitation from standard input and redeem it."""
+    from fencepost.cli.join import redeem_invitation  # noqa: PLC0415 - keeps other commands fast
+
+    if is_terminal():
+        text = getpass("invitation (it is not shown): ")
+    else:
+        text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
+    randomness = secrets.SystemRandom()
+    patience = RetryPolicy(mono_s=time.monotonic, pause=time.sleep)
+    next_step = redeem_invitation(
+        arguments.folder,
+        Invitation.read(text),
+        patience,
+        lambda: uuid7(time.time_ns() // 1_000_000, randomness),
+        secrets.token_hex,
+    )
+    return report_done(next_step, next_step)
+
+
+def prepare_voter(arguments: Namespace) -> Exit:
+    """Create an empty data directory for a voter that lost its disk."""
+    from fencepost.doctor.collect import Clocks, peer_generation  # noqa: PLC0415 - keeps other commands fast
+
+    config = load_node(arguments.config)
+    clocks = Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)
+    generation = arguments.generation or peer_generation(config, clocks)
+    disk_id = prepare.prepare(config, secrets.token_hex, generation or 1)
+    if generation is None:
+        warn(prepare.UNKNOWN_GENERATION_WARNING)
+    return report_done(
+        prepare.next_steps(config, arguments.config, disk_id), f"prepared {config.data_dir}: disk {disk_id}"
+    )
+
+
+def restore_cluster(arguments: Namespace) -> Exit:
+    """Rebuild every voter's data directory from a backup."""
+    from fencepost.admin import restore  # noqa: PLC0415 - keeps other commands fast
+    from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
+
+    statement = f"{arguments.statement} ({arguments.evidence})"
+    request = restore.RestoreRequest(
+        arguments.backup, arguments.folder, arguments.attester, statement, arguments.generation
+    )
+    restored = restore.restore_backup(request, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
+    return report_done(restore.next_steps(restored), f"restored {arguments.folder} as generation {restored.generation}")
+
+
+def grow_cluster(arguments: Namespace) -> Exit:
+    """Convert a stopped single voter into three."""
+    from fencepost.admin import grow  # noqa: PLC0415 - keeps other commands fast
+    from fencepost.process.one_machine import is_free  # noqa: PLC0415 - the same
+
+    here = grow.Host(time.time_ns() // 1_000_000, secrets.token_hex, is_free)
+    next_steps = grow.grow(arguments.folder, arguments.host, here)
+    return report_done(next_steps, f"{arguments.folder} has three voters now")
+
+
+def migrate_cluster(arguments: Namespace) -> Exit:
+    """Convert the data directories of a stopped cluster from release 052dd86."""
+    from fencepost.admin.migrate import migrate  # noqa: PLC0415 - keeps other commands fast
+    from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
+
+    report = migrate(arguments.folder, time.time_ns() // 1_000_000, secrets.token_hex, is_reachable)
+    return report_done(report, f"{arguments.folder} is migrated")
+
+
+def run_doctor(arguments: Namespace) -> Exit:
+    """Print the findings for this host; exit with 1 if any check fails."""
+    from fencepost.doctor.checks import evaluate  # noqa: PLC0415 - keeps other commands fast
+    from fencepost.doctor.collect import Clocks, collect_facts  # noqa: PLC0415 - the same
+    from fencepost.doctor.report import as_page  # noqa: PLC0415 - the same
+
+    config = os.environ.get("FENCEPOST_CONFIG")
+    installed = [each for each in ETC if any(each.glob("*.toml"))] or [*ETC[:1]]
+    named = arguments.config or ([Path(config).parent] if config else installed)
+    findings = evaluate(collect_facts(named, Clocks(lambda: time.time_ns() / 1e9, time.perf_counter)))
+    write_stdout(
+        as_json([asdict(each) for each in findings]) if arguments.json else render_page(as_page(findings), False)  # noqa: FBT003 -- signature of `Render`
+    )
+    return Exit.REFUSED if any(each.verdict == "wrong" for each in findings) else Exit.DONE

@@ -1,0 +1,78 @@
+"""Runs API commands from a shell, and finds their configuration."""
+
+import os
+import shlex
+import sys
+import time
+from argparse import Namespace
+from collections.abc import Mapping
+from functools import cache
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from fencepost.cli.job_output import redirected_streams
+from fencepost.cli.shell import Shell
+from fencepost.client.sync import Client, RetryPolicy, http_client
+from fencepost.commands.stdio import ask, is_terminal, render_page, warn, write_line, write_stdout
+from fencepost.config.files import ClientConfig, load_client, recovery_beside
+from fencepost.config.layout import FOLDER, LOOPBACK
+from fencepost.errors import Exit, Mistake
+
+ETC = (Path("/etc/fencepost"), Path("/etc/fencepost-worker"))
+"""The Debian package's directories for a voter and a worker."""
+
+
+def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
+    """Run an API command with this process's streams, clock and configuration."""
+    shell = Shell(
+        connect=cache(lambda: _client(find_config(arguments, environ))),
+        write=lambda text, _: write_stdout(text),
+        write_error=lambda text: write_line(text, sys.stderr),
+        warn=warn,
+        deprecated=warn,
+        now_ms=lambda: time.time_ns() // 1_000_000,
+        render=render_page,
+        confirm=ask if is_terminal() else None,
+        sleep=time.sleep,
+        pipes=redirected_streams,
+        recovery=lambda: recovery_beside(find_config(arguments, environ)),
+    )
+    done: Exit = arguments.do(arguments, shell)
+    return done
+
+
+def find_config(arguments: Namespace, environ: Mapping[str, str]) -> Path:
+    """Return the client configuration: `--config`, $FENCEPOST_CONFIG, the working directory's or the installed one.
+
+    Raises:
+        Mistake: there is none, or the working directory's cannot be trusted.
+    """
+    path = arguments.config or environ.get("FENCEPOST_CONFIG")
+    if path:
+        return Path(path)
+    found = Path(FOLDER, "operator.toml")
+    if not os.access(found, os.F_OK):  # also true if this user cannot search the directory
+        installed = ETC[0] / found.name
+        if os.access(installed, os.R_OK):  # normally only for root
+            return installed
+        there = _suggest_config() or "DIR/operator.toml"
+        raise Mistake(f"no configuration: give --config {there}, or set FENCEPOST_CONFIG to it")
+    if found.stat().st_uid != os.geteuid() or not _is_loopback_only(load_client(found)):
+        raise Mistake(f"{found} is another user's, or names another machine; if you trust it, pass --config {found}")
+    return found
+
+
+def _suggest_config() -> str | None:
+    """Return a shell-quoted configuration path to suggest, from the usual locations."""
+    folders = (Path(FOLDER), Path(), Path("~/fencepost").expanduser(), ETC[0])
+    files = (folder / f"{role}.toml" for folder in folders for role in ("operator", "viewer", "recovery"))
+    return next((shlex.quote(str(file)) for file in files if os.access(file, os.R_OK)), None)
+
+
+def _is_loopback_only(config: ClientConfig) -> bool:
+    """Return whether all URLs are local. An untrusted directory could otherwise send any file away as the token."""
+    return all(urlsplit(url).hostname == LOOPBACK for url in config.management_urls)
+
+
+def _client(path: Path) -> Client:
+    return http_client(load_client(path), RetryPolicy(mono_s=time.monotonic, pause=time.sleep))

@@ -1,0 +1,82 @@
+"""Output and prompts on the standard streams."""
+
+import errno
+import os
+import sys
+import time
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import TextIO
+
+from fencepost.cli.output import Page, plain
+from fencepost.client.formatting import printable
+from fencepost.errors import Exit, Unwritten
+
+
+def render_page(page: Page, local: bool) -> str:  # noqa: FBT001 -- as `Draw` says
+    """Render a page for standard output, loading `rich` only for a terminal."""
+    if sys.stdout is None or not sys.stdout.isatty():
+        return plain(page, local)
+    from rich.console import Console  # noqa: PLC0415 - only a terminal needs it
+
+    from fencepost.cli.terminal import Terminal  # noqa: PLC0415 - the same
+
+    return Terminal(Console(), datetime.fromtimestamp(time.time_ns() / 1e9, UTC), local).render(page)
+
+
+def is_terminal() -> bool:
+    """Return whether both standard input and output are terminals."""
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stdout))
+
+
+def ask(question: str) -> bool:
+    """Ask a yes/no question; the default is no."""
+    write_stdout(question)
+    return sys.stdin.readline().strip().lower() in {"y", "yes"}
+
+
+def write_stdout(text: str) -> None:
+    """Print on standard output; raises Unwritten."""
+    write_line(text, sys.stdout)
+
+
+def write_line(text: str, stream: TextIO | None) -> None:
+    """Print and flush, so that a failure raises Unwritten now instead of being lost at exit."""
+    if stream is None:  # closed before startup
+        raise Unwritten(OSError(errno.EBADF, os.strerror(errno.EBADF)))
+    try:
+        stream.write(text + "\n")
+        stream.flush()
+    except OSError as error:
+        _discard_output(stream)
+        raise Unwritten(error) from error
+
+
+def warn(line: str) -> None:
+    """Print a one-line diagnostic with the program's name, replacing control characters."""
+    write_stderr(f"fencepost: {printable(line)}")
+
+
+def write_stderr(line: str) -> None:
+    """Print on standard error, ignoring failures."""
+    with suppress(OSError):
+        try:
+            if sys.stderr is not None:
+                sys.stderr.write(line + "\n")
+        except OSError:
+            _discard_output(sys.stderr)
+
+
+def _discard_output(stream: TextIO | None) -> None:
+    """Redirect a broken stream to /dev/null, so that the interpreter's final flush does not fail again."""
+    if stream is not None:
+        os.dup2(os.open(os.devnull, os.O_WRONLY), stream.fileno())
+
+
+def report_done(text: str, fallback: str) -> Exit:
+    """Print the result of a completed change. If that fails, warn with `fallback` and still succeed."""
+    try:
+        write_stdout(text)
+    except Unwritten as error:
+        warn(f"{fallback}; {error}")
+    return Exit.DONE
