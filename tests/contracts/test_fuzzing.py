@@ -77,7 +77,7 @@ def test_nothing_that_a_program_may_send_is_answered_otherwise_than_documented(t
     try:
         cluster.start_voters()
         cluster.apply(SCHEDULES)
-        assert cluster.told("trigger", "ops/ping").returncode == 0
+        assert cluster.cli("trigger", "ops/ping").returncode == 0
         told = setting(cluster, cluster.runs()[0]["run_id"])
         words = ["--url", f"http://127.0.0.1:{cluster.base + 201}", "--checks", ",".join(CHECKS), "--seed", "1"]
         words += ["--phases", "coverage,fuzzing", "--max-examples", "10", "--continue-on-failure", "--no-shrink"]

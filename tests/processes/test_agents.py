@@ -166,7 +166,7 @@ def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
     """The reasons, what is not known, what it blocks and what a person has to do; and a bait in the output."""
     with running_cluster(tmp_path, voters=1) as cluster:
         cluster.apply(command_schedule("close", f"echo {BAIT}; {UNTIL_LET_GO}", every="1h"))
-        assert cluster.told("trigger", "test/close").returncode == 0
+        assert cluster.cli("trigger", "test/close").returncode == 0
         attempt = wait_for(
             "the launch", lambda: next((each for each in cluster.runs()[0]["attempts"] if each["execution_id"]), None)
         )

@@ -23,7 +23,7 @@ def recipe(heading):
 def fail_a_job(cluster, fixed):
     argv = json.dumps(["sh", "-c", 'printf %s "$0"; test -e "$1"', OUTPUT, str(fixed)])
     cluster.apply(f'[[schedule]]\nnamespace = "later"\nname = "job"\nevery = "1h"\ncommand.argv = {argv}')
-    cluster.told("trigger", "later/job")
+    cluster.cli("trigger", "later/job")
 
 
 def test_services_accept_alerts_and_the_routing_key_is_never_stored(tmp_path):
@@ -33,17 +33,17 @@ def test_services_accept_alerts_and_the_routing_key_is_never_stored(tmp_path):
     with serving(Webhooks) as (port, received), running_cluster(tmp_path, made=made) as cluster:
         url = f"http://127.0.0.1:{port}"
         cluster.apply('[[schedule]]\nnamespace = "billing"\nname = "job"\nevery = "1h"\ncommand.argv = ["true"]')
-        assert "no notification rule covers failures in billing" in cluster.told("doctor").stdout
+        assert "no notification rule covers failures in billing" in cluster.cli("doctor").stdout
         keep_secret(cluster.dir, "pagerduty-key", ROUTING_KEY, "ops")
         cluster.apply(re.sub(r'https://[^"]+', f"{url}/pagerduty", recipe("PagerDuty")))
-        assert "no notification rule" not in cluster.told("doctor").stdout
+        assert "no notification rule" not in cluster.cli("doctor").stdout
         for service in ("discord", "teams"):
             keep_secret(cluster.dir, f"{service}-url", f"{url}/{service}", "ops")
             cluster.apply(recipe("Discord or Microsoft Teams").replace("discord", service))
         fail_a_job(cluster, tmp_path / "fixed")
         wait_for("three alerts", lambda: len(received) >= 3)
         (tmp_path / "fixed").touch()
-        cluster.told("trigger", "later/job")
+        cluster.cli("trigger", "later/job")
         wait_for("the resolve", lambda: any(body.get("event_action") == "resolve" for _, _, body in received))
     assert {("discord", 204), ("teams", 202)} <= {each[:2] for each in received}
     paged = [(status, body["event_action"]) for service, status, body in received if service == "pagerduty"]

@@ -55,7 +55,7 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         for each in older:
             each.touch()
         cluster.apply(here(cluster, block("toml")))
-        done = cluster.told("trigger", "ops/backup", "--wait")
+        done = cluster.cli("trigger", "ops/backup", "--wait")
         assert done.returncode == 0, done.stdout + done.stderr
         (made,) = set(folder.iterdir()) - set(older)
         assert sorted(folder.iterdir()) == [*older[-13:], made]
@@ -66,15 +66,15 @@ def test_the_schedule_of_the_page_keeps_the_last_ones_and_a_voter_that_is_left_a
         wait_for("what a follower applies later", lambda: has_tables(cluster.dir / "data" / "node2"))
         cluster.kill(*cluster.voters[1:])
         wait_for("the last voter to know", lambda: is_alone(cluster.json("status")))
-        alone = cluster.told("backup", "--into", str(tmp_path / "alone"))
+        alone = cluster.cli("backup", "--into", str(tmp_path / "alone"))
         assert (alone.returncode, "has no leader" in alone.stderr) == (0, True)
         before = {each.name: each.read_bytes() for each in (cluster.dir / "data" / "node2").iterdir()}
         for name, code, why in (("node1", 1, "another process is using this directory"), ("node2", 0, "")):
             data_dir = cluster.dir / "data" / name
-            dead = cluster.told("backup", "--from", str(data_dir), "--into", str(tmp_path / "alone"))
+            dead = cluster.cli("backup", "--from", str(data_dir), "--into", str(tmp_path / "alone"))
             assert (dead.returncode, why in dead.stderr) == (code, True), dead.stderr
         assert {each.name: each.read_bytes() for each in (cluster.dir / "data" / "node2").iterdir()} == before
-        listed = cluster.told("backup", "verify", str(made), *map(str, (tmp_path / "alone").iterdir()))
+        listed = cluster.cli("backup", "verify", str(made), *map(str, (tmp_path / "alone").iterdir()))
         assert listed.returncode == 0, listed.stderr
         assert listed.stdout.count("is intact.") == len([made, alone, dead])
         assert "s3cret" not in listed.stdout + alone.stdout + done.stdout + "".join(
@@ -94,16 +94,16 @@ def test_a_new_disk_that_nobody_has_accepted_gives_no_empty_backup_and_no_empty_
             wait_for("what a follower applies later", lambda name=name: has_tables(cluster.dir / "data" / name))
         cluster.kill("node1", "node3")
         shutil.rmtree(cluster.dir / "data" / "node1")
-        prepared = cluster.told("voter", "prepare", "--config", str(cluster.dir / "node1.toml"))
+        prepared = cluster.cli("voter", "prepare", "--config", str(cluster.dir / "node1.toml"))
         assert prepared.returncode == 0, prepared.stderr
         cluster.start("node1")
         wait_for("the new disk to be asked first", lambda: (cluster.json("status") or {}).get("node") == "node1")
-        listed = cluster.told("schedules")
+        listed = cluster.cli("schedules")
         assert (listed.returncode, "ops/backup" in listed.stdout) == (0, True), listed.stdout + listed.stderr
-        taken = cluster.told("backup", "--into", str(tmp_path / "backups"))
+        taken = cluster.cli("backup", "--into", str(tmp_path / "backups"))
         assert (taken.returncode, "backup of node2" in taken.stdout) == (0, True), taken.stdout + taken.stderr
         cluster.kill("node2")
         for words in (["schedules"], ["runs"], ["unknown"], ["backup", "--into", str(tmp_path / "backups")]):
-            done = cluster.told(*words)
+            done = cluster.cli(*words)
             assert (done.returncode, "not accepted as node1" in done.stderr) == (1, True), done.stdout + done.stderr
         assert len(list((tmp_path / "backups").iterdir())) == 1

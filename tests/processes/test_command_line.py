@@ -32,7 +32,7 @@ def ran(cluster: Cluster, *words: str, code: int = 0, config: str = "operator.to
 
 def said(cluster: Cluster, *words: str, code: int = 0, config: str = "operator.toml") -> str:
     """Run a command in this process."""
-    return checked(cluster.told(*words, config=config), words, code)
+    return checked(cluster.cli(*words, config=config), words, code)
 
 
 def checked(done: subprocess.CompletedProcess[str], words: tuple[str, ...], code: int) -> str:
@@ -115,7 +115,7 @@ def accepted(cluster: Cluster) -> dict[str, Any] | None:
 
 
 def stale_answer(cluster: Cluster) -> subprocess.CompletedProcess[str] | None:
-    done = cluster.told("runs", "--json", config="other.toml")
+    done = cluster.cli("runs", "--json", config="other.toml")
     return done if done.returncode == 0 and done.stderr else None
 
 
@@ -154,7 +154,7 @@ def test_a_voter_that_does_not_own_relays_and_a_minority_says_that_it_is_stale(t
         stale = wait_for("a stale answer", lambda: stale_answer(cluster))
         assert "stale" in stale.stderr.lower()
         assert len(json.loads(stale.stdout)) == 1
-        done = cluster.told("trigger", "test/job", config="other.toml", patience_s=1.0)
+        done = cluster.cli("trigger", "test/job", config="other.toml", patience_s=1.0)
         assert done.returncode in {1, 3}, "a minority took a change"
 
 

@@ -59,7 +59,7 @@ async def answer_to_cancel(window: Any) -> str:
 async def test_output_is_read_live_and_a_cancel_is_told_as_it_is_while_the_owner_dies(tmp_path: Path) -> None:
     with running_cluster(tmp_path) as cluster:
         cluster.apply(command_schedule("long", COUNTS, every="1h"))
-        assert cluster.told("trigger", "test/long").returncode == 0
+        assert cluster.cli("trigger", "test/long").returncode == 0
         run_id = cluster.runs("--schedule", "test/long")[0]["run_id"]
         url = served(cluster)
         async with browser() as chromium, page(chromium, url) as window:

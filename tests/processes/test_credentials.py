@@ -28,7 +28,7 @@ def reload(cluster: Cluster, event: str) -> None:
 
 
 def works(cluster: Cluster, config: str = "operator.toml") -> bool:
-    return cluster.told("schedules", config=config).returncode == 0
+    return cluster.cli("schedules", config=config).returncode == 0
 
 
 def test_what_stands_in_the_files_is_renewed_at_a_signal(tmp_path: Path) -> None:
@@ -84,7 +84,7 @@ def by_each_voter(invitation: str) -> str:
 
 
 def invited(cluster: Cluster, *words: str, config: str = "operator.toml") -> str:
-    done = cluster.told(*words, config=config)
+    done = cluster.cli(*words, config=config)
     assert done.returncode == 0, done.stderr
     return done.stdout
 
@@ -94,7 +94,7 @@ def value(folder: Path, name: str) -> str:
 
 
 def runs_hello(cluster: Cluster) -> bool:
-    return cluster.told("trigger", "demo/hello", "--wait").returncode == 0
+    return cluster.cli("trigger", "demo/hello", "--wait").returncode == 0
 
 
 def is_known(cluster: Cluster, node: int, token: str) -> bool:
@@ -128,19 +128,19 @@ def test_a_new_host_comes_renews_its_credential_and_goes(tmp_path: Path) -> None
         stolen = join(tmp_path / "thief", first)
         assert (stolen.returncode, "another host has used this invitation" in stolen.stderr) == (1, True)
         assert not (tmp_path / "thief").exists()
-        assert "contested" in cluster.told("events").stdout
+        assert "contested" in cluster.cli("events").stdout
 
         again, old = by_each_voter(invited(cluster, "credential", "rotate", "web3")), value(host, "web3")
         assert join(host, again).returncode == 0
         new = value(host, "web3")
         seen |= {again.strip(), new}
         assert all(is_known(cluster, node, each) for node in (1, 2, 3) for each in (old, new))
-        assert cluster.told("credential", "revoke", "web3", "--older").returncode == 0
+        assert cluster.cli("credential", "revoke", "web3", "--older").returncode == 0
         assert runs_hello(cluster), "the running worker takes its new value up by itself"
         wait_for("all voters to refuse the old one", lambda: not any(is_known(cluster, n, old) for n in (1, 2, 3)))
 
         assert "web3" in {each["name"] for each in cluster.json("status")["workers"]}
-        assert cluster.told("credential", "revoke", "web3", "--yes").returncode == 0
+        assert cluster.cli("credential", "revoke", "web3", "--yes").returncode == 0
         wait_for("all voters to refuse it", lambda: not any(is_known(cluster, n, new) for n in (1, 2, 3)))
         status = cluster.json("status")
         assert "web3" not in {*status["unheard"], *(each["name"] for each in status["workers"])}
@@ -151,7 +151,7 @@ def test_a_new_host_comes_renews_its_credential_and_goes(tmp_path: Path) -> None
 
 def test_people_hand_out_no_more_than_they_have(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=3, workers=0) as cluster:
-        refused = cluster.told("credential", "add", "rita", "--role", "recovery")
+        refused = cluster.cli("credential", "add", "rita", "--role", "recovery")
         assert (refused.returncode, "not of 'recovery'" in refused.stderr) == (1, True)
         invitation = invited(cluster, "credential", "add", "rita", "--role", "recovery", config="recovery.toml")
         assert join(tmp_path / "rita", invitation).returncode == 0
@@ -160,5 +160,5 @@ def test_people_hand_out_no_more_than_they_have(tmp_path: Path) -> None:
             file.write_text(
                 f'management_urls = ["http://127.0.0.1:{cluster.base + 200 + node}"]\ncredential = "credentials/rita.token"\n'
             )
-            assert cluster.told("unknown", config=str(file)).returncode == 0
-        assert cluster.told("credential", "revoke", "rita").returncode == 1, "an operator does not end it either"
+            assert cluster.cli("unknown", config=str(file)).returncode == 0
+        assert cluster.cli("credential", "revoke", "rita").returncode == 1, "an operator does not end it either"

@@ -34,7 +34,7 @@ def test_leadership_moves_once_before_work_is_lost(tmp_path: Path) -> None:
         wait_for("both in contact", lambda: all(events(cluster, name, "lineage") for name in WORKERS) or None)
         for name in ("one", "two"):
             cluster.apply(command_schedule(name, "until test -e let_go; do sleep 1; done", every="1h"))
-            assert cluster.told("trigger", f"test/{name}").returncode == 0
+            assert cluster.cli("trigger", f"test/{name}").returncode == 0
         wait_for("both at work", lambda: states(cluster) == ["Accepted"] * 2 or None)
         first = cluster.wait_for_owner()
         for name in WORKERS:

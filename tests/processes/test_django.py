@@ -167,7 +167,7 @@ def test_gunicorn_drains_a_running_task_on_sigterm(cluster, database):
     argv = ("gunicorn", "--preload", "--workers=2", "--bind=127.0.0.1:0", "django.core.wsgi:get_wsgi_application()")
     with project(cluster, database, *argv) as gunicorn:
         run_tasks(cluster, ["async", "isolated"])
-        cluster.told("trigger", "shop/slow")
+        cluster.cli("trigger", "shop/slow")
         wait_for("the task to start", (cluster.dir / "started").exists)
         gunicorn.terminate()
         wait_for("the drain", lambda: "waiting_for_work" in cluster.log("project").read_text())

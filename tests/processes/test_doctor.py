@@ -22,7 +22,7 @@ def test_a_cluster_before_its_start_while_it_runs_and_without_a_majority(tmp_pat
 
     def doctor(code: int) -> dict[tuple[str, str], set[str]]:
         """Return what it says of each file and check: the folder is that of FENCEPOST_CONFIG."""
-        done = made.told("doctor", "--json")
+        done = made.cli("doctor", "--json")
         assert done.returncode == code, done.stdout + done.stderr
         assert not [token for token in tokens if token in done.stdout + done.stderr]
         found: dict[tuple[str, str], set[str]] = {}
@@ -57,9 +57,9 @@ def test_a_cluster_before_its_start_while_it_runs_and_without_a_majority(tmp_pat
 def test_what_is_no_configuration_is_said_in_a_line(tmp_path: Path) -> None:
     made = Cluster(tmp_path, voters=1, workers=0)
     for name in ("nowhere", str(made.dir / "data")):
-        done = made.told("doctor", "--config", name)
+        done = made.cli("doctor", "--config", name)
         assert (done.returncode, done.stdout, done.stderr.count("\n")) == (2, "", 1)
     (made.dir / "credentials" / "operator.token").chmod(0o644)
-    done = made.told("doctor", "--config", str(made.dir / "operator.toml"))
+    done = made.cli("doctor", "--config", str(made.dir / "operator.toml"))
     assert done.returncode == 1
     assert "chmod 600" in done.stdout

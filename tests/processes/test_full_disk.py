@@ -157,7 +157,7 @@ def test_with_every_disk_full_nothing_is_permitted_and_all_recover(tmp_path: Pat
         with filled(cluster.dir / "data" / "node1"):
             wait_for("it to be not ready", lambda: not is_ready(cluster, "node1"))
             since = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
-            refused = cluster.told("disable", "test/tick", patience_s=4.0)
+            refused = cluster.cli("disable", "test/tick", patience_s=4.0)
             assert refused.returncode not in {0, 3}, "certainly not done, and said so"
             launched = max(instant for instant, _, _ in launches(tmp_path, "tick"))
             assert launched <= since, "launched without a durable permit"

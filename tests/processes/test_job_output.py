@@ -38,7 +38,7 @@ def cluster(tmp_path):
 
 
 def run_to_failure(cluster):
-    assert cluster.told("trigger", "test/leak").returncode == 0
+    assert cluster.cli("trigger", "test/leak").returncode == 0
     (run,) = wait_for("the failure", lambda: [each for each in cluster.runs() if each["state"] == "Failed"])
     return run["run_id"]
 
@@ -65,7 +65,7 @@ def test_output_is_masked_shipped_escaped_and_outlives_its_worker(cluster):
     os.close(terminal)
 
     cluster.kill("worker")
-    gone = cluster.told("logs", run_id)
+    gone = cluster.cli("logs", run_id)
     assert (gone.returncode, gone.stdout) == (1, "")
     assert "bad password [hidden]" in gone.stderr
     assert f"https://logs.test/{run_id}" in gone.stderr

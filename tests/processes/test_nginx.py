@@ -74,7 +74,7 @@ def test_a_worker_works_through_nginx_and_renews_its_certificate_there(tmp_path:
     node.write_text(replaced(text, ("[tls]\n", "[tls]\nadmission = false\n")))
     text = re.sub(r"(?m)^admission_urls = .*$", f"admission_urls = {urls}", worker.read_text())
     worker.write_text(replaced(text, ('ca = "credentials/ca.pem"', f'ca = "{own / "ca.pem"}"')))
-    cluster.give_short_life("worker1")
+    cluster.issue_expiring_certificate("worker1")
     with nginx(own, site) as log, running_cluster(tmp_path, made=cluster):
         cluster.apply(EVERY_SECOND)
         wait_for("some runs", lambda: cluster.json("status")["runs"]["Succeeded"] > 2)

@@ -47,7 +47,7 @@ def test_who_is_on_call_hears_of_a_failure_and_of_the_recovery(tmp_path: Path) -
         def told() -> list[str]:
             return list(dict.fromkeys(json.loads(body)["text"] for _, _, _, body in requests))
 
-        cluster.told("trigger", "ops/backup")
+        cluster.cli("trigger", "ops/backup")
         wait_for("news of the failure", lambda: len(told()) == 1)
         assert told()[0].startswith("ops/backup failed (exit code 1): run scheduled for ")
         (log,) = (
@@ -58,9 +58,9 @@ def test_who_is_on_call_hears_of_a_failure_and_of_the_recovery(tmp_path: Path) -
         assert json.loads(log)["exit_code"] == 1
         wait_for("the mail", lambda: mail.exists() and mail.read_text().endswith("disk full"))
         flag.touch()
-        cluster.told("trigger", "ops/backup")
+        cluster.cli("trigger", "ops/backup")
         wait_for("the recovery in a notice", lambda: notices(cluster) == 2)
-        cluster.told("notify", "test", "ops/on-call")
+        cluster.cli("notify", "test", "ops/on-call")
         wait_for("the test, alone", lambda: told()[1:] == ["Test notification from ops/on-call. No action is needed."])
         assert notices(cluster) == 3
 

@@ -120,17 +120,17 @@ def misled(cluster: Cluster) -> Iterator[str]:
     pasted.write_text(f'management_urls = ["http://127.0.0.1:1"]\ncredential = "{token.read_text().strip()}"\n')
     for path in (address, pasted, token, credentials / "worker1.pem", secrets / "refuses", secrets / "key"):
         for words in (["status"], ["runner"], ["worker"], ["doctor"]):
-            done = cluster.told(*words, "--config", str(path), patience_s=0.1)
+            done = cluster.cli(*words, "--config", str(path), patience_s=0.1)
             assert done.returncode != 0, (words, path)
             yield done.stdout + done.stderr
-        yield cluster.told("apply", "-f", str(path)).stderr
+        yield cluster.cli("apply", "-f", str(path)).stderr
     address.unlink()
     pasted.unlink()
 
 
 def invited(cluster: Cluster) -> Iterator[str]:
     """Yield an invitation, and then what `join` says of it, broken and whole."""
-    whole = cluster.told("worker", "add", "web3").stdout.strip()
+    whole = cluster.cli("worker", "add", "web3").stdout.strip()
     yield whole
     for text in (whole[:-9], whole):
         words = [*FENCEPOST, "join", str(cluster.folder / "web3")]
@@ -152,9 +152,9 @@ def answers(cluster: Cluster) -> Iterator[str]:
         with urlopen(request) as answer:
             yield answer.read().decode(errors="replace")
     for words in (["status"], ["doctor"], ["endpoints"], ["show", "ops/refuses"]):
-        yield cluster.told(*words).stdout
-    backup = cluster.told("backup", "--into", str(cluster.folder / "backups"), "--json").stdout
-    yield backup + cluster.told("backup", "verify", json.loads(backup)["file"]).stdout
+        yield cluster.cli(*words).stdout
+    backup = cluster.cli("backup", "--into", str(cluster.folder / "backups"), "--json").stdout
+    yield backup + cluster.cli("backup", "verify", json.loads(backup)["file"]).stdout
 
 
 @pytest.mark.host
@@ -168,7 +168,7 @@ def test_c84_a_planted_secret_is_nowhere_else(tmp_path: Path, monkeypatch: pytes
         with running_cluster(tmp_path, made=made) as cluster:
             names = planted(cluster, hooks.server.server_port)
             for name in names:
-                said.append(cluster.told("trigger", f"ops/{name}").stdout)
+                said.append(cluster.cli("trigger", f"ops/{name}").stdout)
             wait_for("the one that stays", lambda: "sleep 60" in processes())
             said.append(processes())
             invitation, *of_join = invited(cluster)

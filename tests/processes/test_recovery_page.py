@@ -93,7 +93,7 @@ class Page:
 
     def _read_rows(self) -> None:
         """Take the revisions from what `unknown` lists, as a reader does."""
-        listed = json.loads(self.cluster.told("unknown", "--json", "--config", "cluster/recovery.toml").stdout)
+        listed = json.loads(self.cluster.cli("unknown", "--json", "--config", "cluster/recovery.toml").stdout)
         of_it = [row for row in listed if row["incarnation"] == self.known["INCARNATION"]]
         self.known["ROWS"] = " ".join(f"--row {row['run_id']}:{row['attempt']}:{row['row_revision']}" for row in of_it)
         revisions = [str(row["row_revision"]) for row in of_it if row["run_id"] == self.known["RUN"]]
@@ -112,7 +112,7 @@ class Page:
                 self.cluster.start("worker")
                 return ""
             case ["fencepost", *rest]:
-                done = self.cluster.told(*rest)
+                done = self.cluster.cli(*rest)
             case _:
                 done = subprocess.run(
                     ["bash", "-c", command.replace(PROCESSES, " ".join(readable()))],
@@ -131,7 +131,7 @@ class Page:
     def launch(self, *names: str) -> None:
         """Have a run of each schedule accepted by the worker."""
         for name in names:
-            done = self.cluster.told("trigger", f"billing/{name}")
+            done = self.cluster.cli("trigger", f"billing/{name}")
             assert done.returncode == 0, done.stderr
         self.await_accepted(len(names))
 
@@ -161,7 +161,7 @@ class Page:
                 (self.cluster.folder / "let_go").unlink()
                 self.launch("close", "report", "ledger")
                 self.signal("worker", signal.SIGSTOP)
-                assert self.cluster.told("cancel", self.known["RUN"]).returncode == 0
+                assert self.cluster.cli("cancel", self.known["RUN"]).returncode == 0
             case "6. Recover from a lost worker host":
                 self.cluster.kill("worker")  # the one that hangs, with the two runs that nobody cancelled
                 shutil.rmtree(self.cluster.dir / "data" / "worker1")
@@ -173,7 +173,7 @@ class Page:
 
     def kill_keeper(self) -> None:
         """Kill the worker, and the process that keeps its command, which is the command's parent."""
-        (attempt,) = json.loads(self.cluster.told("show", self.known["RUN"], "--json").stdout)["attempts"]
+        (attempt,) = json.loads(self.cluster.cli("show", self.known["RUN"], "--json").stdout)["attempts"]
         command = host.process(int(attempt["execution_id"].split("/")[1]))
         assert command is not None
         self.cluster.kill("worker")
@@ -240,10 +240,10 @@ def test_every_occurrence_skipped_during_an_incident_runs_once(tmp_path, monkeyp
             for command, promised in steps:
                 page.follow(kind, command, promised)
 
-        shown = json.loads(cluster.told("show", page.known["RUN"], "--json").stdout)
+        shown = json.loads(cluster.cli("show", page.known["RUN"], "--json").stdout)
         killed, *skipped = instants_between(shown["scheduled_for"], page.known["TO"], 3)
         assert len(skipped) >= 3
-        assert cluster.told("disable", "billing/close").returncode == 0
+        assert cluster.cli("disable", "billing/close").returncode == 0
         wait_for("the queue to drain", lambda: {row["state"] for row in cluster.runs()} <= {"Succeeded", "Skipped"})
         page.follow("console", page.followed[-1], ["no run was created"])
         counts = Counter(at for at, _, _ in launches(tmp_path, "close").elements())

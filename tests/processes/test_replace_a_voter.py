@@ -114,17 +114,17 @@ def test_a_voter_whose_host_is_gone_goes_on_at_another_address_with_a_file_made_
 def test_a_new_disk_of_a_restored_cluster_is_taken_without_a_word_about_generations(tmp_path: Path) -> None:
     with running_cluster(tmp_path, workers=0) as cluster:
         cluster.wait_for_owner()
-        assert cluster.told("backup", "--into", str(tmp_path / "backups")).returncode == 0
+        assert cluster.cli("backup", "--into", str(tmp_path / "backups")).returncode == 0
         (backup,) = (tmp_path / "backups").iterdir()
         cluster.kill(*cluster.voters)
         stated = ["--attester", "Rita", "--statement", "all are gone", "--evidence", "OPS-12"]
-        restored = cluster.told("restore", str(backup), str(cluster.dir), *stated)
+        restored = cluster.cli("restore", str(backup), str(cluster.dir), *stated)
         assert restored.returncode == 0, restored.stderr
         cluster.start_voters()
         cluster.kill("node3")
         shutil.rmtree(cluster.dir / "data" / "node3")
-        prepared = cluster.told("voter", "prepare", "--config", str(cluster.dir / "node3.toml"))
+        prepared = cluster.cli("voter", "prepare", "--config", str(cluster.dir / "node3.toml"))
         assert (prepared.returncode, prepared.stderr) == (0, "")
         cluster.start("node3")
-        replaced = cluster.told("voter", "replace", "node3")
+        replaced = cluster.cli("voter", "replace", "node3")
         assert replaced.returncode == 0, replaced.stderr

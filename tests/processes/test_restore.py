@@ -82,7 +82,7 @@ def launched(folder: Path) -> Counter[tuple[str, str]]:
 
 
 def triggered(cluster: Cluster, name: str) -> str:
-    done = cluster.told("trigger", f"test/{name}")
+    done = cluster.cli("trigger", f"test/{name}")
     assert done.returncode == 0, done.stderr
     (run_id,) = re.findall(r"run_id: (\S+)", done.stdout)
     return str(run_id)
@@ -93,13 +93,13 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
         cluster.apply(SCHEDULES.replace("{folder}", str(tmp_path)))
         long = triggered(cluster, "long")
         wait_for("work on both workers", lambda: len(launched(tmp_path)) > 8)
-        taken = cluster.told("backup", "--into", str(tmp_path / "backups"))
+        taken = cluster.cli("backup", "--into", str(tmp_path / "backups"))
         assert taken.returncode == 0, taken.stderr
         (backup,) = (tmp_path / "backups").iterdir()
         at_backup = sum(launched(tmp_path).values())
         wait_for("work that the backup does not know", lambda: sum(launched(tmp_path).values()) > at_backup + 8)
         key = fresh_key()
-        assert cluster.told("trigger", "test/asked", "--key", key).returncode == 0
+        assert cluster.cli("trigger", "test/asked", "--key", key).returncode == 0
         wait_for("what somebody asked for", lambda: launches(tmp_path, "asked"))
 
         workers = {name: process.pid for name, process in cluster.processes.items() if name not in cluster.voters}
@@ -112,7 +112,7 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
             follow(cluster, line, backup)
         cluster.wait_for_owner()
 
-        again = cluster.told("trigger", "test/asked", "--key", key)
+        again = cluster.cli("trigger", "test/asked", "--key", key)
         assert (again.returncode, "before the cluster was restored" in again.stderr) == (1, True), again.stderr
         wait_for("work of the new generation", lambda: len(launched(tmp_path)) > len(at_loss) + 8)
         assert {name: process.pid for name, process in cluster.processes.items() if name in workers} == workers
@@ -132,9 +132,9 @@ def test_workers_go_on_after_a_restore_and_nothing_is_launched_twice(tmp_path: P
 def test_a_cluster_whose_files_are_lost_too_comes_back_with_the_lines_of_the_page(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=1, workers=0) as cluster:
         cluster.apply(command_schedule("kept", "true", every="1h"))
-        assert cluster.told("backup", "--into", str(tmp_path / "backups")).returncode == 0
+        assert cluster.cli("backup", "--into", str(tmp_path / "backups")).returncode == 0
         (backup,) = (tmp_path / "backups").iterdir()
-        verified = cluster.told("backup", "verify", str(backup))
+        verified = cluster.cli("backup", "verify", str(backup))
         (cluster_id,) = re.findall(r"Cluster ([0-9a-f-]{36})", verified.stdout)
         cluster.kill("node1")
         cluster.log("node1").unlink()

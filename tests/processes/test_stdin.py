@@ -79,7 +79,7 @@ def test_lines_on_standard_input_enter_the_same_loop_and_never_half_do_anything(
             try:
                 looks = [0]
                 wait_for("a full pipe", lambda: looks.append(held(at_owner)) or looks[-1] == looks[-2] > 32_000)
-                second = cluster.told("disable", "test/job")
+                second = cluster.cli("disable", "test/job")
                 assert second.returncode == 0, second.stderr
             finally:
                 endless.kill()

@@ -30,9 +30,9 @@ def files(cluster: Cluster) -> set[str]:
 def works_for_a_while(cluster: Cluster) -> None:
     """Let some runs be launched, and all of them be forgotten."""
     done = launches(cluster.folder, "tick").total()
-    assert cluster.told("enable", "test/tick").returncode == 0
+    assert cluster.cli("enable", "test/tick").returncode == 0
     wait_for("some launches", lambda: launches(cluster.folder, "tick").total() >= done + RUNS)
-    assert cluster.told("disable", "test/tick").returncode == 0
+    assert cluster.cli("disable", "test/tick").returncode == 0
     wait_for("every run to be forgotten", lambda: cluster.json("runs") == [])
 
 

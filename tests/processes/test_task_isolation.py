@@ -48,7 +48,7 @@ def start_worker(cluster, command, build=ROOT):
 def trigger(cluster, task, args=""):
     call = f'call = {{ task = "{task}", args = {{ {args} }} }}'
     cluster.apply(f'[[schedule]]\nnamespace = "test"\nname = "{task}"\ncron = "0 0 29 2 *"\n{call}')
-    assert cluster.told("trigger", f"test/{task}").returncode == 0
+    assert cluster.cli("trigger", f"test/{task}").returncode == 0
     return cluster.runs("--schedule", f"test/{task}")[0]["run_id"]
 
 
@@ -90,7 +90,7 @@ def test_forks_and_crashes_leave_the_worker_running_and_replaceable(cluster, com
     start_worker(cluster, command)  # needs the ledger lock, which the forked child inherited
     wait_for("the new worker", lambda: "attempt_resumed" in cluster.log("worker").read_text())
     assert finish_long_task(cluster, run_id)["evidence"].endswith("returned 'released'")
-    assert cluster.told("logs", run_id).stdout == "before deaf\nafter\n"
+    assert cluster.cli("logs", run_id).stdout == "before deaf\nafter\n"
 
 
 def test_previous_voters_accept_the_task_and_a_rolled_back_worker_resumes_it(cluster):
@@ -116,4 +116,4 @@ def test_a_rolled_back_embedded_worker_does_not_report_a_running_task_as_dead(cl
     cluster.processes["old"] = cluster.processes.pop("worker")
     start_worker(cluster, EMBEDDED_WITHOUT_JOBS)
     assert finish_long_task(cluster, run_id)["evidence"].endswith("returned 'released'")
-    assert cluster.told("logs", run_id).stdout == "before deaf\nafter\n"
+    assert cluster.cli("logs", run_id).stdout == "before deaf\nafter\n"

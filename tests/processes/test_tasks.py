@@ -94,7 +94,7 @@ def test_of_three_copies_of_the_program_on_the_page_one_runs_each_job(tmp_path: 
         assert attempt["evidence"].endswith("returned 'purged all'")
         wrong = BLOCKS["schedules.toml"].replace('month = "last"', "moth = 1")
         (tmp_path / "wrong.toml").write_text(wrong)
-        refused = cluster.told("apply", "-f", str(tmp_path / "wrong.toml"))
+        refused = cluster.cli("apply", "-f", str(tmp_path / "wrong.toml"))
         assert refused.returncode != 0
         assert "it has no parameter 'moth'; it takes month" in refused.stderr
 
@@ -121,7 +121,7 @@ def test_a_task_runs_where_it_is_known_and_its_end_is_what_its_process_could_tel
         with programs(cluster, jobs=WORK):
             wait_for("both copies", lambda: len(cluster.json("status")["workers"]) == 3)
             cluster.apply(SCHEDULE.format(name="told", task="work", place=told))
-            assert cluster.told("trigger", "test/told").returncode == 0
+            assert cluster.cli("trigger", "test/told").returncode == 0
             wait_for("its start", lambda: begun(told))
         (tmp_path / "told.may-end").touch()
         words = [*FENCEPOST, "worker", "--config", ".fencepost/worker2.toml", "--tasks", "jobs"]
@@ -136,7 +136,7 @@ def test_a_task_runs_where_it_is_known_and_its_end_is_what_its_process_could_tel
             assert second["state"] == "Succeeded"
             assert len(begun(told)) == 2
             cluster.apply(SCHEDULE.format(name="killed", task="work", place=killed))
-            assert cluster.told("trigger", "test/killed").returncode == 0
+            assert cluster.cli("trigger", "test/killed").returncode == 0
             (process,) = wait_for("its start", lambda: begun(killed))
             wait_for("its receipt", lambda: newest(cluster, "test/killed")["attempts"][0]["state"] == "Accepted")
             os.kill(process, signal.SIGKILL)
@@ -174,7 +174,7 @@ def deaf(run: Run, name: str) -> None:
     running = worker()
     try:
         made.apply(SCHEDULE.format(name="deaf", task="deaf", place=tmp_path / "deaf"))
-        assert made.told("trigger", "test/deaf").returncode == 0
+        assert made.cli("trigger", "test/deaf").returncode == 0
         wait_for("its start", (tmp_path / "deaf").exists)
         wait_for("its receipt", lambda: newest(made, "test/deaf")["attempts"][0]["state"] == "Accepted")
         running.send_signal(signal.SIGTERM)

@@ -81,7 +81,7 @@ class MixedCluster(Cluster):
         config.write_text('networks = ["127.0.0.0/8"]\n' + config.read_text())
 
     def run(self, *words):
-        done = self.told(*words, patience_s=HANG_S)
+        done = self.cli(*words, patience_s=HANG_S)
         assert done.returncode == 0, done.stderr
 
     def terminate(self, name):
@@ -115,7 +115,7 @@ class MixedCluster(Cluster):
             wait_for(f"{name} to be ready", lambda: self.is_ready(name))
         self.versions()
 
-        self.told("trigger", f"test/{job}")  # skipped for overlap, which writes text to the audit log
+        self.cli("trigger", f"test/{job}")  # skipped for overlap, which writes text to the audit log
         running.unlink()
         text = f"test/{job} failed (exit code 7)"
         wait_for("the notification", lambda: any(text in body for _, _, body in self.requests))
@@ -242,11 +242,11 @@ def test_rollback_before_the_last_voter(tmp_path):
         cluster.restart("worker", ROOT)
         cluster.restart("node3", cluster.old, from_snapshot=True)  # sent by a new leader
         assert cluster.versions() == (1, [1, 2, 2])
-        assert "Upgrade in progress" in cluster.told("status").stdout
+        assert "Upgrade in progress" in cluster.cli("status").stdout
         use_existing_features(cluster, "new-owner")
 
         (tmp_path / "put.toml").write_text(NEW_FEATURE)
-        refused = cluster.told("apply", "-f", str(tmp_path / "put.toml"), patience_s=2)
+        refused = cluster.cli("apply", "-f", str(tmp_path / "put.toml"), patience_s=2)
         assert (refused.returncode, "the cluster is being upgraded" in refused.stderr) == (1, True), refused.stderr
         cluster.run("backup", "--into", str(tmp_path / "backups"))
 

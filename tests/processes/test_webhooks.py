@@ -73,7 +73,7 @@ def test_a_delivery_that_is_refused_comes_again_with_the_same_key_and_body(
         cluster.apply(FILE)
         run_id = next(
             word
-            for word in cluster.told("trigger", "billing/close").stdout.split()
+            for word in cluster.cli("trigger", "billing/close").stdout.split()
             if word.count("-") == 4  # a UUID
         )
         wait_for("its delivery", lambda: len(requests) == 2)
@@ -93,9 +93,9 @@ def test_a_delivery_that_is_refused_comes_again_with_the_same_key_and_body(
             0,
             0,
         )
-        assert cluster.told("endpoint", "delete", "billing/ledger").returncode == 1, "a schedule sends to it"
+        assert cluster.cli("endpoint", "delete", "billing/ledger").returncode == 1, "a schedule sends to it"
         with tenant() as (mine, copies), listening(cluster, f"http://127.0.0.1:{mine}/copy?") as listener:
-            cluster.told("trigger", "billing/close")
+            cluster.cli("trigger", "billing/close")
             wait_for("its delivery", lambda: len(requests) == 4)
             wait_for("its copy", lambda: copies)
             assert copies == [(requests[2][0], "1", "/copy?", '{"close": "ž"}'.encode())]

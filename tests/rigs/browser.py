@@ -62,7 +62,7 @@ def _leaves(url: str, here: str) -> bool:
     return urlsplit(url).netloc != here and not url.startswith(("data:", "blob:", "about:"))
 
 
-async def grave(window: Any) -> list[str]:
+async def accessibility_violations(window: Any) -> list[str]:
     """Return the serious and critical accessibility violations that axe-core finds."""
     await window.evaluate(AXE.read_text())
     found = await window.evaluate("axe.run(document, {resultTypes: ['violations']})")

@@ -58,7 +58,7 @@ TOKENS = {
 BEARERS = Bearers(TOKENS.items())
 
 
-def employing(*workers: str) -> Bearers:
+def bearers_with_workers(*workers: str) -> Bearers:
     """Return the standard credentials, with the worker credentials replaced by those of `workers`."""
     others = [(who, token) for who, token in TOKENS.items() if who.role != "worker"]
     return Bearers([*others, *((Principal(name, "worker"), f"worker-token-of-{name}".encode()) for name in workers)])

@@ -29,7 +29,7 @@ from fencepost.worker.protocol import Accept, CommandTarget
 from fencepost.worker.protocol.slots import Places, Taken
 from tests.rigs import rows
 from tests.rigs.checkpoint import Book
-from tests.rigs.management import BEARERS, OPERATOR, TOKENS, FakeOwner, Voter, cluster, employing
+from tests.rigs.management import BEARERS, OPERATOR, TOKENS, FakeOwner, Voter, bearers_with_workers, cluster
 
 LONG = "billing/close-of-the-month-for-every-subsidiary-in-europe"
 HOSTILE = "no route to [bold]billing.example[/bold]\n\x1b[2J\x1b[31mfatal\u202e: gave up"
@@ -158,7 +158,7 @@ def voters(db: Any) -> tuple[Voter, Voter]:
         set_peers(voter.node, PEERS)
         voter.management.timing["contact_s"] = 30.0
         voter.clock.now_ms = NOW_MS
-        object.__setattr__(voter.management, "bearers", employing("worker1", "worker2", "worker3"))
+        object.__setattr__(voter.management, "bearers", bearers_with_workers("worker1", "worker2", "worker3"))
     return owner, follower
 
 

@@ -10,7 +10,7 @@ from fencepost.runner.schedule_spec import Cron, Every, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol.slots import Places
 from tests.rigs import night
-from tests.rigs.management import Voter, employing
+from tests.rigs.management import Voter, bearers_with_workers
 from tests.rigs.night import Night, ms
 
 WORKERS = ("w1", "w2", "w3", "w4", "w5")
@@ -123,6 +123,6 @@ def voters(*, bad: bool, told: Payouts | None = None) -> tuple[Voter, Voter]:
     here = [name for name in WORKERS if not (bad and name == "w3")]
     for voter in found:
         voter.node.clocks = lambda: tuple(PeerClock(f"node{n}", night.NOW_MS, 0.0) for n in (1, 2, 3))  # type: ignore[method-assign]
-        object.__setattr__(voter.management, "bearers", employing(*WORKERS))
+        object.__setattr__(voter.management, "bearers", bearers_with_workers(*WORKERS))
         voter.owner.workers = lambda: [WorkerContact(name, "a4c1e7", 0.8, places=Places(8)) for name in here]
     return found

@@ -96,11 +96,11 @@ class Cluster:
         self.base = free_base_port(voters)
         hosts = [f"--host={name}=127.0.0.1" for name in self.voters] if tls else []
         numbers = ["--voters", str(voters), "--workers", str(workers), "--base-port", str(self.base)]
-        run = self.told if init_with is None else partial(self.call, program=init_with)
+        run = self.cli if init_with is None else partial(self.call, program=init_with)
         done = run("init", str(self.dir), *numbers, *hosts)
         assert done.returncode == 0, done.stderr
 
-    def give_short_life(self, worker: str) -> None:
+    def issue_expiring_certificate(self, worker: str) -> None:
         """Replace a worker's certificate with one that expires in a minute."""
         folder = self.dir / "credentials"
         authority = Authority((folder / "ca.pem").read_bytes(), (folder / "ca.key").read_bytes())
@@ -109,7 +109,7 @@ class Cluster:
         made = authority.issue(request, name=worker, role="worker", now_ms=now_ms, life=life)
         (folder / f"{worker}.pem").write_bytes(made + key)
 
-    def told(
+    def cli(
         self, *words: str, config: str = "operator.toml", patience_s: float = 10.0
     ) -> subprocess.CompletedProcess[str]:
         """Run a CLI command in this process, avoiding interpreter startup.
@@ -126,6 +126,8 @@ class Cluster:
             code = main(words)
         return subprocess.CompletedProcess(words, code, out.getvalue(), err.getvalue())
 
+    told = cli  # for tests/upgrades/record.py, which must also run with the fixtures of earlier releases
+
     def call(
         self, *words: str, config: str = "operator.toml", program: Path = ROOT
     ) -> subprocess.CompletedProcess[str]:
@@ -137,7 +139,7 @@ class Cluster:
 
     def json(self, *words: str, config: str = "operator.toml") -> Any:
         """Return a command's parsed `--json` output, or None if it fails."""
-        done = self.told(*words, "--json", config=config)
+        done = self.cli(*words, "--json", config=config)
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def log(self, name: str) -> Path:
@@ -187,7 +189,7 @@ class Cluster:
     def apply(self, text: str) -> None:
         path = self.folder / "schedules.toml"
         path.write_text(text)
-        done = self.told("apply", "-f", str(path))
+        done = self.cli("apply", "-f", str(path))
         assert done.returncode == 0, done.stderr
 
     def stop(self) -> None:

@@ -65,7 +65,7 @@ class OldCluster(Cluster):
 
     def launch(self, name):
         """Trigger a HANG schedule; return the run ID once its process exists."""
-        assert self.told("trigger", f"ops/{name}").returncode == 0
+        assert self.cli("trigger", f"ops/{name}").returncode == 0
         run_id = self.wait_state(name, "Active")
         wait_for("acceptance", lambda: self.json("show", run_id)["attempts"][-1]["state"] == "Accepted")
         path = self.folder / f"{run_id}.pid"
@@ -123,7 +123,7 @@ def make_history(cluster):
     cluster.run("disable", "ops/tick", "--key", key)
     cluster.run("disable", "ops/daily")
     cluster.run("freeze")
-    assert cluster.told("trigger", "ops/tick").returncode == 1
+    assert cluster.cli("trigger", "ops/tick").returncode == 1
     cluster.run("unfreeze")
     cluster.run("clock", "accept")
     (run_id,) = cluster.lose("retired")

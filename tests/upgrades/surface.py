@@ -137,10 +137,10 @@ def observed(build, folder):
 def _prepare(cluster):
     (cluster.folder / "changed.toml").write_text(schedule("env"))
     cluster.define(SCHEDULES)
-    cluster.told("trigger", "ops/env")
+    cluster.cli("trigger", "ops/env")
     names = {"succeeded": cluster.wait_state("env", "Succeeded"), "pending": cluster.wait_state("stuck", "Pending")}
     wait_for("a range", lambda: cluster.runs("--state", "Skipped")[0].get("count", 0) > 1)
-    cluster.told("disable", "ops/stuck")
+    cluster.cli("disable", "ops/stuck")
     names |= {name: cluster.launch(name) for name in LOST}
     # A worker that has lost its data folder cannot report these jobs, so they become Unknown in every release.
     cluster.kill("worker")

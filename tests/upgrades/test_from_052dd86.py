@@ -45,13 +45,13 @@ def test_a_cluster_is_migrated_rolled_back_and_migrated_again(tmp_path):
         # The wrong order is refused.
         refused = cluster.call("worker", "--config", str(cluster.dir / "worker.toml"))
         assert (refused.returncode, "fencepost migrate" in refused.stderr) == (1, True), refused.stderr
-        assert "still running" in cluster.told("migrate", str(cluster.dir)).stderr
+        assert "still running" in cluster.cli("migrate", str(cluster.dir)).stderr
         cluster.kill(*cluster.voters)
         refused = cluster.call("runner", "--config", str(cluster.dir / "node1.toml"))
         assert (refused.returncode, "fencepost migrate" in refused.stderr) == (1, True), refused.stderr
 
         # Rollback takes a deliberate rename.
-        assert cluster.told("migrate", str(cluster.dir)).returncode == 0
+        assert cluster.cli("migrate", str(cluster.dir)).returncode == 0
         for name in cluster.voters:
             shutil.rmtree(data / name)
             (data / f"{name}.052dd86").rename(data / name)
@@ -66,28 +66,28 @@ def test_a_cluster_is_migrated_rolled_back_and_migrated_again(tmp_path):
         cluster.start("worker")
         wait_for("a probe", lambda: events(cluster, "worker", "waiting for an owner before converting the ledger"))
         assert (data / "worker1" / "ledger.db").read_bytes() == ledger
-        migrated = cluster.told("migrate", str(cluster.dir))
+        migrated = cluster.cli("migrate", str(cluster.dir))
         assert migrated.returncode == 0, migrated.stderr
         cluster.start_voters()
 
         waiting = cluster.wait_state("waiting", "Succeeded")
-        assert cluster.told("trigger", "ops/waiting", "--key", key).returncode == 0
+        assert cluster.cli("trigger", "ops/waiting", "--key", key).returncode == 0
         assert [run["run_id"] for run in cluster.runs("--schedule", "ops/waiting")] == [waiting]
-        assert cluster.told("apply", "-f", str(tmp_path / "schedules.toml"), "--dry-run").returncode == 0
+        assert cluster.cli("apply", "-f", str(tmp_path / "schedules.toml"), "--dry-run").returncode == 0
         for words in (["status"], ["schedules"], ["events"], ["unknown"], ["show", lost], ["why", "ops/tick"]):
-            assert cluster.told(*words).returncode == 0, words
+            assert cluster.cli(*words).returncode == 0, words
         assert lost in cluster.run("unknown")  # the old CLI needs the `superseded` field
 
         def attest():
             revision = str(cluster.json("show", lost)["attempts"][0]["row_revision"])
-            return cluster.told("attest", lost, "1", "--row-revision", revision, *STATEMENT, config="recovery.toml")
+            return cluster.cli("attest", lost, "1", "--row-revision", revision, *STATEMENT, config="recovery.toml")
 
         assert "alive now" in attest().stderr
         cluster.kill_job(lost)
         wait_for("the worker to report the exit", lambda: attest().returncode == 0)
 
         # Each second ran once, or is recorded as skipped by the catch-up policy if the downtime exceeded a minute.
-        assert cluster.told("disable", "ops/tick").returncode == 0
+        assert cluster.cli("disable", "ops/tick").returncode == 0
         wait_for("the queue to drain", lambda: not {"Pending", "Active"} & {run["state"] for run in cluster.runs()})
         seconds = [datetime.fromisoformat(line).timestamp() for line in (tmp_path / "ticks").read_text().split()]
         skips = cluster.json("runs", "--schedule", "ops/tick", "--state", "Skipped")

@@ -46,8 +46,8 @@ def assert_history_kept_and_work_resumes(cluster, saved):
         assert summary(cluster.json("show", saved[name]["run_id"])) == summary(saved[name])
     assert {run["run_id"] for run in saved.values()} <= {run["run_id"] for run in cluster.runs()}
     assert cluster.json("show", saved["loses-its-keeper"]["run_id"])["state"] == "Unknown"
-    assert cluster.told("undrain", "worker1").returncode == 0
-    done = cluster.told("trigger", "demo/succeeds", "--wait", "--overlap", "allow")
+    assert cluster.cli("undrain", "worker1").returncode == 0
+    done = cluster.cli("trigger", "demo/succeeds", "--wait", "--overlap", "allow")
     assert done.returncode == 0, done.stderr
 
 
@@ -65,7 +65,7 @@ def test_a_cluster_continues_from_the_data_folders(tmp_path, release):
 def test_a_cluster_is_restored_from_the_backup(tmp_path, release):
     cluster, saved = saved_cluster(tmp_path, release)
     attestation = ["--attester", "operator", "--statement", "All old voters are stopped", "--evidence", "never started"]
-    done = cluster.told("restore", str(RELEASES / release / "cluster.backup"), str(cluster.dir), *attestation)
+    done = cluster.cli("restore", str(RELEASES / release / "cluster.backup"), str(cluster.dir), *attestation)
     assert done.returncode == 0, done.stderr
     with running_cluster(tmp_path, made=cluster):
         assert_history_kept_and_work_resumes(cluster, saved)

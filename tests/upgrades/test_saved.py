@@ -145,6 +145,6 @@ def test_a_voter_and_a_worker_go_on_from_the_folders_of_that_version(tmp_path: P
         cluster.wait_for_owner()
         assert {"Succeeded", "Failed", "Pending"} <= {run["state"] for run in cluster.runs()}
         # An instant that has come since then may run at the same time.
-        done = cluster.told("trigger", "demo/well", "--wait", "--overlap", "allow")
+        done = cluster.cli("trigger", "demo/well", "--wait", "--overlap", "allow")
         assert done.returncode == 0, done.stderr
         wait_for("the worker's place to be free again", lambda: cluster.json("status")["unresolved"] == 0)

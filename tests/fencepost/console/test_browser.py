@@ -5,7 +5,7 @@ from typing import get_args
 import pytest
 
 from fencepost.console.times import Age, format_age
-from tests.rigs.browser import browser, grave, page
+from tests.rigs.browser import accessibility_violations, browser, page
 from tests.rigs.console import console
 from tests.rigs.management import OPERATOR, TOKENS
 
@@ -24,7 +24,7 @@ async def test_a_person_signs_in_and_sees_what_needs_them() -> None:
         await signed_in(window, site.url)
         assert " problems need attention" in await window.inner_text("#verdict h1")
         assert "Europe/Berlin" in await window.text_content("#zone")
-        assert await grave(window) == []
+        assert await accessibility_violations(window) == []
 
 
 async def test_an_open_page_says_when_nobody_answers_any_more() -> None:

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from tests.rigs import night
-from tests.rigs.browser import SIZES, browser, grave, page
+from tests.rigs.browser import SIZES, accessibility_violations, browser, page
 from tests.rigs.console import console
 from tests.rigs.management import OPERATOR, TOKENS
 
@@ -49,7 +49,7 @@ async def test_every_page_fits_every_screen_and_everybody() -> None:
             for width, height in SIZES.items():
                 await window.set_viewport_size({"width": width, "height": height})
                 assert await window.evaluate("document.documentElement.scrollWidth <= innerWidth"), (path, width)
-            assert await grave(window) == [], path
+            assert await accessibility_violations(window) == [], path
 
 
 async def test_the_cluster_is_frozen_by_a_question_of_its_own() -> None:
@@ -61,6 +61,6 @@ async def test_the_cluster_is_frozen_by_a_question_of_its_own() -> None:
         )
         await window.click("#freeze button")
         await window.fill("#question input[name=because]", "wrong rates")
-        assert await grave(window) == []
+        assert await accessibility_violations(window) == []
         await window.click("#question >> text=Freeze everything")
         await window.wait_for_selector("#question >> text=Done.")

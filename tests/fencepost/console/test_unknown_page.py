@@ -12,7 +12,7 @@ from fencepost.console.actions import STATEMENT
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs import night
-from tests.rigs.browser import browser, grave, page
+from tests.rigs.browser import accessibility_violations, browser, page
 from tests.rigs.console import Console, console
 from tests.rigs.management import OPERATOR, RECOVERY, TOKENS
 
@@ -225,7 +225,7 @@ async def test_in_a_browser_somebody_attests_and_the_case_closes_by_itself(story
         await window.fill("input[name=statement]", STATEMENT)
         await window.fill("input[name=attester]", "Rita Meyer")
         await window.fill("input[name=credential]", TOKENS[RECOVERY].decode())
-        assert await grave(window) == []
+        assert await accessibility_violations(window) == []
         await window.click("dialog >> button:has-text('Attest')")
         await window.wait_for_selector("dialog h2:has-text('Done.')")
         assert asked_for(site)["run_id"] == run_id

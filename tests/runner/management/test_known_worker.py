@@ -4,7 +4,7 @@ import pytest
 
 from fencepost.runner.checkpoint.ops import AddCredential, Operation, RevokeCredential
 from tests.rigs.live_management import change, key, live_cluster
-from tests.rigs.management import decoded, employing
+from tests.rigs.management import bearers_with_workers, decoded
 
 
 async def test_a_slip_is_told_which_workers_there_are_and_which_is_nearest() -> None:
@@ -29,7 +29,7 @@ async def test_a_repeated_drain_is_answered_though_its_worker_is_gone_for_good()
     await change(owner, "/v1/drain", {"worker": "w1"}, 1)
     await change(owner, "/v1/undrain", {"worker": "w1"}, 2)
     owner.management.owner.workers = list  # type: ignore[method-assign]
-    object.__setattr__(owner.management, "bearers", employing("wanda"))
+    object.__setattr__(owner.management, "bearers", bearers_with_workers("wanda"))
     assert (await change(owner, "/v1/drain", {"worker": "w1"}, 3)).status == 404
     again = await owner.ask("POST", "/v1/drain", {"worker": "w1"}, key=key(1))
     assert decoded(again)["again"]

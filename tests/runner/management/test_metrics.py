@@ -16,9 +16,9 @@ from tests.rigs.management import (
     OPERATOR,
     TENANT,
     Voter,
+    bearers_with_workers,
     cluster,
     decoded,
-    employing,
     put_run,
     put_schedule,
     spec,
@@ -69,7 +69,7 @@ async def test_copies_share_one_series_however_many_there_are() -> None:
     voter, _ = cluster()
     copies = [WorkerContact(f"web/{n:08x}", f"i{n}", 5.0 + n) for n in range(300)]
     voter.owner.workers = lambda: [WorkerContact("w1", "a4", 2.0), *copies]  # type: ignore[method-assign]
-    object.__setattr__(voter.management, "bearers", employing("w1", "web"))
+    object.__setattr__(voter.management, "bearers", bearers_with_workers("w1", "web"))
     metrics = await told(voter)
     assert metrics["fencepost_workers"] == 301
     assert {name: value for name, value in metrics.items() if "last_contact" in name} == {
@@ -89,7 +89,7 @@ async def test_a_worker_that_fell_silent_shows_when_it_was_heard_last() -> None:
 async def test_nobody_waits_for_a_worker_whose_credential_has_ended() -> None:
     voter, _ = cluster()
     assert (await told(voter))["fencepost_worker_credential{w1}"] == 1
-    object.__setattr__(voter.management, "bearers", employing("wanda"))
+    object.__setattr__(voter.management, "bearers", bearers_with_workers("wanda"))
     assert not [name for name in await told(voter) if "{w1}" in name]
     for path in ("/v1/status", "/v1/workers"):
         status = decoded(await voter.ask("GET", path))

@@ -188,5 +188,5 @@ async def test_a_real_worker_sends_a_get_webhook_through_the_proxy(tmp_path, tin
             )
             done = await asyncio.to_thread(cluster.call, "trigger", "a/get", "--wait")
             assert done.returncode == 0, done.stderr
-            assert 'method = "GET"' in cluster.told("show", "a/get").stdout
+            assert 'method = "GET"' in cluster.cli("show", "a/get").stdout
     assert (peers, server.received[0].line.split()[:2]) == (["127.0.0.2"], ["GET", "/cron"])
