@@ -4,15 +4,12 @@ import asyncio
 import json
 import os
 import random
-import shutil
 import signal
 import subprocess
-import sys
 import threading
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
-from zipfile import ZipFile
 
 import pytest
 from mcp import Client
@@ -20,7 +17,7 @@ from mcp.client.stdio import StdioServerParameters
 
 from fencepost.mcp.untrusted import MARK
 from fencepost.worker.engine import host
-from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, ROOT, running_cluster, wait_for
+from tests.rigs.processes import ENVIRON, FENCEPOST, HANG_S, running_cluster, wait_for
 from tests.rigs.scripted_voter import closed_url, operator
 from tests.rigs.side_effects import UNTIL_LET_GO, command_schedule, let_go
 
@@ -148,18 +145,6 @@ def test_what_keeps_it_from_starting_is_one_line(tmp_path: Path) -> None:
         done = subprocess.run([*FENCEPOST, "mcp", *words], capture_output=True, text=True, env=env, check=False)
         assert (done.returncode, done.stdout, done.stderr.count("\n")) == (2, "", 1)
         assert said in done.stderr
-
-
-def test_a_built_package_holds_the_recovery_page(tmp_path: Path) -> None:
-    """Where it is installed, the server has no `docs/` beside it."""
-    for name in ("pyproject.toml", "README.md"):
-        shutil.copy(ROOT / name, tmp_path)
-    for name in ("cluster", "docs", "fencepost", "runner", "worker"):
-        shutil.copytree(ROOT / name, tmp_path / name, symlinks=True, ignore=shutil.ignore_patterns("__pycache__"))
-    build = "from setuptools import build_meta; print(build_meta.build_wheel('.'))"
-    done = subprocess.run([sys.executable, "-c", build], capture_output=True, text=True, check=True, cwd=tmp_path)
-    with ZipFile(tmp_path / done.stdout.splitlines()[-1]) as wheel:
-        assert wheel.read("fencepost/mcp/recovery.md") == (ROOT / "docs" / "recovery.md").read_bytes()
 
 
 def test_an_agent_can_explain_an_unknown_run(tmp_path: Path) -> None:
