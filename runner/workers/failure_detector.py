@@ -10,7 +10,7 @@ from typing import Final
 from fencepost.runner.checkpoint.ops import FenceOp, LoseOp
 from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
-from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, may_be_answered_until_ms
+from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.assignment import FRESH_POLLS
 from fencepost.runner.workers.registry import AttemptKey, Contact, PermitRequestSeen, credential_of
@@ -114,7 +114,7 @@ def _is_running(attempt: Attempt, contact: Contact) -> bool:
 
 def _response_deadline_passed(attempt: Attempt, now_ms: int) -> bool:
     """Whether a webhook attempt's response deadline has passed."""
-    until_ms = may_be_answered_until_ms(attempt)
+    until_ms = in_flight_until_ms(attempt)
     return until_ms is not None and now_ms >= until_ms
 
 
@@ -132,7 +132,7 @@ def _is_awaited(attempt: Attempt, contact: Contact | None, now_ms: int) -> bool:
     That applies while a gracefully stopped worker may still return, and to webhook attempts, which have their own
     timeout.
     """
-    if may_be_answered_until_ms(attempt) is not None:
+    if in_flight_until_ms(attempt) is not None:
         return True
     return attempt.handed_ms is not None and has_left(attempt, contact) and now_ms < attempt.handed_ms + HANDED_OVER_MS
 

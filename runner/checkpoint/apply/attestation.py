@@ -172,7 +172,7 @@ def _retire_incarnation(commit: Commit, worker: str, incarnation: str) -> None:
         return  # a placeholder created by a restore has no claim
     row = (worker, incarnation, commit.now_ms, commit.revision)
     commit.db.execute("INSERT OR IGNORE INTO retired (worker, incarnation, at_ms, revision) VALUES (?, ?, ?, ?)", row)
-    commit.note(f"incarnation:{worker}/{incarnation}")
+    commit.mark_changed(f"incarnation:{worker}/{incarnation}")
 
 
 CHANGES: Final[Handlers] = {AttestOp: attest, AttestIncarnationOp: attest_incarnation}

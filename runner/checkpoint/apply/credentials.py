@@ -170,7 +170,7 @@ def _put(commit: Commit, credential: Credential) -> None:
 
 def _mark_changed(commit: Commit, name: str) -> None:
     commit.cache.credentials_changed = True
-    commit.note(f"credential:{name}")
+    commit.mark_changed(f"credential:{name}")
 
 
 def _audit(

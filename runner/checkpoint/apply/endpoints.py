@@ -73,7 +73,7 @@ def put(commit: Commit, op: Apply) -> list[str]:
         name = f"{spec.namespace}/{spec.name}"
         written = (spec.namespace, spec.name, _encoder.encode(spec.spec), spec.places, commit.revision)
         commit.db.execute(_PUT, written)
-        commit.note(f"endpoint:{name}")
+        commit.mark_changed(f"endpoint:{name}")
         outcome = "created" if stored is None else "changed"
         commit.event(Cause(op.operation.principal, "apply", fact=_fact(spec)), to_state=outcome)
         changed.append(name)
@@ -92,7 +92,7 @@ def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
     if run is not None:
         return OpResult("refused", "endpoint_used", detail={"run_id": run[0]})
     commit.db.execute("DELETE FROM endpoints WHERE namespace = ? AND name = ?", name)
-    commit.note(f"endpoint:{'/'.join(name)}")
+    commit.mark_changed(f"endpoint:{'/'.join(name)}")
     commit.event(Cause(op.operation.principal, "delete", fact=_fact(op)), to_state="deleted")
     return OpResult("done", detail={"endpoint": "/".join(name)})
 
@@ -104,7 +104,7 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
         return OpResult("refused", NO_SUCH_ENDPOINT)
     commit.cache.move_endpoint(endpoints_of.after_enable(endpoint, commit.revision))
     name = f"{op.namespace}/{op.name}"
-    commit.note(f"endpoint:{name}")
+    commit.mark_changed(f"endpoint:{name}")
     commit.event(Cause(op.operation.principal, "enable", fact=_fact(op)), to_state="enabled")
     if endpoints_of.state_of(endpoint) != "well":
         notices.on_endpoint_disabled(commit, endpoints_of.after_enable(endpoint, commit.revision))

@@ -44,7 +44,7 @@ def set_frozen(commit: Commit, op: SetFrozen) -> OpResult:
     unchanged = commit.head.frozen is op.frozen
     if not unchanged:
         commit.head = replace(commit.head, frozen=op.frozen)
-        commit.note("head")
+        commit.mark_changed("head")
         word = "freeze" if op.frozen else "unfreeze"
         commit.event(Cause(op.operation.principal, word), to_state=FROZEN if op.frozen else "not frozen")
     return OpResult("done", detail={"frozen": op.frozen, "unchanged": unchanged, "open_attempts": open_attempts})

@@ -61,7 +61,7 @@ def prune_results(commit: Commit, op: ForgetOperations) -> OpResult:
     rows = commit.tables.execute(oldest, (before_ms, max(op.limit, 0))).fetchall()
     commit.tables.executemany("DELETE FROM operations WHERE key = ?", rows)
     for (key,) in rows:
-        commit.note(f"operation:{key}")
+        commit.mark_changed(f"operation:{key}")
     after_ms = max((key_time_ms(key, otherwise_ms=-1) + 1 for (key,) in rows), default=0)
     commit.head = replace(commit.head, forgotten_ms=max(commit.head.forgotten_ms, after_ms))
     return OpResult("done", detail={"forgotten": len(rows)})

@@ -170,7 +170,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
 def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
     before = commit.head.owner
     commit.head = replace(commit.head, epoch=commit.head.epoch + 1, owner=op.owner)
-    commit.note("head")
+    commit.mark_changed("head")
     commit.event(
         Cause(op.owner, "acquire", fact=Fact("acquired", epoch=commit.head.epoch)), from_state=before, to_state=op.owner
     )

@@ -133,7 +133,7 @@ def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
     else:
         commit.tables.execute("INSERT INTO troubles (kind, of, since_ms) VALUES (?, ?, ?)", (*whose, commit.now_ms))
     news = News(op.kind, "", op.of, commit.now_ms, is_over=op.is_over)
-    commit.tell(news)
+    commit.emit(news)
     for rule in commit.cache.rules(None):
         if isinstance(rule.spec.trigger, OnNews) and op.kind in rule.spec.trigger.kinds:
             _add_to_batch(commit, rule, news)
@@ -148,7 +148,7 @@ def on_endpoint_disabled(commit: Commit, endpoint: Endpoint) -> None:
             return
         kind = "endpoint_recovered" if state_of(endpoint) == "well" else "endpoint_failing"
         news = replace(news, kind=kind, run_id=endpoint.failed_run, http_status=endpoint.http_status)
-    commit.tell(news)
+    commit.emit(news)
     _notify_rules(commit, endpoint.namespace, news)
 
 
@@ -208,7 +208,7 @@ def _store_target(commit: Commit, run: Run, target: Target) -> Run:
 
 def _update_schedule(commit: Commit, schedule: Schedule, **moves: Unpack[ScheduleMoves]) -> None:
     commit.cache.move_schedule(schedule.schedule_id, revision=commit.revision, **moves)
-    commit.note(f"schedule:{schedule.schedule_id}")
+    commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
 def _kind_of(run: Run) -> NewsKind | None:
@@ -231,13 +231,13 @@ def _mark_unhealthy(commit: Commit, schedule: Schedule, news: News) -> None:
     if before is None or (news.kind == FAILED and before != FAILED):
         _update_schedule(commit, schedule, troubled_by=news.kind)
     if news.kind == before == FAILED:
-        commit.tell(news)
+        commit.emit(news)
     else:
         _emit_and_notify(commit, schedule, news)
 
 
 def _emit_and_notify(commit: Commit, schedule: Schedule, news: News) -> None:
-    commit.tell(news)
+    commit.emit(news)
     _notify(commit, schedule, news)
 
 
@@ -305,5 +305,5 @@ def _new_notification(
         notice_id = alert_id(news, commit.head.generation, commit.revision, line)
     placement = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True, start_ms=start_ms)
     run = notice_run(commit, rule, notice_id, placement)
-    commit.note(f"run:{run.run_id}")
+    commit.mark_changed(f"run:{run.run_id}")
     return run

@@ -68,7 +68,7 @@ def _switch(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | N
     expected = notices.expect_deadline(schedule.spec, commit.now_ms, enabled=enabled)
     planning = (enabled, max(schedule.watermark_ms, from_ms), *expected.values(), paused_ms, resume_ms)
     commit.db.execute(_SWITCH, (*planning, commit.revision, schedule.schedule_id))
-    commit.note(f"schedule:{schedule.schedule_id}")
+    commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
 CHANGES: Final[Handlers] = {SetEnabled: set_enabled}

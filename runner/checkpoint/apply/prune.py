@@ -62,14 +62,14 @@ def _delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun])
     for digest in sorted({run.digest for run in runs} - {schedule.digest}):
         payloads.delete_unused(db, digest)
     for run in runs:
-        commit.note(f"run:{run.run_id}")
+        commit.mark_changed(f"run:{run.run_id}")
 
 
 def _delete_skips(commit: Commit, schedule: Schedule, skips: Sequence[int]) -> None:
     for statement in _DELETE_SKIPS:
         commit.tables.execute(statement, (schedule.schedule_id, _json_list(skips)))
     for first_ms in skips:
-        commit.note(f"skip:{schedule.schedule_id}.{first_ms}")
+        commit.mark_changed(f"skip:{schedule.schedule_id}.{first_ms}")
 
 
 def _json_list(keys: Sequence[str | int]) -> str:
@@ -97,5 +97,5 @@ def _advance_prune_mark(commit: Commit, schedule: Schedule, past: ExpiredHistory
             kept_runs=schedule.kept_runs - len(past.planned),
             revision=commit.revision,
         )
-        commit.note(f"schedule:{schedule.schedule_id}")
+        commit.mark_changed(f"schedule:{schedule.schedule_id}")
     return mark_ms

@@ -90,7 +90,7 @@ def delete(commit: Commit, op: Delete) -> OpResult:
         if commit.version >= OCCURRENCE_RULES:
             commit.db.execute(_KEEP_DIGEST, (schedule.digest, schedule_id))
         payloads.delete_unused(commit.db, schedule.digest)
-        commit.note(f"schedule:{schedule_id}")
+        commit.mark_changed(f"schedule:{schedule_id}")
         fact = Fact("schedule", namespace=op.namespace, name=op.name)
         # Deletions are indexed by the name in `why`.
         commit.event(
@@ -155,7 +155,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     used = "SELECT run_id FROM runs WHERE schedule_id = ? AND trigger_id = ?"
     if commit.tables.execute(used, (schedule.schedule_id, key)).fetchone() is not None:
         return OpResult("refused", "trigger_exists")
-    place, told = (Placement(beside=True, apart=True), {}) if op.beside else _place(commit, schedule, op)
+    place, affected = (Placement(beside=True, apart=True), {}) if op.beside else _place(commit, schedule, op)
     placement = NewRunPlacement(
         skipped=place.skipped,
         holds_slot=place.holds_slot,
@@ -168,16 +168,16 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
     insert_run(commit, run, Cause(op.operation.principal, "trigger", run.reason, fact=fact))
     detail: dict[str, Any] = {"run_id": run.run_id, "state": run.state.value, "reason": run.reason}
-    return OpResult("done", detail=detail | told | ({} if holder is None else {"blocked_by": holder}))
+    return OpResult("done", detail=detail | affected | ({} if holder is None else {"blocked_by": holder}))
 
 
 def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
     """Return a manual run's placement, and the earlier runs cancelled or displaced for it."""
-    slot, told = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
+    slot, affected = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
     if slot.stops_others:
         displaced = cancel_previous(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
-        slot, told = slot.cleared(displaced), displaced.detail
-    return slot.place(caught_up=False), told
+        slot, affected = slot.cleared(displaced), displaced.detail
+    return slot.place(caught_up=False), affected
 
 
 def _check_pool_names(pools: Sequence[PoolSpec]) -> OpResult | None:
@@ -292,7 +292,7 @@ def _put_pool(commit: Commit, pool: PoolSpec, limits: Mapping[str, int]) -> str 
         "INSERT OR REPLACE INTO pools (name, capacity, revision) VALUES (?, ?, ?)",
         (pool.name, pool.limit, commit.revision),
     )
-    commit.note(f"pool:{pool.name}")
+    commit.mark_changed(f"pool:{pool.name}")
     return pool.name
 
 
@@ -347,7 +347,7 @@ def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None,
         store(db, digest, target)
     if stored is not None and stored.digest != digest:
         delete_unused(db, stored.digest)
-    commit.note(f"schedule:{spec.schedule_id}")
+    commit.mark_changed(f"schedule:{spec.schedule_id}")
 
 
 CHANGES: Final[Handlers] = {Apply: apply, Delete: delete, Trigger: trigger}

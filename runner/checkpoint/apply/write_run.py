@@ -40,7 +40,7 @@ def history_of(run: Run, attempts: Sequence[Attempt], version: int = VERSION) ->
 def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
     """Insert a run with its audit event, and record it as the slot holder if it is one."""
     commit.cache.insert_run(run)
-    commit.note(f"run:{run.run_id}")
+    commit.mark_changed(f"run:{run.run_id}")
     commit.event(cause, run_id=run.run_id, to_state=run.state.value)
     if run.holds_slot:
         commit.take_slot(run.schedule_id, run.run_id)
@@ -112,7 +112,7 @@ def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, l
         revision=commit.revision,
     )
     commit.cache.put_run(after)
-    commit.note(f"run:{run.run_id}")
+    commit.mark_changed(f"run:{run.run_id}")
     if (after.state, after.reason) != (run.state, run.reason):
         notices.on_run_changed(commit, after, history.attempts)
         if status.state in runs_of.TERMINAL and run.scheduled_for_ms is not None:

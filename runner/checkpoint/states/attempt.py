@@ -331,8 +331,8 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
             same = state in {_ADMITTED, _ACCEPTED, _CANCELLING} and attempt.handed_by in {None, command.incarnation}
         case CannotTell():
             # The reported liveness may have changed, for example after a worker restart.
-            told = with_last_word(attempt, command).last_word == attempt.last_word
-            return facts.worker == attempt.worker and _is_lost(attempt, CANNOT_TELL) and told
+            unchanged = with_last_word(attempt, command).last_word == attempt.last_word
+            return facts.worker == attempt.worker and _is_lost(attempt, CANNOT_TELL) and unchanged
         case Quiet():
             same = attempt.reason == PROVED
         case Lose():

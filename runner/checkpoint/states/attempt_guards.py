@@ -46,7 +46,7 @@ def permit_expiry_ms(attempt: Attempt) -> int:
     return 0 if reported or attempt.admitted_ms is None else attempt.admitted_ms + _GRANT_EXPIRY_MS
 
 
-def may_be_answered_until_ms(attempt: Attempt) -> int | None:
+def in_flight_until_ms(attempt: Attempt) -> int | None:
     """Return the latest time at which a delivery can be in flight; None for other work.
 
     A worker uses a permit within a minute or never, and enforces the request timeout itself.
@@ -61,7 +61,7 @@ def _outside(name: str, allowed: frozenset[str] | None) -> bool:
 
 
 def _may_be_in_flight(attempt: Attempt, _: Command, __: Facts, now_ms: int) -> bool:
-    until_ms = may_be_answered_until_ms(attempt)
+    until_ms = in_flight_until_ms(attempt)
     return until_ms is not None and now_ms < until_ms
 
 

@@ -82,7 +82,7 @@ class Commit:
         """The connection for reads and for writes to uncached rows. Each access flushes, so do not keep the value."""
         return self.cache.tables()
 
-    def note(self, key: str) -> None:
+    def mark_changed(self, key: str) -> None:
         """Add a row's key to the current operation's `changed`."""
         self._changed[key] = None
 
@@ -92,7 +92,7 @@ class Commit:
         self._changed.clear()
         return changed
 
-    def tell(self, news: News) -> None:
+    def emit(self, news: News) -> None:
         """Add an event to the current operation's `news`."""
         self._news.append(news)
 
@@ -132,12 +132,12 @@ class Commit:
     def put_attempt(self, attempt: Attempt) -> None:
         """Store an attempt and mark it as changed."""
         self.cache.put_attempt(attempt)
-        self.note(f"attempt:{attempt.run_id}.{attempt.n}")
+        self.mark_changed(f"attempt:{attempt.run_id}.{attempt.n}")
 
     def take_slot(self, schedule_id: str, run_id: str | None) -> None:
         """Give the schedule's overlap slot to a run, or free it."""
         self.cache.move_schedule(schedule_id, slot_run_id=run_id, revision=self.revision)
-        self.note(f"schedule:{schedule_id}")
+        self.mark_changed(f"schedule:{schedule_id}")
 
     def capacity_free(self, pool: str) -> bool:
         """Return whether the pool has room for one more attempt."""

@@ -86,12 +86,12 @@ async def schedule_series(
     series, whose = _Series(counts, wall_ms), principal.namespaces
     if most > 0:
         series.add(await node.read(partial(watched.unhealthy, namespaces=whose, limit=SCHEDULES)))
-    after, told = ("", ""), 0
-    while told < most:
-        limit = min(AT_ONCE, most - told)
+    after, listed = ("", ""), 0
+    while listed < most:
+        limit = min(AT_ONCE, most - listed)
         page = await node.read(partial(watched.by_name, namespaces=whose, after=after, limit=limit))
         series.add(page)
-        told += len(page)
+        listed += len(page)
         if len(page) < limit:
             break
         after = (page[-1].namespace, page[-1].name)
@@ -108,7 +108,7 @@ class _Series:
 
     def __init__(self, counts: Mapping[RunCount, int], wall_ms: int) -> None:
         self._counts, self._wall_ms = counts, wall_ms
-        self._told: set[str] = set()
+        self._seen: set[str] = set()
         self._schedules = 0
         self._lines: dict[str, list[str]] = {family: [] for family in _FAMILIES}
 
@@ -116,9 +116,9 @@ class _Series:
         """Add each schedule that is not there yet."""
         troubled, succeeded, duration, expected, lateness, runs, _ = self._lines.values()
         for each in schedules:
-            if each.schedule_id in self._told:
+            if each.schedule_id in self._seen:
                 continue
-            self._told.add(each.schedule_id)
+            self._seen.add(each.schedule_id)
             self._schedules += not each.is_rule
             whose = f'namespace="{each.namespace}",schedule="{each.name}"'
             if each.troubled_by is not None:

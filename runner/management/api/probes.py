@@ -42,9 +42,9 @@ async def get_metrics(management: Management, request: Request) -> Reply:
     tables = management.reader(request.principal)
     form, drained = await tables.read(lambda db: (status(db), queries.drained(db)))
     wall_ms, employed = management.clock.wall_ms(), management.bearers.names("worker")
-    told = exposition(form, drained, employed, wall_ms) + certificate_series(management.certificates())
-    told += await schedule_series(tables, management.memory.run_counts(), request.principal, most, wall_ms)
-    return Reply(body=told, content_type=CONTENT_TYPE)
+    body = exposition(form, drained, employed, wall_ms) + certificate_series(management.certificates())
+    body += await schedule_series(tables, management.memory.run_counts(), request.principal, most, wall_ms)
+    return Reply(body=body, content_type=CONTENT_TYPE)
 
 
 def _status_form(management: Management, request: Request) -> Callable[[sqlite3.Connection], StatusForm]:

@@ -40,23 +40,23 @@ async def replace_disk(node: Member, owner: Owner, body: ReplaceBody, principal:
             f"No disk of {body.voter} is connected to the owner; start its runner first, then retry"
             + (restored if generation > 1 else "")
         )
-    said = _log.bind(principal=principal, voter=body.voter, disk=disk_id)
+    log = _log.bind(principal=principal, voter=body.voter, disk=disk_id)
     try:
         entry = await node.replace(body.voter, disk_id, REPLACE_S)
     except NotApplied as fault:
-        said.info("disk not replaced", why=str(fault))
+        log.info("disk not replaced", why=str(fault))
         if fault.why is Why.NO_REPLACEMENT:
             raise Problem(409, "Conflict", f"Refused: {fault.detail}.", "not_done") from fault
         raise not_applied(fault) from fault
     except OutcomeUnknown as fault:
-        said.warning("replacement outcome unknown")
+        log.warning("replacement outcome unknown")
         raise outcome_unknown(
             "Leadership was lost or the request timed out while the replacement was pending"
         ) from fault
-    said.info("disk replaced", entry=entry)
+    log.info("disk replaced", entry=entry)
     line = Line(principal, "replace_voter", f"{body.voter}, by disk {disk_id}", LineFields(body.voter, disk_id))
     try:
         await owner.submit(Note((line,)))
     except (NotApplied, OutcomeUnknown) as fault:  # the replacement itself is already committed
-        said.warning("the audit log may lack this replacement", why=str(fault))
+        log.warning("the audit log may lack this replacement", why=str(fault))
     return json_reply(Replaced(body.voter, disk_id, entry))

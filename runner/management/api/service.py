@@ -198,43 +198,43 @@ class Management:
         operation = operation_of(request)
         if is_ahead(operation, self.clock.wall_ms()):
             await self.node.read(partial(reject_future_key, operation=operation))
-        self._demand_pace(request.principal)
+        self._enforce_rate_limit(request.principal)
         return operation
 
     async def _change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
         """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect."""
         operation = await self._admit(request)
         try:
-            change, op = await self._built(endpoint, parsed, operation, request)
+            change, op = await self._build_op(endpoint, parsed, operation, request)
         except Problem:  # this voter may be stale, so confirm leadership and retry
             if not await self._still_leads():
                 raise unavailable(f"{self.name} could not confirm that it still leads") from None
-            change, op = await self._built(endpoint, parsed, operation, request)
+            change, op = await self._build_op(endpoint, parsed, operation, request)
         if (known_refusal := endpoint.known_refusal) is not None and await self._still_leads():
             refused = await self.node.read(lambda db: known_refusal(db, op))
             if refused is not None:
                 return result_reply(refused)
         terms = change.from_terms(self.terms)
-        said = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
+        log = _log.bind(principal=request.principal.name, path=request.path, key=operation.key)
         try:
             result = await self.owner.submit(op)
         except NotApplied as fault:
-            said.info("change not done", why=fault.why.value)
+            log.info("change not done", why=fault.why.value)
             raise not_applied(fault) from fault
         except OutcomeUnknown as fault:
-            said.warning("change outcome unknown")
+            log.warning("change outcome unknown")
             raise outcome_unknown("Leadership was lost while the change was pending") from fault
-        said.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
+        log.info("change decided", kind=result.kind, reason=result.reason, again=result.again)
         return result_reply(result, {**change.says, **change.explain(result.detail), **terms})
 
-    def _demand_pace(self, principal: Principal) -> None:
+    def _enforce_rate_limit(self, principal: Principal) -> None:
         """Raise a 429 if a credential exceeds its rate limit. Standard input is exempt."""
         if principal is not LOCAL:
             is_scarce = principal.namespaces is not None and not has_disk_space(self.node.status())
             per_s = SCARCE_CHANGES_PER_S if is_scarce else CHANGES_PER_S
             self.changes.take(principal.account, per_s, self.clock.mono_s())
 
-    async def _built(
+    async def _build_op(
         self, endpoint: Endpoint, parsed: Change | DeferredChange, operation: Operation, request: Request
     ) -> tuple[Change, Op]:
         """Build a change's operation and check the endpoint's precondition.

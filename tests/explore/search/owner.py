@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.records import Attempt, RunState
-from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, may_be_answered_until_ms
+from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.checkpoint.states.run import TERMINAL
 from fencepost.runner.workers.failure_detector import HANDED_OVER_MS
 from tests.explore.search.book import SCHEDULE
@@ -105,7 +105,7 @@ def _tries(world: World, s: State, attempts: list[Attempt]) -> Iterator[Proposal
         at = world.places[attempt.run_id, attempt.n]
         task = s.tasks[at]
         is_over = task.engine not in "ia" and task.hand not in {"asking", "launching"}
-        if is_over and may_be_answered_until_ms(attempt) is not None:
+        if is_over and in_flight_until_ms(attempt) is not None:
             yield (
                 ("%s is given up: no answer", world.name(at)),
                 ONWARD,

@@ -6,7 +6,7 @@ from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.states import attempt_commands as words
 from fencepost.runner.checkpoint.states.attempt import step
 from fencepost.runner.checkpoint.states.attempt_commands import Reason
-from fencepost.runner.checkpoint.states.attempt_guards import may_be_answered_until_ms
+from fencepost.runner.checkpoint.states.attempt_guards import in_flight_until_ms
 from fencepost.worker.protocol import Finish
 from tests.rigs import pairs
 
@@ -21,9 +21,9 @@ def answer(status: int = 200, **changes: object) -> Finish:
 
 
 def test_a_try_may_be_answered_for_a_minute_and_its_time_limit() -> None:
-    assert may_be_answered_until_ms(pairs.delivery_attempt(A.ADMITTED)) == pairs.ANSWERED_BY_MS
-    assert may_be_answered_until_ms(pairs.delivery_attempt(A.CLAIMED)) is None
-    assert may_be_answered_until_ms(pairs.in_state(A.ADMITTED)) is None, "nobody knows the time of a command"
+    assert in_flight_until_ms(pairs.delivery_attempt(A.ADMITTED)) == pairs.ANSWERED_BY_MS
+    assert in_flight_until_ms(pairs.delivery_attempt(A.CLAIMED)) is None
+    assert in_flight_until_ms(pairs.in_state(A.ADMITTED)) is None, "nobody knows the time of a command"
 
 
 @pytest.mark.parametrize("lost", LOSSES)

@@ -77,7 +77,7 @@ def backfill(commit: Commit, op: Backfill) -> OpResult:
         else:
             made.append(enqueue(commit, schedule, at_ms, "backfill" if has_rules else None, cause))
     if made:
-        commit.note(f"schedule:{schedule.schedule_id}")
+        commit.mark_changed(f"schedule:{schedule.schedule_id}")
         if is_pruned(schedule, min(chosen)):
             commit.db.execute(_COUNT_FORCED, (schedule.schedule_id,))
     return OpResult("done", detail={"schedule_id": schedule.schedule_id, "runs": made, **selection.report})
@@ -160,7 +160,7 @@ def _delay_waiting(commit: Commit, schedule: Schedule) -> None:
             closing_ms = None if run.closing_ms is None else LATEST_INSTANT_MS
             delayed = replace(run, backlog="delayed", closes_ms=LATEST_INSTANT_MS, closing_ms=closing_ms)
             commit.cache.put_run(replace(delayed, revision=commit.revision))
-            commit.note(f"run:{run_id}")
+            commit.mark_changed(f"run:{run_id}")
 
 
 def _redefine(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict]) -> None:

@@ -99,7 +99,7 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delaye
 
 def _count_toward_max_runs(commit: Commit, schedule: Schedule) -> None:
     commit.cache.move_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
-    commit.note(f"schedule:{schedule.schedule_id}")
+    commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
 def _scheduled_ms(run: Run) -> int:

@@ -100,7 +100,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
         planned_runs=planning.planned_runs,
         revision=commit.revision,
     )
-    commit.note(f"schedule:{op.schedule_id}")
+    commit.mark_changed(f"schedule:{op.schedule_id}")
     detail: dict[str, Any] = {"runs": made, **skipped, "missed": missed}
     return OpResult("done", detail=detail if displaced is None else detail | displaced.detail)
 
@@ -112,7 +112,7 @@ def count_for_dependants(commit: Commit, schedule: Schedule, possible_runs: int)
         assert dependant is not None, "it was listed a moment ago"
         planned_runs = counted_runs(dependant.spec, dependant.planned_runs, possible_runs)
         commit.cache.move_schedule(schedule_id, planned_runs=planned_runs, revision=commit.revision)
-        commit.note(f"schedule:{schedule_id}")
+        commit.mark_changed(f"schedule:{schedule_id}")
         count_for_dependants(commit, dependant, possible_runs)
 
 
@@ -219,7 +219,7 @@ def _skip(
     found = _range_of(commit, schedule, skipped, reason, blocked_by)
     if tail_ms is not None and commit.cache.extend_skip(tail_ms, found):
         # No new audit event: one per occurrence would dominate storage.
-        commit.note(f"skip:{schedule.schedule_id}.{tail_ms}")
+        commit.mark_changed(f"skip:{schedule.schedule_id}.{tail_ms}")
         commit.cache.count(schedule.schedule_id, RunState.SKIPPED, skipped[2])
         return
     insert_skip(commit, schedule, skipped, reason, blocked_by)
@@ -243,7 +243,7 @@ def insert_skip(
         fact = replace(fact, until=instant_text(last_ms), count=count)
     line = commit.event(Cause(commit.voter, "materialise", fact=fact), to_state=RunState.SKIPPED.value)
     commit.cache.insert_skip(replace(_range_of(commit, schedule, skipped, reason, blocked_by), line_ordinal=line))
-    commit.note(f"skip:{schedule.schedule_id}.{first_ms}")
+    commit.mark_changed(f"skip:{schedule.schedule_id}.{first_ms}")
     commit.cache.count(schedule.schedule_id, RunState.SKIPPED, count)
 
 

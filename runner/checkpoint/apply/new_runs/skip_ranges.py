@@ -46,7 +46,7 @@ def remove(
             count = skip.count - len({skip.first_ms, skip.last_ms} & chosen.keys())
             rest = [(skip.first_ms, skip.last_ms, count)] if count > 0 else []
         replace_range(commit, skip, rest, cause)
-        commit.note(f"skip:{schedule.schedule_id}.{skip.first_ms}")
+        commit.mark_changed(f"skip:{schedule.schedule_id}.{skip.first_ms}")
 
 
 def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause: Cause) -> None:
@@ -60,10 +60,10 @@ def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause:
             line = commit.event(replace(cause, fact=fact), to_state=RunState.SKIPPED.value)
             rest = replace(rest, line_revision=commit.revision, line_ordinal=line)
         commit.cache.insert_skip(rest)
-        commit.note(f"skip:{skip.schedule_id}.{first_ms}")
+        commit.mark_changed(f"skip:{skip.schedule_id}.{first_ms}")
     # The next skip starts a new range, so that it cannot extend this one across the new runs.
     commit.cache.move_schedule(skip.schedule_id, tail_skip_ms=None, revision=commit.revision)
-    commit.note(f"schedule:{skip.schedule_id}")
+    commit.mark_changed(f"schedule:{skip.schedule_id}")
 
 
 def unresolved(
