@@ -156,7 +156,7 @@ IN_LINE: Final = "ended_ms IS NULL AND beside = 0 AND apart = 0"
 BESIDE: Final = "ended_ms IS NULL AND beside = 1 AND apart = 0"
 """SQL: the run is unfinished, runs concurrently without the slot, and counts toward overlap limits."""
 ATTESTABLE: Final = "(state = 'Unknown' OR (state = 'Cancelling' AND unresolved = 1))"
-"""SQL: a human may attest it (`checkpoint.states.attempt.MOVES` and its guards say the same; a test compares them)."""
+"""SQL: the attempt can be attested (`checkpoint.states.attempt.MOVES` and its guards say the same; a test compares them)."""
 
 NEXT_ATTEMPT: Final = (
     "(SELECT MAX(1 + IFNULL((SELECT MAX(n) FROM attempts WHERE attempts.run_id = runs.run_id), 0),"  # noqa: S608 -- constants alone

@@ -94,7 +94,7 @@ def name_of(row: Schedule) -> str:
 def describe_blocker(run: Run) -> Advice:
     """Describe a blocking run and the next step."""
     state = describe_run(run)
-    return state._replace(summary=f"a run is in the way: it {state.summary}")
+    return state._replace(summary=f"blocked by a run that {state.summary}")
 
 
 def describe_run(run: Run) -> Advice:

@@ -12,11 +12,10 @@ from fencepost.runner.checkpoint.states.evidence import ALIVE, GONE, reports_of
 from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.advice import Advice
-from fencepost.runner.management.forms.fact_text import LOSS_REASONS, loss_reason, report_sentence
+from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
 from fencepost.runner.schedule_spec import REMOTE
 from fencepost.runner.workers.task_fit import CallTrouble
 
-WHY: Final = LOSS_REASONS
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
 
 

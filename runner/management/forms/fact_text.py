@@ -13,9 +13,9 @@ from fencepost.runner.checkpoint.text_template import fill
 
 LOSS_REASONS: Final = {
     "worker_out_of_contact": "its worker was out of contact",
-    "cannot_tell": "its worker cannot tell what became of it",
+    "cannot_tell": "its worker cannot determine the outcome",
     "not_held": "its worker has no record of it",
-    "incarnation_replaced": "its worker was started again and cannot observe it any more",
+    "incarnation_replaced": "its worker restarted and can no longer observe it",
     "stop_deadline": "its worker did not confirm the stop in time",
     "restored": "the cluster was restored from a backup, and later events are unknown",
 }

@@ -71,7 +71,7 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
             return WhyForm(form.at, skip.reason, skip.blocked_by, waited)
         if skip.reason == NOT_SUCCEEDED:
             return WhyForm(form.at, skip.reason, skip.blocked_by, f"it runs after {other}, and that run {since}")
-        return WhyForm(form.at, skip.reason, skip.blocked_by, f"a run was in the way; it {since}")
+        return WhyForm(form.at, skip.reason, skip.blocked_by, f"blocked by a run that {since}")
     says = form.because if form.skipped == skip.reason and form.because else None
     if endpoint is not None and skip.reason == MISSED_WINDOW:
         again = f"fencepost redeliver --endpoint {skip.namespace}/{endpoint} --since {form.at}"

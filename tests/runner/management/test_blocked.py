@@ -35,7 +35,7 @@ async def test_a_run_that_goes_on_is_named_and_blocks_nothing() -> None:
     assert (row["blocked"], row["next"]["at"]) == (None, "2026-01-01T00:01:00Z")
     assert "because" not in (await upcoming(owner))[0]
     first, second = await upcoming(owner, explain="true")
-    says = f"skipped if a run is in the way: it is still running; to stop it, run `fencepost cancel {run_id}`"
+    says = f"skipped if blocked by a run that is still running; to stop it, run `fencepost cancel {run_id}`"
     assert (first["skipped"], first["because"], second["because"]) == (None, says, None)
     assert (await upcoming(owner, explain="true", after="2027-01-01T00:00:00Z"))[0]["because"] is None
     await change(owner, "/v1/cancel", {"run_id": run_id}, 3)
@@ -46,14 +46,14 @@ async def test_a_run_that_goes_on_is_named_and_blocks_nothing() -> None:
 async def test_a_run_whose_end_nobody_can_confirm_blocks_its_schedule_and_next_promises_nothing(overlap: str) -> None:
     owner, live, run_id = await started(overlap=overlap)
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
-    says = f"a run is in the way: it is Unknown; see `fencepost show {run_id}`"
+    says = f"blocked by a run that is Unknown; see `fencepost show {run_id}`"
     row = await listed(owner)
     assert (row["blocked"], row["next"]) == (
         {
             "why": "blocked",
             "run_id": run_id,
             "says": says,
-            "summary": "a run is in the way: it is Unknown",
+            "summary": "blocked by a run that is Unknown",
             "command": f"fencepost show {run_id}",
         },
         None,

@@ -159,7 +159,7 @@ async def test_next_lists_what_waits_and_then_what_the_other_plans() -> None:
     waits, comes = decoded(await owner.ask("GET", "/v1/next", **(NAME | {"name": "mail"}), n="2"))
     assert (waits["skipped"], comes["skipped"]) == ("blocked", "blocked")
     assert comes["because"].startswith(
-        f"it runs after demo/tick: a run is in the way: it is Unknown; see `fencepost show {one}`"
+        f"it runs after demo/tick: blocked by a run that is Unknown; see `fencepost show {one}`"
     )
 
 

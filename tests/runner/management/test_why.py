@@ -62,10 +62,10 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
     replay = "`fencepost backfill demo/tick --from 2026-01-01T02:00:00Z --to 2026-01-01T0{}:00:00Z --include-skipped` would run"
     assert (skipped["run_id"], skipped["says"]) == (
         run_id,
-        f"a run was in the way; it {waits}; {replay.format(3)} them",
+        f"blocked by a run that {waits}; {replay.format(3)} them",
     )
     assert excluded["says"] == "excluded from 2026-01-01 04:00 until 2026-01-01 05:00"
-    assert planned["says"] == f"skipped if a run is in the way: it {waits}"
+    assert planned["says"] == f"skipped if blocked by a run that {waits}"
     text = plain(schedule_text.why(decode(rows, list[WhyForm]))).split("\n")
     assert text[0].split() == ["AT", "UNTIL", "TIMES", "OUTCOME", "WHY"]
     assert text[3].split()[:4] == ["2026-01-01T02:00:00Z", "2026-01-01T03:00:00Z", "2", "overlap"]
@@ -73,7 +73,7 @@ async def test_each_instant_says_what_became_of_it_and_what_is_in_its_way() -> N
     cancelled = f"was cancelled; see `fencepost show {run_id}`"
     assert [row["says"] for row in (await why(owner, "01:00:00", "02:00:00"))] == [
         f"its run {cancelled}",
-        f"a run was in the way; it {cancelled}; {replay.format(2)} it",
+        f"blocked by a run that {cancelled}; {replay.format(2)} it",
     ]
     assert (await why(owner, "05:00:00", "05:00:00"))[0]["says"] == "it will run"
 
@@ -99,7 +99,7 @@ async def test_what_keeps_the_schedule_from_running_is_said_of_all_that_is_to_co
     live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     (row,) = await why(owner, "03:00:00", "03:00:00")
     assert (row["what"], row["run_id"]) == ("blocked", run_id)
-    assert row["says"].endswith(f"it is Unknown; see `fencepost show {run_id}`")
+    assert row["says"].endswith(f"that is Unknown; see `fencepost show {run_id}`")
     await change(owner, "/v1/delete", NAME, 7)
     (row,) = await why(owner, "03:00:00", "03:00:00")
     assert (row["what"], row["says"][:10]) == ("deleted", "deleted at")

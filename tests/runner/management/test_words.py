@@ -3,7 +3,8 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run, RunState
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.management.forms.explain import WHY, unknown_because, waits_for
+from fencepost.runner.management.forms.explain import unknown_because, waits_for
+from fencepost.runner.management.forms.fact_text import LOSS_REASONS
 from fencepost.runner.schedule_spec import REMOTE
 from tests.rigs.management import NOW_MS, cluster, put_attempt, put_run, put_schedule, spec
 
@@ -52,7 +53,7 @@ def test_known_and_not_known_depend_on_what_was_recorded() -> None:
 
 def test_every_reason_has_words_and_an_unknown_reason_is_still_readable() -> None:
     run, attempt = unknown()
-    for reason, words in WHY.items():
+    for reason, words in LOSS_REASONS.items():
         assert words in (unknown_because(run, [replace(attempt, reason=reason)]) or "")
     assert "disk on fire" in (unknown_because(run, [replace(attempt, reason="disk_on_fire")]) or "")
 

@@ -16,8 +16,8 @@ from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 def trigger_dependants(commit: Commit) -> tuple[str, ...]:
     """Decide the dependent occurrences of each scheduled run that just finished; return the runs cancelled for them.
 
-    Where that run succeeded, the instant runs if overlap allows. Any other end skips it, and a rerun that succeeds
-    after all takes the skip back. So an instant is decided once, however often the other schedule runs it. A backfilled
+    After a success the occurrence runs, subject to overlap. Any other result skips it, until a rerun succeeds. It gets
+    at most one run, however often the upstream run is repeated. A backfilled
     run is followed by backfilled runs, also for times before the dependant existed.
     """
     cancelled: list[str] = []
@@ -58,7 +58,7 @@ def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
 
 
 def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool:
-    """Return whether the schedule's earlier life already decided this time, or may have run it."""
+    """Return whether an earlier definition already decided this time, or may have run it."""
     if at_ms > schedule.watermark_ms:
         return False
     verdict = coverage.classify(commit.tables, commit.head, schedule, at_ms)
