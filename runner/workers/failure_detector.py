@@ -201,7 +201,7 @@ def _lose(attempt: Attempt, why: str, contact: Contact | None) -> LoseOp:
 
 
 def _evidence(attempt: Attempt, contact: Contact | None) -> str:
-    """Return what the owner knows of an attempt, for the person who may have to attest it."""
+    """Describe the worker's last poll, as evidence for a later attestation."""
     if contact is None:
         return f"worker {attempt.worker} has not polled since this owner took over"
     row = contact.held.get((attempt.run_id, attempt.n))

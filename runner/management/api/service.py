@@ -63,7 +63,7 @@ _log = structlog.get_logger("runner.management")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Management:
-    """The handlers of the management listener, and of what other voters relay.
+    """The handlers of the management listener, and of requests that other voters relay.
 
     Attributes:
         name: this voter's name.
