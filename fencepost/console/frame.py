@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Final, Literal
 
+from fencepost.client import health
 from fencepost.console.account import Fetched
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.ids import instant_text
@@ -50,6 +51,7 @@ class Frame:
     owner: str | None = None
     starts: str = "unknown"
     fetched_at: str | None = None
+    has_quorum: bool = False
 
     @property
     def live(self) -> bool:
@@ -79,7 +81,17 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
     starts = starts if age_s < LIVE_S else "unknown"
     fetched_at = instant_text(status.at_ms // 1_000 * 1_000)
     banners = tuple(_banners(view, status, posts, age_s))
-    return Frame(view.node, age_s, posts, banners, view.unresolved, view.owner, starts, fetched_at)
+    return Frame(
+        view.node,
+        age_s,
+        posts,
+        banners,
+        view.unresolved,
+        view.owner,
+        starts,
+        fetched_at,
+        not health.quorum(view).is_lost,
+    )
 
 
 def _banners(view: StatusForm, status: Fetched[StatusForm], posts: Sequence[Post], age_s: float) -> Iterator[Banner]:
