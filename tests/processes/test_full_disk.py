@@ -181,7 +181,7 @@ def test_who_starts_or_examines_something_on_a_full_disk_is_told_to_make_room_an
         wait_for("the ledger", (worker / "ledger.db").exists)
     with filled(voter), filled(worker):
         started = cluster.call("worker", "--config", str(cluster.dir / "worker.toml"))
-        assert (started.returncode, "make room" in started.stderr, "Keep the folder" in started.stderr) == (
+        assert (started.returncode, "free disk space" in started.stderr, "Keep the directory" in started.stderr) == (
             1,
             True,
             True,
