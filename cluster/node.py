@@ -380,6 +380,7 @@ class Node:
         return status.role == "leader" or (status.leader is None and electable)
 
     async def _submit_and_wait(self, ask: Callable[[Answer], None]) -> Applied:
+        """Call `ask` with an outcome callback, wake the node, and return the applied result or raise its failure."""
         future: asyncio.Future[Applied] = asyncio.get_running_loop().create_future()
 
         def answer(outcome: Outcome) -> None:

@@ -72,6 +72,7 @@ def event_text(news: News) -> str:
 
 
 def _body(draft: Draft) -> dict[str, object]:
+    """Build the notification's JSON body in the rule's format: PagerDuty, Discord, Teams, events or text."""
     if draft.cluster_id is not None:
         return _pagerduty(draft.news[0], draft.cluster_id)
     if draft.trigger.service == "discord":
@@ -145,6 +146,7 @@ def _headline_and_advice(news: News) -> tuple[str, str]:
 
 
 def _cause(news: News) -> str:
+    """Return a parenthesized suffix with the exit code, HTTP status or sanitized reason, or an empty string."""
     if news.reason != "timeout":  # after a timeout, the exit code only reflects the kill signal
         if news.exit_code is not None:
             return f" (exit code {news.exit_code})"

@@ -79,6 +79,7 @@ class RefusalAuditor:
         await self._owner.submit(note)
 
     async def _try_write(self, note: Note) -> bool:
+        """Submit the audit note as owner or send it to the owner; return whether that was confirmed."""
         owner = self._owner.owner()
         try:
             if self._owner.drives:
@@ -90,6 +91,7 @@ class RefusalAuditor:
             return False
 
     def _line(self, refusal: Refusal, count: int) -> Line:
+        """Build the audit log line for `count` identical rejected requests."""
         times = "once" if count == 1 else f"{count} times"
         where = "several places" if refusal.address is None else refusal.address
         fields = LineFields(self._name, request=refusal.what, address=refusal.address, count=count)

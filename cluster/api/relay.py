@@ -130,6 +130,7 @@ class RelayClient:
             await session.close()
 
     def _get_session(self) -> aiohttp.ClientSession:
+        """Return the HTTP session; the first call creates it and installs redaction of aiohttp's logs."""
         if self._session is None:
             redact_aiohttp_logs()
             self._session = aiohttp.ClientSession(
@@ -182,6 +183,7 @@ def relay_handler_of(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Calla
 
 
 async def _bounded_body(response: aiohttp.ClientResponse, voter: str) -> bytes:
+    """Read the response body; raise `ReplyLost` if it exceeds `MAX_REPLY_BYTES`."""
     body = bytearray()
     async for chunk in response.content.iter_any():
         body += chunk

@@ -133,7 +133,7 @@ class GuardedServer(web.Server):
 
     @contextmanager
     def slowed(self, connection: "GuardedConnection", caller: str) -> Iterator[None]:
-        """Count a connection as slow and evictable while its authenticated caller sends or reads."""
+        """Count a connection as slow and evictable in the block; abort the caller's oldest if it has too many."""
         self.release(connection)
         if connection in self._waiting:  # it made progress, so move it to the back
             self._waiting[connection] = self._waiting.pop(connection)
@@ -198,7 +198,7 @@ class GuardedConnection(web.RequestHandler):
         self._head_deadline: asyncio.TimerHandle | None = None
 
     def reserve_slot(self, wire: asyncio.Transport, *, shakes: bool = False) -> bool:
-        """Reserve a connection slot before any TLS handshake; return False if the server is full."""
+        """Reserve a slot and start the header deadline, before any TLS handshake; False if the server is full."""
         if not self._server.admits(self):
             return False
         if shakes:
@@ -208,7 +208,7 @@ class GuardedConnection(web.RequestHandler):
         return True
 
     def release_slot(self) -> None:
-        """Release the connection slot. Idempotent."""
+        """Release the connection slot and cancel the header deadline. Idempotent."""
         self._server.forget(self)
         self._end_head_deadline()
 
@@ -348,6 +348,7 @@ class _RedactingFilter(logging.Filter):
     """Replaces aiohttp's log records, which may quote a request, with redacted ones."""
 
     def filter(self, record: logging.LogRecord) -> bool:
+        """Drop the record and log only its level, logger name and exception type instead."""
         error = record.exc_info[0] if record.exc_info else None
         _log.log(record.levelno, "aiohttp reported", logger_name=record.name, error=error.__name__ if error else None)
         return False

@@ -307,6 +307,7 @@ class Listener:
         return f"{route.method} {route.path}"
 
     async def _serve_authenticated(self, request: web.BaseRequest, principal: Principal) -> web.StreamResponse:
+        """Check host, origin, certificate and role, then serve a WebSocket or run the handler under the limiter."""
         check_host_and_origin(_header_values(request, b"host"), _header_values(request, b"origin"), self._names)
         if self._tls is not None and self._tls.verify_mode is not ssl.CERT_NONE:
             require_certificate(request.get_extra_info("peercert"), principal)
@@ -352,6 +353,7 @@ def _header_values(request: web.BaseRequest, wanted: bytes) -> list[str]:
 
 
 async def _serve_socket(request: web.BaseRequest, route: SocketRoute, principal: Principal) -> web.StreamResponse:
+    """Upgrade to a WebSocket and run the handler to completion; raise a 426 `Problem` for a plain request."""
     socket = web.WebSocketResponse(
         timeout=CLOSE_GRACE_S,
         heartbeat=route.heartbeat_s,

@@ -111,6 +111,7 @@ class LoopBudget:
             self._worked_s[name] = self._worked_s.get(name, 0.0) + mono_s() - began_s
 
     def _begin_round(self) -> None:
+        """Reset the recorded work times and wake the tasks that wait for the next round."""
         self._worked_s.clear()
         begun, self._next_round = self._next_round, asyncio.Event()
         begun.set()

@@ -54,6 +54,7 @@ def replacement_entry(name: str, disk_id: str, leader: LeaderView) -> bytes:
 
 
 def _check_target_voter(name: str, leader: LeaderView) -> str | None:
+    """Return a refusal message if the voter is unknown or is the leader, otherwise None."""
     if name not in leader.members:
         return f"unknown voter {name}; the voters are {', '.join(sorted(leader.members))}"
     if name == leader.own:
@@ -62,6 +63,7 @@ def _check_target_voter(name: str, leader: LeaderView) -> str | None:
 
 
 def _check_no_other_replacement(name: str, leader: LeaderView) -> str | None:
+    """Return a refusal message if a replacement is queued, in progress or still catching up, otherwise None."""
     disks = {each: disk for each in sorted(leader.members) if (disk := leader.configuration.disk(each)) is not None}
     for each, disk in disks.items():
         if disk.since > leader.applied_index:
@@ -72,6 +74,7 @@ def _check_no_other_replacement(name: str, leader: LeaderView) -> str | None:
 
 
 def _check_new_disk(name: str, disk_id: str, leader: LeaderView) -> str | None:
+    """Return a refusal message if the disk is retired or not connected to the leader, otherwise None."""
     if leader.configuration.retired(name, disk_id):
         return f"disk {disk_id} of {name} was replaced earlier and cannot be reused; prepare a new one"
     if leader.linked.get(name) != disk_id:
@@ -80,6 +83,7 @@ def _check_new_disk(name: str, disk_id: str, leader: LeaderView) -> str | None:
 
 
 def _check_majority(name: str, leader: LeaderView) -> str | None:
+    """Return a refusal message if no majority is available without voter `name`, otherwise None."""
     others = {leader.own, *leader.counting} - {name}
     needed = len(leader.members) // 2 + 1
     if len(others) >= needed:

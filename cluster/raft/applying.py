@@ -52,7 +52,7 @@ class ApplyScheduler:
         self._gave_way = False
 
     def due(self, *, follows: bool) -> Iterable[Entry]:
-        """Return the entries to apply in this tick, in order; `follows` = this voter follows a leader."""
+        """Return this tick's entries to apply, rolling back a partly committed trial. A follower may defer them."""
         committed = self._committed
         applied, tried = self._checkpoint.applied_index, self._checkpoint.tried
         if tried and applied < committed < applied + tried:

@@ -69,7 +69,7 @@ class IntegrityMonitor:
             self.comparison.forget(self._name)
 
     def installed(self) -> None:
-        """Clear the doubt after a snapshot was installed."""
+        """Clear the doubt and drop this voter's old digests after a snapshot was installed."""
         self._log.set_doubt(None)
         self.comparison.forget(self._name)  # its digests describe the replaced state
         self._contents.forget(self._name)
@@ -109,7 +109,7 @@ class IntegrityMonitor:
         return Digests() if self.in_doubt else Digests(self._checkpoint.digests(), self._contents.own())
 
     def compare(self, voter: str, digests: Digests, leader: str | None) -> None:
-        """Compare a peer's digests, or our own, and raise `FailStop` if this voter has diverged."""
+        """Compare a voter's digests; raise `FailStop` if we diverged, or mark our tables corrupt if outvoted."""
         self.comparison.compare(voter, digests.digests, leader)
         self._compare_contents(voter, digests.contents)
 
@@ -131,7 +131,7 @@ class IntegrityMonitor:
         self._compare_due_s = self._compared_s + COMPARE_EVERY_S
 
     def advance_scan(self) -> None:
-        """Collect the last slice of the contents scan or start the next one. Runs after a tick's commit."""
+        """After a tick's commit, collect or start a slice of the contents scan; this may mark the tables corrupt."""
         reading = self._checkpoint.reading
         if self._slice is not None and self._slice.done():
             done, self._slice = self._slice, None

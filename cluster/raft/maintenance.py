@@ -85,7 +85,7 @@ class Maintenance:
     # ---- between ticks: memory and disk agree
 
     def before_tick(self) -> None:
-        """Collect finished background work, or discard it if the disk is full.
+        """Finish a WAL checkpoint, and install a verified snapshot or discard it if the disk is full.
 
         Raises:
             FailStop: the disk failed.
@@ -99,6 +99,7 @@ class Maintenance:
             self._install(copy)
 
     def _finish_wal_checkpoint(self) -> None:
+        """After a background checkpoint, finish both WALs and compact the log; raise `FailStop` if it failed."""
         if self._backfill is not None and self._backfill.done() and self._checkpoint.request_idle():
             done, self._backfill, self._looked_at = self._backfill, None, None
             try:
@@ -198,7 +199,7 @@ class Maintenance:
         self._receiver.drop(peer)
 
     def after_commit(self) -> None:
-        """Start any work that is due. Runs after the tick's commit and before its messages are sent."""
+        """Save, scan, send snapshots and checkpoint WALs as due, after the tick's commit and before its messages."""
         self._save()
         self._trust.advance_scan()
         if self._voter.role == "leader" and self._trust.dispute is None:
@@ -225,7 +226,7 @@ class Maintenance:
             self._saved_mono_s = now_s
 
     def _send_snapshots(self) -> None:
-        """Send a snapshot to each peer that needs one, if both disks have space."""
+        """Send snapshots to peers that need one, space permitting; mark our tables corrupt if the copy is corrupt."""
         saved, last = self._checkpoint.durable_index, self._log.last_index
         able, first, path = self._peers.able(), self._log.first_index, self._checkpoint.path
         linked = self._voter.followers.linked

@@ -118,7 +118,7 @@ class Progress:
         self._window.clear()
 
     def batches(self, log: LogStore) -> Iterator[Append]:
-        """Yield the batches to send now, at least one, which may be empty."""
+        """Yield the batches to send now, at least an empty one; count them in flight and advance `next_index`."""
         for batch in self._window.batches(log, self.next_index):
             yield batch
             self.next_index += len(batch.entries)

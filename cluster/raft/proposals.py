@@ -129,7 +129,7 @@ class Proposals:
         self.due_mono_s = min((proposal.expires_mono_s for proposal in rest), default=_NEVER)
 
     def take(self) -> Iterator[Proposal]:
-        """Yield the proposals that this tick may append, oldest first; each one goes to `appended` or `failed`."""
+        """Dequeue and yield this tick's proposals, oldest first; the caller passes each to `appended` or `failed`."""
         taken = 0
         while self._queued and (not taken or taken + len(self._queued[0].command) <= MAX_BYTES_PER_TICK):
             proposal = self._queued.popleft()
@@ -195,6 +195,7 @@ class Proposals:
         self._settled.append((proposal, outcome))
 
     def _refuse_overflow(self, size: int) -> None:
+        """Raise `NotApplied` if another proposal of `size` bytes would exceed the count or byte limit."""
         waiting = len(self._queued) + len(self._pending)
         if waiting >= MAX_PROPOSALS or self._bytes + size > MAX_PROPOSAL_BYTES:
             raise NotApplied(Why.QUEUE_FULL, f"{waiting} proposals ({self._bytes} bytes) are already waiting")

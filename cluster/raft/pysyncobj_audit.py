@@ -105,6 +105,7 @@ def missing_names() -> frozenset[str]:
 
 
 def _sha256(path: Path) -> str:
+    """Return the file's hex SHA-256, or an empty string if it cannot be read."""
     try:
         return hashlib.sha256(path.read_bytes()).hexdigest()
     except OSError:

@@ -108,6 +108,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         """Append the queued proposals."""
 
     def _SyncObj__setState(self, newState: int) -> None:
+        """Set the Raft role, and call `_leadership_ended` if this voter stops leading."""
         led = self.role == "leader"
         SyncObj._SyncObj__setState(self, newState)
         if led and self.role != "leader":

@@ -205,6 +205,7 @@ class Replica:
         self.urgent = True
 
     def _refuse_unless_leading(self) -> None:
+        """Raise `NotApplied` if this voter is closed, out of disk space or not the leader."""
         if self._closed or (self._interrupted and not self._flushing):
             raise NotApplied(Why.CLOSED, "the voter is closed")
         if self._disk_space.full:
@@ -287,6 +288,7 @@ class Replica:
             self._voter.tick(may_stand=may_stand, able=self._peers.transfer_targets, rest_s=self._timer.length_s)
 
     def _accept_link(self, link: Link) -> None:
+        """Register the link in place of any older one and send our status; close it if its peer or disk is refused."""
         stranger = None if self._peers.knows(link) else f"{link.peer} is not a member of this cluster"
         if (why := stranger or self._voting_rights.refusal(link.peer, link.disk_id)) is not None:
             link.close(why)
@@ -338,7 +340,7 @@ class Replica:
             self._outbox.post(peer, self._voter.term, Full())
 
     def _send_periodic_status(self) -> None:
-        """Once a second, send this voter's status to each peer, and compare the state digests of all voters."""
+        """Each second: compare digests, send status, drop retired disks; a leader proposes raises and comparisons."""
         if (now_s := self._clock.mono_s()) < self._status_due_mono_s:
             return
         self._status_due_mono_s = now_s + STATUS_PERIOD_S

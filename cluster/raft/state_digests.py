@@ -41,6 +41,7 @@ class DigestComparison:
             digests.pop(voter, None)
 
     def _check_divergence(self, leader: str | None) -> None:
+        """Raise `FailStop` if this voter has diverged; set `dispute` while a mismatch is undecided, else clear it."""
         self.dispute = None
         for index in sorted(self._digests):
             digests = self._digests[index]

@@ -61,7 +61,7 @@ class CommitNotifier:
         self._sent, self.due_mono_s = (last_index, commit_index), _NEVER
 
     def due(self, last_index: int, commit_index: int, now_s: float) -> bool:
-        """Whether the leader sends now; asked once a tick."""
+        """Return whether the leader sends now, starting the delay for a new commit index. Call it once per tick."""
         if self._sent == (last_index, commit_index):
             return False
         self.due_mono_s = min(self.due_mono_s, now_s + self._patience_s)
@@ -183,6 +183,7 @@ class Voter(RaftCore):
     # ---- following (hazards A, S, R, M)
 
     def _on_append(self, leader: PeerNode, term: int, append: Append) -> None:
+        """Follow a current leader, store matching entries, reply and advance the commit index; reject a stale one."""
         if term < self.term:
             self._send(leader, Alive())  # its frame carries our term, so the stale leader steps down
             return
@@ -203,6 +204,7 @@ class Voter(RaftCore):
         self._log.set_commit(self.commit_index)
 
     def _on_request_vote(self, candidate: PeerNode, term: int, request: RequestVote) -> None:
+        """Ignore the request, or adopt a newer term and reply; a granted vote is stored and postpones our election."""
         verdict = self._elections.answer_candidate(self._view, candidate.id, term, request, self.voted_for)
         if verdict is None:
             return
@@ -216,11 +218,13 @@ class Voter(RaftCore):
     # ---- leading (hazards B, C, D, F)
 
     def _on_vote(self, voter: PeerNode, term: int) -> None:
+        """Count an eligible vote for the current candidacy, and become leader on a majority."""
         is_candidate = self.role == "candidate" and term == self.term
         if is_candidate and self._voting_rights.named(voter.id) and self._elections.count_vote(voter.id, term):
             self._become_leader()
 
     def _on_append_response(self, peer: PeerNode, term: int, answer: Matched | Conflict | Alive) -> None:
+        """Step down on a newer term; as leader, record the follower's progress and schedule any missing entries."""
         if term > self.term:
             self._adopt_term(term)
         if self.role != "leader" or term != self.term:
@@ -237,6 +241,7 @@ class Voter(RaftCore):
         self._log.sync()  # hazard D: the library counts its leader at once, so what it counts must be on disk
 
     def _send_entries(self) -> None:
+        """Send each connected follower its next batches and restart the heartbeat timer."""
         self.heartbeat_due_s = self._now_s() + self._timing.heartbeat_s
         self._notifier.sent(self._log.last_index, self.commit_index)
         for name in self.followers.linked:
@@ -249,7 +254,7 @@ class Voter(RaftCore):
             self._send_entries()
 
     def _append_proposals(self) -> None:
-        """Hazard I: a voter that does not lead refuses proposals; it neither forwards them nor keeps them for later."""
+        """Append queued proposals; refuse them during a transfer or if not leader, never forwarding (hazard I)."""
         if self.role != "leader" or self.leader_transfer.active:
             self._proposals.refuse(Why.NOT_LEADER)
         else:
@@ -258,11 +263,13 @@ class Voter(RaftCore):
     # ---- terms, states, time (hazard G)
 
     def _adopt_term(self, term: int) -> None:
+        """Enter `term` as a follower with no vote cast and no known leader."""
         self._set_term(term, None)
         self._become_follower()
         self.leader_node = None
 
     def _leadership_ended(self) -> None:
+        """Postpone the next election, roll back the trial, and mark appended proposals' outcomes as unknown."""
         self._postpone_election()
         self._checkpoint.roll_back_trial()
         self._proposals.leadership_lost()
@@ -286,6 +293,7 @@ class Voter(RaftCore):
                 self._send(peer, step.pre_vote)
 
     def _transfer_leadership(self, able: Collection[str]) -> None:
+        """Send `TimeoutNow` to a successor among `able` once one is ready, or resign if there is no quorum."""
         matched = {name: self.followers[name].matched for name in self.followers.counting.intersection(able)}
         target = self.leader_transfer.target(self._view, matched, applied_index=self.applied_index)
         if target is NO_QUORUM:

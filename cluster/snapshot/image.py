@@ -108,6 +108,7 @@ def write(db: sqlite3.Connection, image: IO[bytes], *, voter: str, taken_ms: int
 
 
 def _write(db: sqlite3.Connection, image: IO[bytes], voter: str, taken_ms: int) -> Origin:
+    """Write a checksummed image from one read transaction; raise `InvalidCopy` for void or incompatible tables."""
     db.execute("BEGIN")
     try:
         known, cluster_id, generation, version, index, term, state = db.execute(

@@ -105,6 +105,7 @@ def _discard(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None
 
 
 def _drop_corrupt_entries(log: LogStore, index: int, term: int, *, alone: bool) -> None:
+    """Log and drop corrupt entries; raise `Unfit` instead if a sole voter would lose one after `index`."""
     lost = sorted(altered for altered in log.altered if altered > index)
     if alone and lost:
         raise Unfit(f"entry {lost[0]} of raft.db is corrupt, and no other voter has it; check the disk, and {RESTORE}")

@@ -29,7 +29,7 @@ class SnapshotReceiver:
         self._path.unlink(missing_ok=True)
 
     def take(self, sender: str, piece: Piece) -> PieceKept | None:
-        """Store a chunk from the current leader and return its acknowledgement; None if it was dropped."""
+        """Store a chunk and return its acknowledgement, or None if dropped. The last chunk starts verification."""
         if self._check is not None:
             return None  # a thread is verifying the file
         if zlib.crc32(piece.content) != piece.crc or piece.offset + len(piece.content) > piece.total:
@@ -63,7 +63,7 @@ class SnapshotReceiver:
             self._sender = self._copy = None
 
     def checked(self) -> Copy | None:
-        """Return the verified snapshot, if any, until `done()` is called."""
+        """Return the verified snapshot, if any, until `done()` is called. Log and delete one that failed."""
         if self._check is None or not self._check.done():
             return None
         try:

@@ -156,6 +156,7 @@ class SnapshotSender:
     def _fill_window(
         self, name: str, transfer: _Transfer, copy: Copy, descriptor: int, post: Callable[[str, Piece], None]
     ) -> None:
+        """Post snapshot pieces and advance `transfer.sent` until the window is full or the copy is sent."""
         size = self._bounds.piece_bytes
         while (
             transfer.goal is None
@@ -183,14 +184,14 @@ class SnapshotSender:
         self._backoffs.pop(name, None)
 
     def stop(self) -> None:
-        """Abort all transfers after losing leadership."""
+        """Abort all transfers, reset their backoff and delete the snapshot file."""
         self._collect()
         self._transfers.clear()
         self._backoffs.clear()
         self._delete_copy()
 
     def _collect(self) -> None:
-        """Collect the result of the background copy, if it has finished."""
+        """Adopt a finished background copy; if it failed, abort transfers and record any corruption in `altered`."""
         if self._job is None or not self._job.done():
             return
         job, self._job, self.altered = self._job, None, None
@@ -206,7 +207,7 @@ class SnapshotSender:
             _log.info("snapshot created", index=self._copy.index, bytes=self._copy.total)
 
     def _failed(self, error: Exception) -> None:
-        """Log a copy that failed, and try again later: a full disk must not stop a leader."""
+        """Log the error, abort all transfers, delete the copy and retry later: a full disk must not stop a leader."""
         _log.warning("snapshot failed", error=str(error))
         self._transfers.clear()
         self._delete_copy()

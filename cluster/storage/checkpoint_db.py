@@ -161,6 +161,7 @@ class CheckpointStore:
         self._open()
 
     def _open(self, void_at: tuple[int, int] | None = None) -> None:
+        """Verify, open and load the database, resetting the state machine's cache, durable index and digests."""
         self._machine.forget()
         found = verify_file(self.path, self._identity, self._connect)
         self._checksums, self.altered, self.believed = found.sums, found.altered, found.believed
@@ -280,6 +281,7 @@ class CheckpointStore:
             self._in_transaction = True
 
     def _apply_command(self, command: bytes, index: int) -> object:
+        """Apply a log command: a no-op, version raise, disk change or state machine command. Return its result."""
         if command in {NO_OP, COMPARE}:
             return None
         if command[:1] == RAISE:
@@ -293,6 +295,7 @@ class CheckpointStore:
         return self._machine.apply(self._db, command[1:])
 
     def _raise_version(self, version: int) -> int:
+        """Store and return the cluster version, never lowering it; raise `FailStop` if it is unsupported."""
         if version > self._machine.version:
             raise FailStop(
                 f"cluster version {version} is required, but this release supports only {self._machine.version}; upgrade it"
@@ -353,6 +356,7 @@ class CheckpointStore:
             self._end_trial()
 
     def _end_trial(self) -> None:
+        """Keep the trial's changes: release its savepoint and tell the state machine that they are committed."""
         self._db.execute("RELEASE trial")
         self._trial = None
         self._machine.committed()

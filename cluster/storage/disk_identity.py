@@ -65,6 +65,7 @@ def create_disk(data_dir: Path, identity: Identity, tables: Tables | None = None
 
 
 def _copy_tables(tables: Tables, target: Path, identity: Identity) -> None:
+    """Copy the database to `target`, reset the copy for a new cluster with `identity`, and fsync it."""
     try:
         with closing(open_reader(tables.path)) as source, closing(open_writer(target, "FULL", create=True)) as copy:
             source.backup(copy)

@@ -113,6 +113,7 @@ class PageChecksums:
             self._unsynced = True
 
     def _apply_commit(self, commit: Checksums) -> None:
+        """Merge a commit record's page checksums into the in-memory table."""
         places = commit[_ORIGIN::2]
         self._newest.extend([0] * (max(places) + 1 - len(self._newest)))
         for place, checksum in zip(places, commit[_ORIGIN + 1 :: 2], strict=True):
@@ -131,6 +132,7 @@ class PageChecksums:
             self._write_base_record()
 
     def _write_base_record(self) -> None:
+        """Overwrite the file with one record of all current checksums, fsync it and reset the append state."""
         self.path.write_bytes(_MAGIC + _encode_record(self._newest))  # a torn write reads as no checksums
         fsync.sync_file(self.path)
         self._noted, self._unsynced = 0, False

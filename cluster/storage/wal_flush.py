@@ -66,11 +66,12 @@ class Flusher:
         self.learn(took_s)
 
     def learn(self, took_s: float) -> None:
-        """Update the mean with the duration of one flush, in seconds."""
+        """Add one flush's duration to the mean, and decide whether later flushes run in a thread."""
         self._mean_s += WEIGHT * (took_s - self._mean_s)
         self.off_loop = self._mean_s > (FAST_S if self.off_loop else SLOW_S)
 
     def _timed(self, flush: Callable[[], None]) -> float:
+        """Run `flush` and return its duration in seconds."""
         began_s = self._now_s()
         flush()
         return self._now_s() - began_s

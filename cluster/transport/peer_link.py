@@ -82,12 +82,14 @@ class PeerLink:
         return self._why
 
     def _mark_closed(self, why: str) -> None:
+        """Record the first close reason, discard unsent frames and signal that the link has closed."""
         if not self._ended.is_set():
             self._why = why
             self._queue.clear()
             self._ended.set()
 
     async def _send_all(self) -> None:
+        """Send frames as they are queued until the connection breaks, then mark the link closed."""
         while True:
             await self._ready.wait()
             self._ready.clear()
@@ -101,6 +103,7 @@ class PeerLink:
                 self._queued_bytes -= len(frame)  # counted until the socket has taken it
 
     async def _receive_all(self, received: Callable[["PeerLink", bytes], None]) -> None:
+        """Pass each binary frame to `received` and update `heard_s`; anything else marks the link closed."""
         now_s = asyncio.get_running_loop().time
         while True:
             try:

@@ -317,6 +317,7 @@ class PeerLinks:
             self._unregister(link)
 
     def _unregister(self, link: PeerLink) -> None:
+        """If this is the peer's current link, remove it, notify the node and wake any task waiting for its close."""
         if self._links.get(link.peer) is link:
             del self._links[link.peer]
             self._node.disconnected(link)
@@ -324,6 +325,7 @@ class PeerLinks:
                 self._ended[link.peer].set()
 
     async def _abort_handshake(self, socket: Socket, refused: Refused) -> None:
+        """Log the refusal and close the socket; send our own refusal to the peer, or report theirs to the node."""
         self._log_failure(refused.peer, f"{'refused' if refused.here else 'it refused'}: {refused.why}")
         if not refused.here and refused.peer in self._urls:
             self._node.rejected_by(refused.peer, refused.why)

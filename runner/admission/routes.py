@@ -158,6 +158,7 @@ def _readable(body: object, kind: type[Message]) -> tuple[Message, list[int]]:
 
 
 def _encode(request: Request, words: PollReply | Answers | NotOwner, *, status: int) -> Reply:
+    """Build a reply in MessagePack if the request used it, otherwise in JSON."""
     if request.content_type == _MSGPACK:
         return Reply(status, msgspec.msgpack.encode(words), _MSGPACK)
     return Reply(status, msgspec.json.encode(words), _JSON)

@@ -189,7 +189,7 @@ class Admission:
                 del self._waiting[credential]
 
     async def _hold_poll(self, held: _Held) -> Listing:
-        """Hold a poll until there are new items, it times out, or it is superseded; return the listing."""
+        """Hold a poll until it must respond and return its listing; also resume attempts and flag corrupt targets."""
         contact, owned, bell = held.contact, held.owned, held.bell
         resumed = False
         while True:

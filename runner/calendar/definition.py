@@ -64,6 +64,7 @@ def _exclusions(texts: tuple[str, ...], calendars: tuple[NamedDates, ...]) -> Ex
 
 
 def _dates(calendar: NamedDates) -> list[Dates]:
+    """Parse a named calendar's entries; raise `BadExpression` for one that is not a date or date range."""
     found: list[Dates] = []
     for text in calendar.dates:
         each = entry(text)

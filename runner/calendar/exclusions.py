@@ -188,6 +188,7 @@ def _weekly_intervals(window: Window) -> list[tuple[int, int]]:
 
 
 def _calendar(name: str, calendars: Mapping[str, Iterable[Dates]]) -> Iterable[Dates]:
+    """Return the named calendar's dates, or raise `BadExpression` with a suggested fix."""
     if name in calendars:
         return calendars[name]
     near = get_close_matches(name, sorted(calendars), n=1)
@@ -196,6 +197,7 @@ def _calendar(name: str, calendars: Mapping[str, Iterable[Dates]]) -> Iterable[D
 
 
 def _parse_date(text: str, written: str) -> int:
+    """Parse the ISO date `written` into days since 1970; errors quote the whole exclusion, `text`."""
     try:
         found = date.fromisoformat(written)
     except ValueError:
@@ -214,6 +216,7 @@ def _parse_weekdays(text: str, written: str) -> frozenset[int]:
 
 
 def _parse_minute(text: str, hour: str, minute: str) -> int:
+    """Return minutes since midnight, up to 24:00; errors quote the whole exclusion, `text`."""
     found = int(hour) * 60 + int(minute)
     if int(minute) >= 60 or found > DAY_S // 60:  # noqa: PLR2004 - minutes of an hour
         raise _invalid(text, f"has an invalid time of day: {hour}:{minute}; write 00:00 to 24:00")

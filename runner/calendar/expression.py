@@ -93,6 +93,7 @@ def _dialect_advice(translations: list[Translation]) -> str:
 
 
 def _parse_fields(text: str) -> Expression:
+    """Parse a cron expression; raise `BadExpression` if it is invalid or can never match."""
     second, minute, hour, day, month, weekday = _split(text)
     seconds, minutes, hours = values(SECOND, second), values(MINUTE, minute), values(HOUR, hour)
     of_month = days_of_month(day)

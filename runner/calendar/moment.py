@@ -75,6 +75,7 @@ def parse_relative_ms(text: str, now_ms: int, *, implies_ago: bool = False) -> i
 
 
 def _parse(text: str, key: Key) -> datetime:
+    """Parse a timestamp, naive if it has no offset, or raise `ValueError`. Only `start` may omit the time."""
     if key == "at" and (daily := _TIME_OF_DAY.fullmatch(text)):
         raise ValueError(f'has no date; add one, or write cron = "{int(daily[2])} {int(daily[1])} * * *" to run daily')
     match = _TIMESTAMP.fullmatch(text)

@@ -65,6 +65,7 @@ def planning_zone(name: str, pin: Pin | None) -> tzinfo:
 
 @lru_cache(maxsize=1024)
 def _overlay(installed: tzinfo, pin: Pin) -> tzinfo:
+    """Return the zone with the pinned offsets applied, or `installed` itself if they already agree."""
     if periods_of(installed, pin.periods[0].from_s, pin.until_s) == pin.periods:
         return installed  # the usual case, and implemented in C
     return _PinnedZone(installed, pin)

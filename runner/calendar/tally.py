@@ -116,6 +116,7 @@ def _split_at_exclusions(exclusions: Exclusions, period: OffsetPeriod) -> Iterat
 
 
 def _count_cron(expression: Expression, exclusions: Exclusions, period: OffsetPeriod) -> Iterator[Tally]:
+    """Yield tallies of the cron matches in one UTC offset period, split at exclusion boundaries."""
     for from_s, to_s, skipped in _split_at_exclusions(exclusions, period):
         found = count_wall_times(expression, from_s + period.offset_s, to_s + period.offset_s)
         if found is not None:
@@ -132,6 +133,7 @@ def _count_interval(interval_ms: int, anchor_ms: int, from_ms: int, to_ms: int) 
 
 
 def _enumerate(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Tally]:
+    """Yield a tally of one for each occurrence in `(after_ms, until_ms]`, skipped ones included."""
     if until_ms <= after_ms:
         return
     for each in takewhile(lambda each: each.at_ms <= until_ms, occurrences(timing, after_ms)):

@@ -146,6 +146,7 @@ def check_timing(timing: Timing, now_ms: int) -> None:
 
 
 def _check_bounds(timing: Timing) -> None:
+    """Raise `BadExpression` if start or end is outside the supported years, or end precedes start."""
     bounds: tuple[tuple[Literal["start", "end"], int | None], ...] = (
         ("start", timing.start_ms),
         ("end", timing.end_ms),

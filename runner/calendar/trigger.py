@@ -42,6 +42,7 @@ def check_trigger(trigger: TriggerSpec, timezone: str) -> None:
 
 
 def _check_instants(instants_ms: tuple[int, ...]) -> None:
+    """Raise `BadExpression` unless there are 1 to `MAX_INSTANTS` timestamps, in range and strictly ascending."""
     if not 1 <= len(instants_ms) <= MAX_INSTANTS:
         raise BadExpression("at", f"at has {len(instants_ms)} timestamps; write 1 to {MAX_INSTANTS}")
     for at_ms in instants_ms:

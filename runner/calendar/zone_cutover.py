@@ -102,6 +102,7 @@ def _avoid_transitions(old: _Periods, new: _Periods, at_s: int) -> int:
 
 
 def _splice(old: _Periods, new: _Periods, at_s: int) -> _Periods:
+    """Return periods with the `old` offsets before `at_s` and the `new` offsets from then on."""
     before = [period for period in old if period.from_s < at_s]
     if before[-1].offset_s != offset_at(new, at_s):
         before.append(Period(at_s, offset_at(new, at_s)))

@@ -180,6 +180,7 @@ def parse_report(line: str) -> Fact:
 
 
 def _report_fields(text: str) -> dict[str, object]:
+    """Parse a legacy report line into `Fact` fields; return an empty dict if no template matches."""
     match = _REPORT.fullmatch(text)
     assert match is not None, "every single line matches"
     head, worker, incarnation, ledger, message = match.groups()
@@ -191,6 +192,7 @@ def _report_fields(text: str) -> dict[str, object]:
 
 
 def _fact(fields: Mapping[str, object]) -> Fact | None:
+    """Convert parsed fields to a `Fact`, or return None if they are invalid."""
     try:
         return msgspec.convert(fields, Fact, strict=False)
     except msgspec.ValidationError:

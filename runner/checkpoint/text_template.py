@@ -37,6 +37,8 @@ def parse(template: str, text: str) -> dict[str, object] | None:
 
 @cache
 def _compile(template: str) -> re.Pattern[str]:
+    """Compile a template to a regex in which fields are named groups and bracketed parts are optional."""
+
     def translate(token: re.Match[str]) -> str:
         return f"(?P<{token[1]}>.*?)" if token[1] else {"[": "(?:", "]": ")?"}.get(token[0], re.escape(token[0]))
 

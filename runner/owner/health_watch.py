@@ -31,7 +31,7 @@ class HealthWatch:
     def take(
         self, found: Iterable[HealthProblem], on_record: Collection[HealthProblem], served_s: float
     ) -> Iterator[ClusterTrouble]:
-        """Yield operations that record problems lasting `MIN_DURATION_S`, and that clear recorded ones no longer found."""
+        """Schedule the next check; yield ops that record problems lasting `MIN_DURATION_S` and clear resolved ones."""
         self.look_at_s = served_s + CHECK_EVERY_S
         self._since_s = {each: self._since_s.get(each, served_s) for each in found}
         for each, since_s in sorted(self._since_s.items()):

@@ -178,7 +178,7 @@ class Loop:
         return could_commit and (again or len(self._queue) > 0 or not owned.fire_times.complete)
 
     async def _plan(self, owned: OwnedEpoch, entries: Sequence[QueuedOp]) -> TurnBatch:
-        """Sample the clocks, read the checkpoint and choose this turn's operations."""
+        """Update the epoch from the clocks and checkpoint and choose this turn's ops; raise `Overtaken` if stale."""
         reckoning = self._update_time(owned)
         if owned.cluster_version != self._node.cluster_version:
             # Revisit every schedule: the new version may store more about it.
@@ -237,7 +237,7 @@ class Loop:
         )
 
     async def _commit(self, owned: OwnedEpoch, found: TurnBatch) -> bool:
-        """Propose a batch and update the epoch's state; return whether any row changed."""
+        """Propose a batch, answer its callers, update the epoch and log events; return whether any row changed."""
         now_ms = owned.reckoning.now_ms if owned.reckoning else owned.now_ms
         began_mono_s = self._clock.mono_s()
         done = await self._proposer.propose(owned, found.slots, now_ms) if found.slots else []

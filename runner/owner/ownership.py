@@ -71,7 +71,7 @@ class Ownership:
             _log.info("stood down", why=why, leader=leader)
 
     async def _drain(self) -> None:
-        """Wait up to `drain_s` for open attempts to finish, unless another voter can take over."""
+        """Unless another voter can take over, stop new work and edits, and wait up to `drain_s` for open attempts."""
         owned = self._loop.owned
         if owned is None or has_successor(self._node.status()):
             return
@@ -88,7 +88,7 @@ class Ownership:
             await asyncio.sleep(DRAIN_POLL_S)  # poll, because there is no event for a voter connecting
 
     async def _watch_leadership(self) -> NoReturn:
-        """Start or stop acquiring on each leadership change. Leadership is only a hint; the epoch fences."""
+        """On each leadership change, give up the epoch and start or stop acquiring. Only the epoch fences."""
         async for news in self._node.leadership():
             term = news.term if news.role == "leader" else None
             if term == self._term:
@@ -102,6 +102,7 @@ class Ownership:
         raise NotApplied(Why.CLOSED, "the node was closed while the runner was working")
 
     async def _own_while_leading(self) -> NoReturn:
+        """Loop forever: wait to be elected, acquire the checkpoint, and drive it until ownership is lost."""
         while True:
             await self._elected.wait()
             term = self._term

@@ -56,7 +56,7 @@ class Proposer:
         self._before_each = before_each
 
     async def propose(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
-        """Commit operations in order and return the results of those that were applied.
+        """Commit ops in order, answer callers and return applied results; bisect to reject or quarantine bad ops.
 
         Raises:
             Overtaken: another owner's command intervened.

@@ -428,7 +428,7 @@ def _owner_ops(
     *,
     lose_silent: bool,
 ) -> Iterator[Op]:
-    """Yield the owner's own operations: deadlines, planning, claims, then pruning."""
+    """Yield deadline, health, planning, claim and prune ops; record fire times and claimed namespaces in `found`."""
     contacts, served_s = owned.workers, owned.served.served_s
     if now.watching:
         yield from overdue(
@@ -479,6 +479,7 @@ def _owner_ops(
 
 
 def _health_ops(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: Timing) -> Iterator[Op]:
+    """Detect cluster problems, update `owned.troubles`, and return the ops that record changes in health."""
     served_s = owned.served.served_s
     found = find_problems(
         now.away, view.waiting, tuple(owned.workers), view.drained, served_s=served_s, contact_s=timing.contact_s

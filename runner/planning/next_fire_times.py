@@ -94,7 +94,7 @@ class NextFireTimes:
         return (*found, *in_line)
 
     def take(self, rows: Iterable[Schedule]) -> list[tuple[str, str]]:
-        """Compute up to `MAX_COMPUTED` fire times; return (schedule ID, error) for those that cannot be planned."""
+        """Dequeue rows and cache up to `MAX_COMPUTED` fire times; return (schedule ID, error) for unplannable ones."""
         faults: list[tuple[str, str]] = []
         reckoned = 0
         for row in rows:
@@ -117,6 +117,7 @@ class NextFireTimes:
         return known is not None and is_current(known, row)
 
     def _store(self, schedule_id: str, fire_time: NextFireTime) -> None:
+        """Cache the fire time and queue it if there is one, compacting the heap when stale entries dominate."""
         self.known[schedule_id] = fire_time
         if fire_time.next_ms is None:
             return

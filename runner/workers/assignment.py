@@ -194,6 +194,7 @@ def _namespace_queues(claimable: Iterable[Claimable], last_claims: Mapping[str, 
 
 
 def _can_run(contact: Contact, candidate: Claimable) -> bool:
+    """Return whether the worker supports the run's target and serves its pool and namespace, ignoring slots."""
     if not candidate.extensions <= contact.extensions:
         return False
     needs, call = candidate.needs, candidate.call
@@ -204,6 +205,7 @@ def _can_run(contact: Contact, candidate: Claimable) -> bool:
 
 
 def _claim(candidate: Claimable, contact: Contact) -> ClaimOp:
+    """Build the op that claims the candidate for this worker, without submitting it."""
     pools = {candidate.pool} if contact.pools is None else contact.pools
     return ClaimOp(
         run_id=candidate.run_id,

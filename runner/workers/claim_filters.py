@@ -48,6 +48,7 @@ def run_filters(rooms: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> d
 
 
 def _build_filter(kinds: Collection[Kind], rooms: Iterable[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:
+    """Combine the workers' scopes, capabilities and free slots for `kinds`, leaving out full pools."""
     roomy = {name for name, pool in pools.items() if pool.held < pool.limit}
     served: dict[str, frozenset[str] | None] = {}
     by_pool: dict[str, int] = {}

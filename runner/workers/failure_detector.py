@@ -62,7 +62,7 @@ def overdue(
         lose_silent: whether silence makes a worker lost. False while messages are queued or a transfer is due.
     """
     found: list[FenceOp | LoseOp] = [
-        _lose(attempt, NO_ANSWER, contact)
+        _lose_op(attempt, NO_ANSWER, contact)
         for attempt in attempts
         if attempt.timeout_ms is not None
         and _response_deadline_passed(attempt, now_ms)
@@ -92,12 +92,12 @@ def overdue(
                     attempt, contact, asks.get(key), epoch
                 )
                 if why is not None:
-                    found.append(_lose(attempt, why, contact))
+                    found.append(_lose_op(attempt, why, contact))
             case AttemptState.CANCELLING if not attempt.unresolved:
                 why = _silence_reason(contact, served_s, silence_s) or _replaced_reason(attempt, contact)
                 why = why or _stop_overdue(attempt, contact, waited_s, served_s, timing)
                 if why is not None:
-                    found.append(_lose(attempt, why, contact))
+                    found.append(_lose_op(attempt, why, contact))
             case _:
                 pass
     return found
@@ -192,7 +192,8 @@ def _abandoned_reason(
     return None if asked_later else "not_held"
 
 
-def _lose(attempt: Attempt, why: str, contact: Contact | None) -> LoseOp:
+def _lose_op(attempt: Attempt, why: str, contact: Contact | None) -> LoseOp:
+    """Build the op that marks the attempt lost, with the worker's last poll as evidence."""
     last_poll = LastPoll(attempt.worker)
     if contact is not None:
         held = contact.held.get((attempt.run_id, attempt.n))

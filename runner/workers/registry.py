@@ -276,6 +276,7 @@ class WorkerRegistry:
         self._evict(oldest.worker)
 
     def _enforce_held_limit(self, worker: str, count: int) -> None:
+        """Raise `NotApplied` if `count` attempts on this worker would put its credential over `MAX_HELD`."""
         credential = credential_of(worker)
         if count + sum(len(each.held) for each in self._workers_of(credential) if each.worker != worker) > MAX_HELD:
             raise NotApplied(

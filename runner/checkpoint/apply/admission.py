@@ -49,7 +49,7 @@ def binding_of(head: Head, run: Run, attempt: Attempt) -> Binding:
 
 
 def claim(commit: Commit, op: ClaimOp) -> OpResult:
-    """Bind the next attempt of a Pending run to a worker's incarnation."""
+    """Bind a Pending run's next attempt to an incarnation, or deny it; take the overlap slot and audit the claim."""
     found = run_with_history(commit, op.run_id)
     if found is None:
         return OpResult("denied", NO_SUCH_RUN)
@@ -173,6 +173,7 @@ def _claim_facts(
 
 
 def _due_ms(run: Run, history: runs_of.RunHistory, endpoint: Endpoint | None) -> int:
+    """Return when the run becomes due for a claim, taking a webhook's endpoint into account."""
     if endpoint is None:
         return run.not_before_ms
     return endpoints_of.due_ms(run, endpoint, was_tried=bool(history.attempts))

@@ -47,7 +47,7 @@ def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:
 def _check_namespace(
     db: sqlite3.Connection, namespace: str, specs: Mapping[str, ScheduleSpec], new: Mapping[str, str]
 ) -> tuple[str, str] | None:
-    """Validate one namespace's dependency graph as it would be after the apply."""
+    """Return the reason code and schedule name of the first fault in the resulting dependency graph, or None."""
     for name, above in new.items():
         if not _can_be_followed(specs[above] if above in specs else _live_spec(db, namespace, above)):
             return NO_PREDECESSOR, name

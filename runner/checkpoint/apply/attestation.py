@@ -26,7 +26,7 @@ _Op = AttestOp | AttestIncarnationOp
 
 
 def attest(commit: Commit, op: AttestOp) -> OpResult:
-    """Record an attestation that one attempt has stopped.
+    """Mark one attempt Quiesced on an attestation that it has stopped, update its run and audit it; or refuse.
 
     The worker's other attempts and permits are unaffected.
     """
@@ -168,6 +168,7 @@ def _row_revisions(attempts: Sequence[Attempt]) -> list[dict[str, object]]:
 
 
 def _retire_incarnation(commit: Commit, worker: str, incarnation: str) -> None:
+    """Record the incarnation as retired, which denies it further claims. An empty incarnation is ignored."""
     if not incarnation:
         return  # a placeholder created by a restore has no claim
     row = (worker, incarnation, commit.now_ms, commit.revision)

@@ -21,7 +21,7 @@ ROTATION_GRACE_MS: Final = 86_400_000
 
 
 def add(commit: Commit, op: AddCredential) -> OpResult:
-    """Create a credential with an invitation but no token."""
+    """Create and audit a credential with an invitation but no token; refuse a bad or taken name, or too many."""
     if not all(map(NAME.fullmatch, (op.name, *(op.namespaces or ()), *(op.pools or ())))):
         return OpResult("refused", "bad_name")
     known = credentials.listed(commit.tables)
@@ -138,6 +138,7 @@ def _is_redeemable(credential: Credential, now_ms: int) -> bool:
 
 
 def _join_with_used_invitation(commit: Commit, op: JoinCredential, found: Credential) -> OpResult:
+    """Acknowledge a repeat of the same join; otherwise mark the invitation contested, audit it and refuse."""
     if op.digest == found.digest:
         return OpResult("done", again=True, detail={"credential": found.name})
     _put(commit, replace(found, invited=Invited.CONTESTED))
@@ -147,6 +148,7 @@ def _join_with_used_invitation(commit: Commit, op: JoinCredential, found: Creden
 
 
 def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential) -> Credential | OpResult:
+    """Return the named credential, or a refusal if it is missing or the caller may not manage its role."""
     found = credentials.named(commit.tables, op.name)
     if found is None:
         return OpResult("refused", "no_such_credential")
@@ -154,6 +156,7 @@ def _find_manageable(commit: Commit, op: RotateCredential | RevokeCredential) ->
 
 
 def _store_invitation(commit: Commit, op: AddCredential | RotateCredential, credential: Credential) -> OpResult:
+    """Store and audit the invited credential; return a result with its scope and the invitation's expiry."""
     _put(commit, credential)
     word = "add" if isinstance(op, AddCredential) else "rotate"
     _audit(commit, op.operation.principal, word, credential, to_state="invited")

@@ -64,7 +64,7 @@ def growths(commit: Commit, op: Apply) -> Iterator[quota.Growth]:
 
 
 def put(commit: Commit, op: Apply) -> list[str]:
-    """Store new and changed endpoints and return their names. Attempts in flight keep the old settings."""
+    """Store and audit new and changed endpoints; return their names. Attempts in flight keep the old settings."""
     changed = []
     for spec in op.endpoints:
         stored = queries.endpoint(commit.tables, spec.namespace, spec.name)
@@ -98,7 +98,7 @@ def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
 
 
 def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
-    """Enable an endpoint and reset its circuit breaker. Waiting deliveries become due immediately."""
+    """Enable an endpoint, reset its circuit breaker, audit it and notify of recovery. Deliveries become due now."""
     endpoint = commit.cache.endpoint(op.namespace, op.name)
     if endpoint is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)
@@ -112,7 +112,7 @@ def enable(commit: Commit, op: EnableEndpoint) -> OpResult:
 
 
 def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
-    """Update the endpoint's circuit breaker after a delivery attempt, and audit any change of state."""
+    """Update the endpoint's circuit breaker after a delivery attempt; audit and notify any change of state."""
     assert run.endpoint is not None, "only a delivery has an endpoint"
     before = commit.cache.endpoint(run.namespace, run.endpoint)
     if before is None:

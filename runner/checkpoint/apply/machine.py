@@ -105,7 +105,7 @@ class Checkpoint:
         self._run_counts.committed()
 
     def forget(self) -> None:
-        """Drop all cached state after a rollback or a snapshot install."""
+        """Drop all cached state after a rollback or a snapshot install, and call `on_credentials`."""
         self._cache = None
         self._open_attempts.forget()
         self._run_counts.forget()
@@ -128,6 +128,7 @@ class Checkpoint:
         return self._run_counts.read()
 
     def _cache_on(self, db: sqlite3.Connection) -> Cache:
+        """Return the cache for `db`, creating it on first use."""
         if self._cache is None:
             self._cache = Cache(db, self._open_attempts, self._run_counts)
         assert self._cache.db is db, "the database was replaced without clearing the cache"
@@ -135,6 +136,7 @@ class Checkpoint:
 
 
 def _apply(cache: Cache, command: ops.Command) -> CommandResult:
+    """Apply the ops as one new revision and advance checkpoint time, unless the epoch or revision mismatches."""
     head = cache.head()
     if command.expect_epoch != head.epoch:
         return CommandResult("stale", head.epoch, head.revision, head.now_ms)
@@ -149,6 +151,7 @@ def _apply(cache: Cache, command: ops.Command) -> CommandResult:
 
 
 def _apply_op(commit: Commit, op: Op) -> OpResult:
+    """Apply or refuse one op, trigger dependants of finished runs, and return the result with changes and events."""
     if not _is_storable(op):
         return OpResult("refused", "out_of_range")
     if commit.head.owner is None and not isinstance(op, ops.Acquire):
@@ -168,6 +171,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
 
 
 def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
+    """Make `op.owner` the owner under a new epoch and record an audit event."""
     before = commit.head.owner
     commit.head = replace(commit.head, epoch=commit.head.epoch + 1, owner=op.owner)
     commit.mark_changed("head")
@@ -247,6 +251,7 @@ def _is_storable(value: Struct) -> bool:
 
 
 def _fits(value: object) -> bool:
+    """Return whether the integers in `value`, nested ones included, are within the storable range."""
     if type(value) is int:
         return EARLIEST_INSTANT_MS <= value <= LATEST_INSTANT_MS
     if type(value) is tuple:

@@ -103,7 +103,7 @@ def expect_deadline(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expec
 
 
 def on_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, count: int) -> None:
-    """Report occurrences that were skipped because they were too late."""
+    """Mark the schedule unhealthy and notify rules of occurrences that were skipped for being too late."""
     whose, until_ms = (schedule.spec.namespace, schedule.spec.name), None if count == 1 else last_ms
     is_heard = bool(commit.cache.rules(schedule.spec.namespace))  # reading the audit log forces a flush
     reason = FROZEN if is_heard and overlaps_last_freeze(commit.tables, first_ms, last_ms) else None
@@ -111,7 +111,7 @@ def on_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, c
 
 
 def overdue(commit: Commit, op: Overdue) -> OpResult:
-    """Report once that a schedule has passed its `expect` deadline."""
+    """If a schedule has passed its `expect` deadline, clear that, mark the schedule unhealthy and notify rules."""
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
@@ -141,7 +141,7 @@ def on_cluster_problem(commit: Commit, op: ClusterTrouble) -> OpResult:
 
 
 def on_endpoint_disabled(commit: Commit, endpoint: Endpoint) -> None:
-    """Raise the event for a change in an endpoint's health."""
+    """Emit an event and notify rules that an endpoint is off or, from cluster version 2, failing or recovered."""
     news = News("endpoint_off", endpoint.namespace, endpoint.name, commit.now_ms)
     if not endpoint.off:
         if commit.version < ENDPOINT_ALERTS:
@@ -183,6 +183,7 @@ def _render_v1(draft: Draft) -> RenderedNotification:
 
 
 def _with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Target:
+    """Return the run's target with the notification as its webhook body or added to its environment."""
     target = queries.target(commit.tables, run.digest)
     if isinstance(target, WebhookTarget):
         return replace(target, body=rendered.body)
@@ -191,7 +192,7 @@ def _with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Targ
 
 
 def freeze(commit: Commit, run: Run, target: Target) -> Run:
-    """Fix a notification's target for all its attempts. Later events go into a new notification."""
+    """Store a notification's final target, close its batch to later events, and return the updated, unsaved run."""
     if is_alert(run):
         commit.tables.execute("DELETE FROM payloads WHERE digest = ?", (run.digest,))
     elif not run.occurrence.endswith(TEST_SUFFIX):
@@ -200,6 +201,7 @@ def freeze(commit: Commit, run: Run, target: Target) -> Run:
 
 
 def _store_target(commit: Commit, run: Run, target: Target) -> Run:
+    """Store the target payload and return a copy of the run that refers to it. The run is not stored."""
     encoded = target_bytes(target)
     digest = digest_of(encoded)
     payloads.store(commit.tables, digest, encoded)
@@ -218,6 +220,7 @@ def _kind_of(run: Run) -> NewsKind | None:
 
 
 def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: NewsKind) -> News:
+    """Build a notification event for the run; a failure includes the last attempt's status and output."""
     last = attempts[-1] if attempts else None
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     how = (None, None, "") if last is None or kind != "failed" else (last.exit_code, last.http_status, last.tail)
@@ -247,6 +250,7 @@ def _notify(commit: Commit, schedule: Schedule, news: News) -> None:
 
 
 def _notify_rules(commit: Commit, namespace: str, news: News) -> None:
+    """Add the event to the notification batch of each rule in `namespace` that subscribes to it."""
     for rule in commit.cache.rules(namespace):
         if _subscribes(rule.spec, news):
             _add_to_batch(commit, rule, news)
@@ -296,7 +300,7 @@ def _add_to_batch(commit: Commit, rule: Schedule, news: News) -> str:
 def _new_notification(
     commit: Commit, rule: Schedule, news: News, start_ms: int, suffix: str = "", *, as_alert: bool = False
 ) -> Run:
-    """Build a notification run and write its audit event."""
+    """Build a notification run and write its audit event. The caller inserts the run."""
     fact = Fact("notification", news.kind, news.namespace or None, news.of)
     line = commit.event(Cause(commit.voter, "notice", fact=fact), to_state=f"{rule.spec.namespace}/{rule.spec.name}")
     # The generation keeps the id, and so the idempotency key, unique after a restore.

@@ -42,7 +42,7 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
         return OpResult("done", detail={**detail, "unchanged": True})
     # Occurrences that fell due while it was disabled are planned only on request.
     from_ms = (schedule.pruned_before_ms or 0) if op.catch_up or not op.enabled else commit.now_ms
-    _switch(commit, schedule, from_ms, resume_ms, enabled=op.enabled)
+    _store_enabled(commit, schedule, from_ms, resume_ms, enabled=op.enabled)
     done = "enable" if op.enabled else "disable"
     reason = "catch_up" if op.enabled and op.catch_up else None
     fact = Fact("schedule", reason, op.namespace, op.name, until=detail.get("until"))
@@ -55,13 +55,14 @@ def end_pause(commit: Commit, op: EndPause) -> OpResult:
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None or schedule.resume_ms is None or schedule.resume_ms > commit.now_ms:
         return OpResult("refused", "not_yet")
-    _switch(commit, schedule, schedule.resume_ms - 1, None, enabled=True)
+    _store_enabled(commit, schedule, schedule.resume_ms - 1, None, enabled=True)
     fact = Fact("schedule", "pause_expired", schedule.spec.namespace, schedule.spec.name)
     commit.event(Cause(commit.voter, "enable", fact=fact), to_state="enabled")
     return OpResult("done")
 
 
-def _switch(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | None, *, enabled: bool) -> None:
+def _store_enabled(commit: Commit, schedule: Schedule, from_ms: int, resume_ms: int | None, *, enabled: bool) -> None:
+    """Store the enabled flag and pause times, reset the expect deadline and advance the watermark to `from_ms`."""
     paused_ms = None
     if not enabled and commit.version >= OCCURRENCE_RULES:
         paused_ms = commit.now_ms if schedule.enabled else schedule.paused_ms

@@ -52,6 +52,7 @@ def prune(commit: Commit, op: Prune) -> OpResult:
 
 
 def _delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) -> None:
+    """Delete runs and their unused payloads, update run counts, and stop dependants waiting for Unknown ones."""
     released = [commit.cache.run(run.run_id) for run in runs if run.state == RunState.UNKNOWN.value]
     # Dependent schedules stop waiting for these runs.
     commit.ended += [run for run in released if run is not None and run.scheduled_for_ms is not None]

@@ -65,6 +65,7 @@ def resume(commit: Commit, op: ResumeOp) -> OpResult:
 
 
 def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *reports: AttemptReport) -> OpResult:
+    """Apply reports in order to attempt `n`, store any change, and return the result of the last report."""
     found = run_with_history(commit, run_id)
     first = None if found is None else find_attempt(found[1].attempts, n)
     if found is None or first is None:
@@ -105,6 +106,7 @@ def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *rep
 def _store_reported(
     commit: Commit, run: Run, history: RunHistory, reported: Attempt, report: AttemptReport, cause: Cause
 ) -> None:
+    """Store the attempt; if its status changed, update the run and, for a finished delivery, endpoint health."""
     attempt = find_attempt(history.attempts, reported.n)
     assert attempt is not None, "it was read a moment ago"
     if (reported.state, reported.unresolved) == (attempt.state, attempt.unresolved):

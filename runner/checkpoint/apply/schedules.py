@@ -172,7 +172,7 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
 
 
 def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, dict[str, list[str]]]:
-    """Return a manual run's placement, and the earlier runs cancelled or displaced for it."""
+    """Apply the overlap policy to a manual run, which may cancel earlier runs; return its placement and those runs."""
     slot, affected = slot_state_of(commit, schedule, commit.now_ms), dict[str, list[str]]()
     if slot.stops_others:
         displaced = cancel_previous(commit, schedule, op.operation.principal, Fact("superseded", key=op.operation.key))
@@ -181,6 +181,7 @@ def _place(commit: Commit, schedule: Schedule, op: Trigger) -> tuple[Placement, 
 
 
 def _check_pool_names(pools: Sequence[PoolSpec]) -> OpResult | None:
+    """Return a refusal for the first invalid or duplicate pool name, or None."""
     names: set[str] = set()
     for pool in pools:
         if NAME.fullmatch(pool.name) is None:
@@ -233,6 +234,7 @@ def repeated_one_shot(
 
 
 def _check_names(spec: ScheduleSpec, twice: bool, pools: Container[str]) -> str | None:  # noqa: FBT001 -- two calls
+    """Return a reason code for an invalid or duplicate schedule name or an unknown pool, or None."""
     if NAME.fullmatch(spec.namespace) is None or NAME.fullmatch(spec.name) is None:
         return "bad_name"
     if twice:
@@ -241,6 +243,7 @@ def _check_names(spec: ScheduleSpec, twice: bool, pools: Container[str]) -> str 
 
 
 def _check_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
+    """Return a reason code if the edit exceeds a limit, changes kind, reuses an id or has only past times."""
     if len(edit.target) > MAX_TARGET_BYTES:
         return "target_too_large"
     if first_watermark.names_too_many(edit.spec):
@@ -286,6 +289,7 @@ def _refused(reason: str, **detail: str) -> OpResult:
 
 
 def _put_pool(commit: Commit, pool: PoolSpec, limits: Mapping[str, int]) -> str | None:
+    """Create or resize the pool and return its name, or return None if its limit is unchanged."""
     if limits.get(pool.name) == pool.limit:
         return None
     commit.db.execute(
@@ -297,6 +301,7 @@ def _put_pool(commit: Commit, pool: PoolSpec, limits: Mapping[str, int]) -> str 
 
 
 def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]:
+    """Store and audit a changed or new schedule, skipping occurrences it no longer awaits; return name and outcome."""
     spec, stored = edit.spec, edit.stored
     if stored is not None:
         spec = msgspec.structs.replace(spec, schedule_id=stored.schedule_id)
@@ -313,6 +318,7 @@ def _put_schedule(commit: Commit, edit: _Edit, principal: str) -> dict[str, Any]
 
 
 def _outcome(spec: ScheduleSpec, stored: Schedule | None) -> str:
+    """Classify applying `spec` as "created", "revived", "changed" or "unchanged"."""
     if stored is None:
         return "created"
     if stored.deleted_ms is not None:
@@ -321,6 +327,7 @@ def _outcome(spec: ScheduleSpec, stored: Schedule | None) -> str:
 
 
 def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None, target: bytes) -> None:
+    """Write the schedule, its planning state and its payload. Writing a rule also re-arms failure notifications."""
     digest, now_ms = digest_of(target), commit.now_ms
     living = None if stored is None or stored.deleted_ms is not None else stored
     well_ms = now_ms if living is None or living.well_ms is None or living.spec.shadow else living.well_ms

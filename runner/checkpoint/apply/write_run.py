@@ -49,7 +49,7 @@ def insert_run(commit: Commit, run: Run, cause: Cause) -> None:
 def write_transition(
     commit: Commit, run: Run, before: RunHistory, after: RunHistory, cause: Cause, *, least_pause_ms: int = 0
 ) -> RunStatus:
-    """Store a run's transition: its attempts, its row, its audit events and the slot holder.
+    """Store a run's attempts, row, audit events and slot holder, notify matching rules, and return its new status.
 
     This is atomic, so the slot is never free while a run is queued.
 
@@ -93,6 +93,7 @@ def pass_slot_on(commit: Commit, schedule_id: str) -> None:
 
 
 def _put_run(commit: Commit, run: Run, history: RunHistory, status: RunStatus, least_pause_ms: int) -> None:
+    """Store the run's status and retry delay; as needed, notify, queue it for dependants and pass its slot on."""
     not_before_ms = run.not_before_ms
     if status.state is _PENDING and run.state is not _PENDING:
         paused_ms = max(retry_delay_ms(run, history.attempts), least_pause_ms)

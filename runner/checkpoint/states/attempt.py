@@ -259,6 +259,7 @@ def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | No
 def _apply_transition(
     row: Move, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
+    """Return the next attempt and decision. If a guard fails, keep a report as evidence and deny anything else."""
     against = first_denial(row.unless, attempt, command, facts, now_ms)
     if against is not None and isinstance(command, REPORTS):
         return with_evidence(attempt, command, facts, now_ms), Kept(against)
@@ -288,6 +289,7 @@ def _next_state(row: Move, attempt: Attempt, command: Command, facts: Facts) -> 
 def _decide_without_transition(
     row: Keep | Answer | Regrant, attempt: Attempt, command: Command, facts: Facts, now_ms: int
 ) -> tuple[Attempt, Decision]:
+    """Return the attempt in the same state, with evidence added, a fixed answer, or a regrant unless denied."""
     match row:
         case Keep():
             return with_evidence(attempt, command, facts, now_ms), Kept()

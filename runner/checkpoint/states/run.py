@@ -203,6 +203,7 @@ def is_over(history: RunHistory, status: RunStatus) -> bool:
 
 
 def _is_forbidden(history: RunHistory, command: Command) -> bool:
+    """Return whether the run's history rules out this `Reopen` or `Displace`; other commands always pass."""
     match command:
         case Start() | Settle():
             return False
@@ -251,6 +252,7 @@ def _apply_command(history: RunHistory, command: Command, was: RunState, now_ms:
 
 
 def _settle(history: RunHistory, was: RunState, now_ms: int) -> RunHistory:
+    """Return the history with an Unknown attempt released per policy, and expired if newly Pending but too late."""
     history = _released(history)
     closing = closing_ms(history)
     # A run that becomes Pending after its deadline expires immediately.
@@ -315,7 +317,7 @@ def _status_after_cancel(history: RunHistory) -> RunStatus:
 
 
 def _as_confirmed(history: RunHistory, status: RunStatus) -> RunStatus:
-    """Cancelled promises that no work of the run is alive, which an attestation cannot confirm."""
+    """Return Quiesced for a Cancelled run with an attested attempt if `strict_cancel`: its stop is unconfirmed."""
     attested = any(attempt.state is AttemptState.QUIESCED for attempt in history.attempts)
     return RunStatus(_QUIESCED) if status.state is _CANCELLED and attested and history.strict_cancel else status
 

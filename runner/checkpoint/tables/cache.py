@@ -129,7 +129,7 @@ class Cache:
         return self.db
 
     def flush(self) -> None:
-        """Write all changes to the tables, inside the caller's transaction."""
+        """Write all changes inside the caller's transaction; evict finished runs, or all rows if over the limit."""
         db, known, changes = self.db, self._known, self._changes
         if not changes:
             return
@@ -181,12 +181,13 @@ class Cache:
         return tuple(found[name].values()) if name in found else ()
 
     def run(self, run_id: str) -> Run | None:
+        """Return the run with `holds_slot` refreshed, or None. A miss loads it and its attempts into the cache."""
         found = self._known.runs.get(run_id)
         if found is None:
             found = queries.run(self.db, run_id)
             if found is None:
                 return None
-            self._know(found, tuple(queries.attempts(self.db, run_id)))
+            self._cache_run(found, tuple(queries.attempts(self.db, run_id)))
         holds_slot = self._schedule(found.schedule_id).slot_run_id == run_id
         if found.holds_slot is not holds_slot:
             found = self._known.runs[run_id] = replace(found, holds_slot=holds_slot)
@@ -206,7 +207,7 @@ class Cache:
         return found
 
     def next_in_line(self, schedule_id: str) -> str | None:
-        """Return the run that gets a schedule's free slot next, or None."""
+        """Return the run that gets a schedule's free slot next, or None. Flushes the cache if any run is queued."""
         if self.line(schedule_id).in_line == 0:
             return None
         self.flush()
@@ -233,7 +234,7 @@ class Cache:
         return found
 
     def endpoint(self, namespace: str, name: str) -> Endpoint | None:
-        """Return an endpoint with its number of attempts in flight, or None."""
+        """Return an endpoint with its number of attempts in flight, or None. A miss flushes the cache."""
         found = self._known.endpoints.get((namespace, name))
         if found is None:
             found = queries.endpoint(self.tables(), namespace, name)
@@ -254,7 +255,7 @@ class Cache:
         self._known.head = self._changes.head = head
 
     def insert_run(self, run: Run) -> None:
-        """Add a run that has no attempt yet."""
+        """Add a run that has no attempt yet, and update the queue, retention and state counters."""
         line = self.line(run.schedule_id)
         line.count(run, 1)
         if run.scheduled_for_ms is not None:
@@ -265,7 +266,7 @@ class Cache:
         self._changes.instants.add((run.schedule_id, run.scheduled_for_ms))
         self._changes.tallies[run.state] += 1
         self.count(run.schedule_id, run.state)
-        self._know(run, ())
+        self._cache_run(run, ())
 
     def put_run(self, run: Run) -> None:
         """Update a run and the counters that depend on it."""
@@ -280,10 +281,10 @@ class Cache:
             self._count_tries(before, run)
         if run.run_id not in self._changes.new_runs:
             self._changes.runs.setdefault(run.run_id, before)
-        self._know(run, self._known.attempts[run.run_id])
+        self._cache_run(run, self._known.attempts[run.run_id])
 
     def put_attempt(self, attempt: Attempt) -> None:
-        """Add the next attempt of a run, or change one."""
+        """Add the next attempt of a run, or change one, and update its pool's occupied slots."""
         others, key = self.attempts(attempt.run_id), (attempt.run_id, attempt.n)
         before = find_attempt(others, attempt.n)
         held = holds_capacity(attempt) - (before is not None and holds_capacity(before))
@@ -337,7 +338,8 @@ class Cache:
             held = known.held + (run.state in SENDING) - (before.state in SENDING)
             self._known.endpoints[known.namespace, known.name] = replace(known, held=held)
 
-    def _know(self, run: Run, attempts: tuple[Attempt, ...]) -> None:
+    def _cache_run(self, run: Run, attempts: tuple[Attempt, ...]) -> None:
+        """Cache a run and its attempts, and list a finished run for eviction."""
         self._known.runs[run.run_id], self._known.attempts[run.run_id] = run, attempts
         if run.ended_ms is not None:
             self._changes.ended.append(run.run_id)

@@ -205,6 +205,7 @@ def _scopes(db: sqlite3.Connection, served: Served, after: Scope | None) -> tupl
 
 
 def _scopes_after(db: sqlite3.Connection, served: Served, after: Scope | None) -> Iterator[Scope]:
+    """Yield the served (pool, namespace) pairs that have pending runs, in order, starting after `after`."""
     for pool in sorted(served):
         if after is not None and pool < after[0]:
             continue
@@ -213,6 +214,7 @@ def _scopes_after(db: sqlite3.Connection, served: Served, after: Scope | None) -
 
 
 def _namespaces(db: sqlite3.Connection, pool: str, only: frozenset[str] | None, latest: str) -> Iterator[str]:
+    """Yield the namespaces after `latest` with pending runs in the pool, in order, limited to `only` if given."""
     if only is None:
         while (found := db.execute(_NEXT_NAMESPACE, (pool, latest)).fetchone()[0]) is not None:
             yield found

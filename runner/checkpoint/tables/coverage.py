@@ -72,6 +72,7 @@ def upstream_of(db: sqlite3.Connection, schedule: Schedule) -> Schedule | None:
 
 
 def _upstream_succeeded(db: sqlite3.Connection, schedule: Schedule, at_ms: int, skip: SkipRange | None) -> bool | None:
+    """Return whether the upstream run for `at_ms` succeeded, or None if no dependency decides this occurrence."""
     found: Run | SkipRange | None
     if skip is not None and skip.reason in {NOT_SUCCEEDED, REDEFINED}:
         found = queries.run(db, skip.blocked_by or "")

@@ -52,6 +52,7 @@ class OpenAttempts:
 
 
 def _put(known: dict[str, dict[AttemptKey, Attempt]], attempt: Attempt) -> None:
+    """Index the attempt under its worker, or remove it from `known` if it is finished or Unknown."""
     key, of_worker = (attempt.run_id, attempt.n), known.setdefault(attempt.worker, {})
     if attempt.ended_ms is None and attempt.state is not AttemptState.UNKNOWN:
         of_worker[key] = attempt

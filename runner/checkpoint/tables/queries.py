@@ -392,6 +392,7 @@ def _skips(
     before: RunCursor | None,
     limit: int,
 ) -> Iterator[SkipRange]:
+    """Return up to `limit` matching skip ranges before the cursor, newest first."""
     if before is not None:
         mark = ("(last_ms, schedule_id) < (?, ?)", before.at_ms, before.id if before.rank == 0 else "~")
         further = [*further, mark]

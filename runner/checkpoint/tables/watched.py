@@ -55,20 +55,20 @@ def by_name(
     db: sqlite3.Connection, namespaces: Collection[str] | None, after: tuple[str, str], limit: int
 ) -> list[Watched]:
     """Return a page of schedules, ordered by namespace and name."""
-    among, values = _among(namespaces)
+    among, values = _namespace_filter(namespaces)
     where = f"deleted_ms IS NULL AND listens = 0 AND (namespace, name) > (?, ?){among}"
     return _select(db, where, (*after, *values, limit))
 
 
 def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
     """Return enabled schedules and rules with a problem since their last success, ordered by name."""
-    among, values = _among(namespaces)
+    among, values = _namespace_filter(namespaces)
     return _select(db, f"{_IN_TROUBLE} AND deleted_ms IS NULL{among}", (*values, limit))
 
 
 def schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:
     """Count schedules, excluding notification rules."""
-    among, values = _among(namespaces)
+    among, values = _namespace_filter(namespaces)
     stored = f"SELECT IFNULL(SUM(definitions), 0) FROM stored WHERE TRUE{among}"
     rules = f"SELECT COUNT(*) FROM schedules WHERE listens > 0 AND deleted_ms IS NULL{among}"
     endpoints = f"SELECT COUNT(*) FROM endpoints WHERE TRUE{among}"
@@ -77,7 +77,8 @@ def schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int
     return count
 
 
-def _among(namespaces: Collection[str] | None) -> tuple[str, tuple[str, ...]]:
+def _namespace_filter(namespaces: Collection[str] | None) -> tuple[str, tuple[str, ...]]:
+    """Return an SQL `AND` clause and its parameters that filter by namespace; None means no filter."""
     if namespaces is None:
         return "", ()
     return f" AND namespace IN ({', '.join('?' * len(namespaces))})", tuple(sorted(namespaces))

@@ -153,6 +153,7 @@ def _validate(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[D
 
 
 def _endpoint(body: EndpointBody) -> EndpointSpec:
+    """Convert an endpoint body to its spec, raising a `Problem` that names the invalid key."""
     try:
         return endpoint_of(body)
     except BadPolicy as fault:
@@ -162,6 +163,7 @@ def _endpoint(body: EndpointBody) -> EndpointSpec:
 
 
 def _rule(body: NotifyBody) -> ScheduleSpec:
+    """Convert a notification rule body to its spec, raising a `Problem` that names the invalid key."""
     try:
         return rule_of(body)
     except BadPolicy as fault:
@@ -171,6 +173,7 @@ def _rule(body: NotifyBody) -> ScheduleSpec:
 
 
 def _preview(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: int) -> Steps[PreviewForm]:
+    """Check dependencies, quotas and repeated occurrences, raising `Problem`; return steps that build the dry run."""
     rows = _stored_schedules(db, what)
     fault = after.find_invalid_dependency(db, zip(what.schedules, rows, strict=True))
     if fault is not None:
@@ -190,6 +193,7 @@ def _preview(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: in
 
 
 def _prepare(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: int) -> Steps[Change]:
+    """Read the stored schedules and return steps that build the apply change with its warnings."""
     rows = _stored_schedules(db, what)
     past, repeated = _check_past(db, what, rows, now_ms)
     if repeated is not None:
@@ -214,7 +218,7 @@ def _check_past(
 
 
 def _warnings(what: Definitions, rows: Sequence[Schedule | None], calls: Calls) -> list[str]:
-    """Return warnings about tasks that workers cannot run now, but may after a deployment.
+    """Return warnings about targets that workers cannot run now, and about shell syntax in `command.argv`.
 
     Raises:
         Problem: 422 if every worker with the task rejects the arguments of a new or changed schedule.
@@ -239,6 +243,7 @@ def _build_preview(
     sent_to: Mapping[tuple[str, str], Endpoint],
     warnings: list[str],
 ) -> Steps[PreviewForm]:
+    """Classify what an apply would change; raise `Problem` for an unknown pool or endpoint, or no future run."""
     known = limits.keys() | {pool.name for pool in what.pools}
     named: dict[str, list[str]] = {"creates": [], "changes": [], "revives": [], "unchanged": []}
     differences: dict[str, list[str]] = {}
@@ -290,6 +295,7 @@ def _require_endpoint(spec: ScheduleSpec, known: Collection[tuple[str, str]]) ->
 def _build_change(
     what: Definitions, head: Head, rows: Sequence[Schedule | None], warnings: Sequence[str]
 ) -> Steps[Change]:
+    """Require a future run of each schedule, yielding between them, and return the change to submit."""
     for spec, row in zip(what.schedules, rows, strict=True):
         _require_future_run(spec, row, head)
         yield
@@ -310,6 +316,7 @@ def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) ->
 
 
 def _outcome(spec: ScheduleSpec, row: Schedule | None) -> str:
+    """Return the preview category of `spec`: "creates", "revives", "changes" or "unchanged"."""
     if row is None:
         return "creates"
     if row.deleted_ms is not None:

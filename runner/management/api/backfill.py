@@ -81,7 +81,7 @@ def parse(body: BackfillBody) -> ParsedRequest:
 
 
 def _read(db: sqlite3.Connection, body: BackfillBody, span: Span) -> Steps[Read]:
-    """Read the records that name occurrences which the current calendar may not yield."""
+    """Read the schedule and, for a replay, its recorded occurrences; return the steps that plan the backfill."""
     schedule, now_ms = _backfillable_schedule(db, body), queries.head(db).now_ms
     if not (body.include_skipped or body.force):
         return _plan(body, span, schedule, now_ms, (), set())
@@ -97,6 +97,7 @@ def _read(db: sqlite3.Connection, body: BackfillBody, span: Span) -> Steps[Read]
 def _plan(
     body: BackfillBody, span: Span, schedule: Schedule, now_ms: int, skips: Sequence[SkipRange], recorded: set[int]
 ) -> Steps[Read]:
+    """Build the span's backfill op and return the read that yields its change or dry run; raise 422 if too large."""
     found = yield from _planned(span, schedule, now_ms)
     unplanned = {each.at_ms for each in found.unplanned}
     planned = sorted({*found.instants, *unplanned})
@@ -136,6 +137,7 @@ def _decide(db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: S
 
 
 def _warnings(report: Mapping[str, Any]) -> Mapping[str, object]:
+    """Return a `warnings` field if any occurrence predates the schedule, otherwise an empty mapping."""
     count = report.get("before_creation")
     if not count:
         return {}

@@ -43,6 +43,7 @@ def slices_of(
 
 
 def _slice(timing: Timing, skip: SkipRange, inside: tuple[int, ...]) -> Steps[SkipSlice | None]:
+    """Locate the times `inside` within a skip range; return None if the calendar does not reproduce the range."""
     offset, previous_ms = yield from _count(timing, skip.first_ms - 1, inside[0] - 1)
     later, last_ms = yield from _count(timing, inside[-1], skip.last_ms)
     if (offset + len(inside) + later, last_ms or inside[-1]) != (skip.count, skip.last_ms):

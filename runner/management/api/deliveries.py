@@ -149,6 +149,7 @@ def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
 
 
 def _change(steps: Steps[Selection], asked: RedeliveryRequest) -> Steps[Change]:
+    """Finish the selection and return its `Redeliver` change; raise a 409 `Problem` if it is empty."""
     found = yield from steps
     if not found.run_ids and not found.missed:
         words = f"no delivery to {'/'.join(asked.endpoint)} failed or was missed since {instant_text(asked.since_ms)}"
@@ -173,6 +174,7 @@ def _require_enabled(endpoint: Endpoint | None) -> None:
 
 
 def _select(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Principal) -> Steps[Selection]:
+    """Return steps that select the oldest deliveries to resend; raise if the endpoint is not visible or is off."""
     _require_enabled(_visible_endpoint(db, principal, asked.endpoint))
     states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if asked.delivered else ()))
     runs = deliveries.ended(db, asked.endpoint, states, asked.since_ms, MAX_WAITING + 1)

@@ -56,6 +56,7 @@ class Chains:
         return None
 
     def _blocked(self, row: Schedule) -> BlockedForm | None:
+        """Return why this schedule itself is blocked, or None. The result is cached per schedule."""
         if row.schedule_id not in self._held:
             uncertain = slot_queue.uncertain(self._db, row.schedule_id)
             is_full = len(uncertain) >= concurrency_limit(row.spec)

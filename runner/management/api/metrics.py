@@ -199,6 +199,7 @@ def _gauge(name: str, what: str, value: float) -> GaugeMetricFamily:
 
 
 def _labelled(name: str, what: str, label: str, values: Mapping[str, float]) -> GaugeMetricFamily:
+    """Build a gauge with help text `what` and one sample per item of `values`, keyed by `label`."""
     family = GaugeMetricFamily(name, what, labels=[label])
     for of, value in values.items():
         family.add_metric([of], float(value))

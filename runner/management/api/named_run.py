@@ -35,6 +35,8 @@ def resolve_run(named: str, principal: Principal, answer: CallsQuery) -> Read:
 
 
 def _resolve(db: sqlite3.Connection, named: str, principal: Principal, answer: CallsQuery, calls: Calls) -> object:
+    """Call `answer` for a run id, an id suffix or the latest run of NAMESPACE/NAME; raise 404 if that has none."""
+
     def answered(db: sqlite3.Connection, run_id: str) -> object:
         return answer(db, run_id, calls)
 
@@ -81,6 +83,7 @@ class _Search:
         return Read(self.look)
 
     def _answered(self, db: sqlite3.Connection) -> object:
+        """Answer for the only visible match, or for the suffix itself if there is none; raise 409 if ambiguous."""
         runs = [run for each in sorted(self._matches) if (run := queries.run(db, each)) is not None]
         seen = [run for run in runs if may_access(self._principal, run.namespace)]
         if len(seen) <= 1:

@@ -80,6 +80,7 @@ def visible_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[
 
 
 def live_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
+    """Return the named schedule; raise `Problem` if it is missing, deleted or hidden from the principal."""
     row = visible_schedule(db, principal, named)
     if row.deleted_ms is not None:
         raise refusal("schedule_deleted")

@@ -48,6 +48,7 @@ async def get_metrics(management: Management, request: Request) -> Reply:
 
 
 def _status_form(management: Management, request: Request) -> Callable[[sqlite3.Connection], StatusForm]:
+    """Capture this voter's status and return a query that completes the status form from the database."""
     now_ms = management.clock.wall_ms()
     of = partial(
         status_form,

@@ -67,6 +67,7 @@ class Reader:
         return found
 
     def _query(self, read: Read) -> Callable[[sqlite3.Connection], object]:
+        """Return the read's query with the `now_ms` and `calls` arguments bound, if it asks for them."""
         query = partial(read.query, now_ms=self.clock.wall_ms()) if read.of_clock else read.query
 
         def of_calls(db: sqlite3.Connection) -> object:

@@ -21,7 +21,7 @@ _log = structlog.get_logger("runner.management")
 
 
 async def replace_disk(node: Member, owner: Owner, body: ReplaceBody, principal: str) -> Reply:
-    """Admit a replacement disk, as the leader.
+    """As the leader, admit a replacement disk, try to audit that, and reply with the log entry's index.
 
     The default is the disk that is connected now. Admitting the same disk again succeeds.
 

@@ -53,6 +53,7 @@ class Router:
         precondition: Precondition | None = None,
         known_refusal: KnownRefusal | None = None,
     ) -> Callable[[Parse], Parse]:
+        """Return a decorator that registers a request parser as the POST endpoint at `path`."""
         return lambda parse: self._add(Endpoint("POST", path, parse, responses, body, precondition, known_refusal))
 
     def _add(self, endpoint: Endpoint) -> Parse:

@@ -84,7 +84,7 @@ class LocalEnd:
         self._table = RouteTable((each.method, each.path, each) for each in management_routes(management))
 
     async def answer(self, method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Reply:
-        """Handle a request as the listener would, returning errors as replies."""
+        """Handle a request as the listener would, returning errors as replies and auditing any 401 or 403."""
         bearer = headers.get("authorization")
         principal = LOCAL if bearer is None else self._bearers.authenticate([bearer.encode()])
         try:
@@ -96,6 +96,7 @@ class LocalEnd:
     async def _answer(
         self, principal: Principal | None, method: str, target: str, body: bytes, headers: Mapping[str, str]
     ) -> Reply:
+        """Route, authorize and handle an in-process request; raise `Problem` if it is rejected."""
         if principal is None:
             raise Problem(401, "Unauthorized", "This voter does not recognize the credential.", "not_done")
         path, _, query = target.partition("?")
@@ -155,6 +156,7 @@ class RelayEnd:
             raise
 
     async def _answer(self, principal: Principal | None, relayed: RelayRequest) -> Reply:
+        """Route a relayed request, authorize its original caller and handle it; raise `Problem` if rejected."""
         if principal is None:
             raise unauthorized()
         path, _, query = relayed.path.partition("?")
@@ -189,6 +191,7 @@ _RELAYED: Final[RouteTable[Endpoint]] = RouteTable((each.method, each.path, each
 
 
 def _query(text: str) -> dict[str, str]:
+    """Parse a query string; raise a 400 `Problem` if it is malformed or repeats a parameter."""
     try:
         pairs = parse_qsl(text, keep_blank_values=True, strict_parsing=bool(text), max_num_fields=MAX_PARAMETERS)
     except ValueError as fault:

@@ -156,6 +156,7 @@ class Management:
         return True
 
     async def _read_through_owner(self, request: Request) -> Reply | None:
+        """Relay a read to the owner; return None if it should be served locally or the owner is unavailable."""
         owner = self._other_owner()
         if owner is None or _is_local(request):
             return None
@@ -186,6 +187,7 @@ class Management:
     async def _answer_as_owner(
         self, endpoint: Endpoint, parsed: Change | DeferredChange | OwnerRequest, request: Request
     ) -> Reply:
+        """Submit a change or run an owner-only request on this voter, and return the reply."""
         if not isinstance(parsed, OwnerRequest):
             return await self._change(endpoint, parsed, request)
         if parsed.is_change:
@@ -194,7 +196,7 @@ class Management:
         return await self.reader(request.principal).reply(answer) if isinstance(answer, Read) else answer
 
     async def _admit(self, request: Request) -> Operation:
-        """Validate a change's Idempotency-Key and apply the rate limit."""
+        """Validate a change's Idempotency-Key, charge the rate limit and return its `Operation`; raise 400 or 429."""
         operation = operation_of(request)
         if is_ahead(operation, self.clock.wall_ms()):
             await self.node.read(partial(reject_future_key, operation=operation))
@@ -228,7 +230,7 @@ class Management:
         return result_reply(result, {**change.says, **change.explain(result.detail), **terms})
 
     def _enforce_rate_limit(self, principal: Principal) -> None:
-        """Raise a 429 if a credential exceeds its rate limit. Standard input is exempt."""
+        """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt."""
         if principal is not LOCAL:
             is_scarce = principal.namespaces is not None and not has_disk_space(self.node.status())
             per_s = SCARCE_CHANGES_PER_S if is_scarce else CHANGES_PER_S

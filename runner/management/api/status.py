@@ -76,6 +76,7 @@ def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator
 
 
 def _workers(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
+    """Return a status form for each worker known to the owner, including its drain time and slot usage."""
     drained = {worker: instant_text(since_ms) for worker, since_ms in queries.drained(db).items()}
     return [
         WorkerForm(
@@ -93,6 +94,7 @@ def _workers(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
 
 
 def _places(places: Places, taken: Sequence[Taken]) -> list[PlacesForm]:
+    """Return a worker's used and total slots per target kind, then per limited pool."""
     found = []
     for kind in (*sorted(places.kinds), None):
         count = sum(each.count for each in taken if places.group_of(each.kind, each.pool)[0] == kind)

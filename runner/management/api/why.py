@@ -65,6 +65,7 @@ def explain_range(span: Span, principal: Principal, *, newest: bool = False) -> 
 
 
 def _read_schedule(db: sqlite3.Connection, span: Span, principal: Principal, newest: bool, calls: Calls) -> Steps[Read]:  # noqa: FBT001 - by its name
+    """Read the schedule and its upstream chain, and return steps that enumerate its occurrences in the span."""
     row = visible_schedule(db, principal, (span.namespace, span.name))
     lines = Chains(db, calls)
     line = lines.of(row)

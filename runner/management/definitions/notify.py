@@ -40,6 +40,7 @@ def _trigger(body: NotifyBody) -> OnNews:
 
 
 def _check_events(body: NotifyBody) -> None:
+    """Raise `BadPolicy` if an event type repeats, or the events or schedule filter do not suit the namespace."""
     if body.namespace is None and not CLUSTER_NEWS.issuperset(body.on):
         raise BadPolicy(("on",), 'schedule and endpoint events need a namespace; set namespace = "*" to cover all')
     if body.namespace not in {None, "*"} and not CLUSTER_NEWS.isdisjoint(body.on):
@@ -52,6 +53,7 @@ def _check_events(body: NotifyBody) -> None:
 
 
 def _check_destination(body: NotifyBody) -> None:
+    """Raise `BadPolicy` unless the rule has exactly one valid endpoint or command for its namespace scope."""
     if (body.endpoint is None) is (body.command is None) or (body.namespace is None and body.endpoint is None):
         raise BadPolicy((), "set exactly one of endpoint and command; a rule without a namespace needs an endpoint")
     if body.endpoint is not None and (body.namespace in {None, "*"}) is not ("/" in body.endpoint):
@@ -66,6 +68,7 @@ def _check_destination(body: NotifyBody) -> None:
 
 
 def _check_format(body: NotifyBody) -> None:
+    """Raise `BadPolicy` if the body format conflicts with the destination, routing key or event types."""
     if body.command is not None and body.body not in {"text", "events"}:
         raise BadPolicy(("body",), f"{body.body} requires an endpoint instead of a command")
     if body.body != "pagerduty":

@@ -109,6 +109,7 @@ def _target_of(body: ScheduleBody) -> Target:
 
 
 def _check_secret_fields(target: WebhookTarget) -> None:
+    """Raise `BadPolicy` if `secret_fields` is set but the request has no JSON object as its body."""
     if not target.secret_fields:
         return
     try:

@@ -86,6 +86,7 @@ class Normalizer:
         return result
 
     def _field(self, value: object, name: str, struct: type[Struct] | None, keys: Keys) -> object:
+        """Return one field's normalized value, recursing into `struct`; raise `BadPolicy` for an overlong list."""
         if struct is not None:
             if not isinstance(value, list) or struct is CommandTarget:
                 return self.normalize(value, struct, keys)
@@ -99,6 +100,7 @@ class Normalizer:
         return _dates_as_strings(value) if name in _DATE_FIELDS else value
 
     def _string(self, value: object, keys: Keys) -> object:
+        """Return a string or table as is, and a scalar as its literal text; raise `BadPolicy` for null or a list."""
         if value is None or isinstance(value, list):
             raise BadPolicy(keys, 'expected a string, a number or { secret = "NAME" }')
         return value if isinstance(value, str | dict) else self.literal(keys)
@@ -130,6 +132,7 @@ def decode_apply(raw: bytes) -> ApplyBody:
 
 
 def _expand_shell(command: object, keys: Keys) -> object:
+    """Return the command with `shell` rewritten as `argv`; raise `BadPolicy` if the command is malformed."""
     match command:
         case str() | list():
             raise BadPolicy(keys, _COMMAND_HINT)

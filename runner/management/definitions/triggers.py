@@ -64,7 +64,7 @@ class Calendars:
         return {name: self._dates[name] for name in names}
 
     def take(self, name: str, keys: Keys) -> NamedDates:
-        """Return a calendar to copy into a schedule; raises BadPolicy if it is undefined or exceeds `MAX_CARRIED`."""
+        """Return a calendar and count its dates toward `MAX_CARRIED`; raises BadPolicy if undefined or over that."""
         found = self._named.get(name)
         if found is None:
             near = get_close_matches(name[:SHOWN_CHARS], sorted(self._named), n=1)
@@ -89,14 +89,14 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
     if body.after is not None:
         return _after(body, body.after)
     if body.triggers is None:
-        return _simple(TriggerBody(body.cron, body.every_s, body.at), body.timezone, ())
+        return _simple_trigger(TriggerBody(body.cron, body.every_s, body.at), body.timezone, ())
     if not 1 <= len(body.triggers) <= MAX_TRIGGERS:
         raise BadPolicy(("triggers",), f"{len(body.triggers)} triggers are out of range; use 1 to {MAX_TRIGGERS}")
     count = sum(len(each.at) for each in body.triggers if isinstance(each.at, tuple))
     if count > MAX_INSTANTS:
         words = f"{count} times in total are too many; at most {MAX_INSTANTS} are allowed: split the schedule"
         raise BadPolicy(("triggers",), words)
-    parts = tuple(_simple(each, body.timezone, ("triggers", i)) for i, each in enumerate(body.triggers))
+    parts = tuple(_simple_trigger(each, body.timezone, ("triggers", i)) for i, each in enumerate(body.triggers))
     return parts[0] if len(parts) == 1 else AnyOf(parts)
 
 
@@ -137,7 +137,8 @@ def excluded_of(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, .
     return tuple(taken.values())
 
 
-def _simple(body: TriggerBody, timezone: str, within: Keys) -> Simple:
+def _simple_trigger(body: TriggerBody, timezone: str, within: Keys) -> Simple:
+    """Build a validated trigger from exactly one of `cron`, `every` and `at`, or raise `BadPolicy`."""
     match (body.cron, body.every_s, body.at):
         case (str(expression), None, None):
             return _checked(Cron(expression), timezone, (*within, "cron"))
@@ -174,6 +175,7 @@ def _instant(text: str, timezone: str, keys: Keys, key: Key) -> int:
 
 
 def _date(index: int, place: int, text: str) -> Dates:
+    """Parse entry `place` of calendar `index` as a date or date range, or raise `BadCalendar`."""
     try:
         found = entry(text)
     except BadExpression as fault:

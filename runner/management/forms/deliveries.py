@@ -28,6 +28,7 @@ def delivery_form(run: Run, attempts: Sequence[Attempt], endpoint: Endpoint) -> 
 
 
 def _next_try(run: Run, endpoint: Endpoint, *, was_tried: bool) -> str | None:
+    """Return the next attempt's timestamp; None if the run is not Pending, expires first or its endpoint is off."""
     if run.state is not RunState.PENDING or endpoint.off:
         return None
     due_ms = endpoints_of.due_ms(run, endpoint, was_tried=was_tried)

@@ -40,6 +40,7 @@ def endpoint_form(row: Endpoint, waiting: int, *, used: bool) -> EndpointForm:
 
 
 def _host_of(url: Value) -> Value:
+    """Redact a URL to its scheme, host and port. A secret reference is returned unchanged."""
     if not isinstance(url, str):
         return url
     parts = urlsplit(url)

@@ -116,6 +116,7 @@ def _with_poll_message(fact: Fact) -> Fact:
 
 
 def _without_prefix(fact: Fact) -> Fact:
+    """Return the fact with the legacy `UNKNOWN_PREFIX` removed from a "lost" message."""
     if fact.code != "lost" or fact.message is None:
         return fact
     return replace(fact, message=fact.message.removeprefix(legacy_text.UNKNOWN_PREFIX))

@@ -128,6 +128,7 @@ def _remaining_runs(row: Schedule, when: Timing, planned_ms: int, after_ms: int)
 
 
 def _runs(when: Timing, after_ms: int) -> Iterator[Occurrence]:
+    """Yield the occurrences after `after_ms` that the calendar does not skip."""
     while (found := next_run(when, after_ms)) is not None:
         yield found
         after_ms = found.at_ms
@@ -159,6 +160,7 @@ def _local(when: Timing, found: Occurrence) -> str:
 
 
 def _rule(found: Occurrence, start_ms: StartMs | None) -> str | None:
+    """Return the occurrence's calendar rule, else "jitter" if its start is delayed, else None."""
     if found.rule is not None or start_ms is None:
         return found.rule
     return "jitter" if start_ms(found.at_ms) > found.at_ms else None

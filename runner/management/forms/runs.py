@@ -149,12 +149,14 @@ def event_form(event: Event, schedule: tuple[str, str] | None, *, with_evidence:
 
 
 def _frozen_retry(run: Run) -> RetryBody:
+    """Return the retry policy stored on the run, in its API form."""
     codes = exit_codes(run)
     kept = None if codes is None else tuple(sorted(codes))
     return retry_body(Retry(run.attempts_allowed, run.backoff_ms, run.factor_milli, run.max_backoff_ms, kept))
 
 
 def _occurrence(run: Run, timezone: str) -> _Occurrence:
+    """Return the identity, timing and state fields that the run forms share."""
     return {
         "namespace": run.namespace,
         "schedule": run.schedule,
@@ -175,6 +177,7 @@ def _occurrence(run: Run, timezone: str) -> _Occurrence:
 
 
 def _launch(attempt: Attempt) -> _Launch:
+    """Return the fields that the attempt forms share."""
     return {
         "n": attempt.n,
         "state": attempt.state.value,

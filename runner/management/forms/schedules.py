@@ -114,7 +114,7 @@ def _trigger(trigger: TriggerSpec) -> TriggerBody:
 
 
 def _next(row: Schedule, now_ms: int) -> PlannedForm | None:
-    """Return the next occurrence that runs."""
+    """Return the next occurrence that runs; None if there is none or this voter cannot compute it."""
     planned_ms = max(row.watermark_ms, now_ms)
     try:
         return next((form for _, form in occurrence_forms(row, planned_ms, planned_ms)), None)

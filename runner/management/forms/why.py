@@ -143,6 +143,7 @@ def classified(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tu
 
 
 def _backfill_command(row: Schedule, verdict: Verdict) -> str | None:
+    """Return a backfill command with a `{span}` placeholder, or None if backfill does not apply."""
     record = verdict.record
     can_run = row.deleted_ms is None and no_backfill(row, replays=True) is None
     if verdict.launch is not Launch.NEVER or verdict.reason == BEFORE_CREATION or not can_run:

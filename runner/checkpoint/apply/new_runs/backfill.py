@@ -189,6 +189,7 @@ def backfillable_until_ms(schedule: Schedule, now_ms: int) -> int:
 
 
 def _refusal(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
+    """Return the reason code for refusing the whole backfill, or None if it may proceed."""
     if schedule.deleted_ms is not None:
         return DELETED
     against = no_backfill(schedule, replays=bool(op.include_skipped or op.force))
@@ -204,6 +205,7 @@ def _refusal(commit: Commit, schedule: Schedule, op: Backfill) -> str | None:
 
 
 def _fault(instants: Sequence[int], planned_ms: int) -> str | None:
+    """Return a reason code if the times are too many, not ascending, negative or after `planned_ms`; else None."""
     if len(instants) > MAX_WAITING:
         return "too_many"
     if any(later <= earlier for earlier, later in pairwise(instants)):

@@ -66,7 +66,7 @@ def _predates_dependency(commit: Commit, schedule: Schedule, at_ms: int) -> bool
 
 
 def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delayed: bool) -> tuple[str, ...]:
-    """Apply the overlap policy to a dependent occurrence. Its window and deadline start now.
+    """Create or skip a dependent run under the overlap policy, with its window from now; return cancelled runs.
 
     It never cancels a later run, nor any run while the cluster is frozen.
     """

@@ -117,7 +117,7 @@ def count_for_dependants(commit: Commit, schedule: Schedule, possible_runs: int)
 
 
 def _cancel_previous(commit: Commit, planning: _Planning, op: Materialise) -> Displaced | None:
-    """Apply `cancel_previous`; None if the batch creates no run or no earlier run is unfinished."""
+    """Cancel or skip earlier runs for this batch, update `planning.slot` and return them; None if not needed."""
     if planning.has_run_out or not planning.slot.stops_others:
         return None
     first_ms = next((at_ms for at_ms in op.due if not commit.cache.has_run(op.schedule_id, at_ms)), None)
@@ -131,6 +131,7 @@ def _cancel_previous(commit: Commit, planning: _Planning, op: Materialise) -> Di
 
 
 def _refusal(commit: Commit, schedule: Schedule, op: Materialise) -> str | None:
+    """Return the reason code for refusing the plan, or None if it may be applied."""
     if not schedule.enabled and not _records_restore(commit, op):
         return "disabled"
     if (op.schedule_revision, op.after_ms) != (schedule.definition_revision, schedule.watermark_ms):
@@ -193,6 +194,7 @@ def _is_valid_range(missed: Missed) -> bool:
 
 
 def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> str:
+    """Insert a pending run and return its id; count it in `planning` and end the current skip range."""
     placement = NewRunPlacement(
         skipped=None,
         holds_slot=place.holds_slot,
@@ -214,7 +216,7 @@ def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement
 def _skip(
     commit: Commit, planning: _Planning, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
 ) -> None:
-    """Record skipped occurrences, extending the previous range if it has the same cause."""
+    """Extend the previous skip range if it has the same cause; else insert one, notifying if it was missed."""
     schedule, tail_ms, first_ms = planning.schedule, planning.tail_skip_ms, skipped[0]
     found = _range_of(commit, schedule, skipped, reason, blocked_by)
     if tail_ms is not None and commit.cache.extend_skip(tail_ms, found):
@@ -250,5 +252,6 @@ def insert_skip(
 def _range_of(
     commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str | None
 ) -> SkipRange:
+    """Build a skip range from `(first_ms, last_ms, count)` without storing it."""
     whose = (schedule.schedule_id, schedule.spec.namespace, schedule.spec.name)
     return SkipRange(*whose, *skipped, reason, commit.revision, commit.revision, 0, blocked_by)

@@ -65,6 +65,7 @@ def _run(
     scheduled_for_ms: int | None = None,
     trigger_id: str | None = None,
 ) -> Run:
+    """Build a Pending or Skipped run with the schedule's current settings, without storing it."""
     spec, retry = schedule.spec, schedule.spec.retry
     skipped = placement.skipped is not None
     from_ms = at_ms if placement.counts_from_ms is None else placement.counts_from_ms

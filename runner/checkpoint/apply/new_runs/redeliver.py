@@ -90,12 +90,14 @@ def _create_missed_runs(commit: Commit, op: Redeliver, each: MissedInstants) -> 
 
 
 def _missed_range(commit: Commit, each: MissedInstants) -> SkipRange | None:
+    """Return the missed-window skip range that starts exactly at `each.first_ms`, or None."""
     found = queries.run_or_skip_at(commit.tables, each.schedule_id, each.first_ms)
     is_missed = isinstance(found, SkipRange) and found.first_ms == each.first_ms
     return found if is_missed and isinstance(found, SkipRange) and found.reason == runs_of.MISSED_WINDOW else None
 
 
 def _may_run(schedule: Schedule, each: MissedInstants) -> bool:
+    """Return whether this is a live webhook schedule at the expected revision, with none of the times pruned."""
     is_current = schedule.definition_revision == each.schedule_revision and schedule.deleted_ms is None
     floor_ms = schedule.pruned_before_ms
     is_kept = floor_ms is None or all(at_ms > floor_ms for at_ms in each.instants)

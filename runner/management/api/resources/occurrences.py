@@ -190,6 +190,7 @@ def _awaited(
 
 
 def _planned(forms: Iterator[tuple[int, PlannedForm]]) -> Iterator[PlannedForm]:
+    """Yield the forms without their times, converting `BadExpression` to a 409 `Problem`."""
     try:
         yield from (form for _, form in forms)
     except BadExpression as fault:  # accepted under time zone data that this voter does not have

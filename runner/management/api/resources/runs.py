@@ -212,6 +212,7 @@ def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls
 
 
 def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | None:
+    """Return why a Pending run has not started, or None for a run in any other state."""
     if run.state is not RunState.PENDING:
         return None
     freeze = freeze_of(db)
