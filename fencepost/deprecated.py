@@ -76,7 +76,7 @@ class StdinAliases:
     warnings: list[str] = field(default_factory=list)
 
     def translate_json(self, request: Mapping[str, object]) -> dict[str, object]:
-        """Return the members of a JSON line in their current form."""
+        """Return a JSON line's members in their current form, storing the request, old options and warnings."""
         self.request, members = request, dict(request)
         if not isinstance(name := request.get("command"), str):
             return members
@@ -96,7 +96,7 @@ class StdinAliases:
         return members
 
     def translate_words(self, words: Sequence[str]) -> list[str]:
-        """Return the words of a plain line in their current form."""
+        """Return a plain line's words in their current form, storing old options and deprecation warnings."""
         if not words:
             return []
         command = self._rename(words[0])
@@ -130,12 +130,14 @@ class StdinAliases:
         return {**self.request, **added}
 
     def _rename(self, name: str) -> str:
+        """Return a command's current name, queue a warning if it was renamed, and update `command`."""
         if name in _RENAMED_COMMANDS:
             self.warnings.append(warning(f"`{name}`", f"`{_RENAMED_COMMANDS[name]}`"))
         self.command = {"?": "help", "help": "help", _ATTEST_INCARNATION: name}.get(name)
         return _RENAMED_COMMANDS.get(name, name)
 
     def _keep(self, command: str, option: str, value: str) -> None:
+        """Store a deprecated credential or paging option and queue its warning."""
         if option == "credential":
             self.credential = value
             self.warnings.append(warning("`credential`", "`config` with a client configuration"))

@@ -31,7 +31,7 @@ INTERRUPTED = 130  # the shell's convention for SIGINT
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command; returns its exit code."""
+    """Run one command and return its exit code, printing expected errors on standard error."""
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # a terminal without UTF-8 is no reason to fail
     try:
@@ -53,6 +53,7 @@ def main(argv: Sequence[str] | None = None) -> int:
 
 
 def _dispatch(words: Sequence[str], environ: Mapping[str, str]) -> int:
+    """Parse the command line, run the command or print its help, and return the exit code."""
     try:
         arguments = parser().parse_words(words)
     except Help as wanted:
@@ -87,5 +88,6 @@ _LOCAL_COMMANDS = {
 
 
 def _fail(line: str, code: int) -> int:
+    """Print the line on standard error and return `code`."""
     warn(line)
     return code

@@ -102,6 +102,7 @@ class Invocation:
         work.release()
 
     async def _store_and_report(self, command: KeepReceipt | End | Lose) -> None:
+        """Apply the command to the attempt's ledger row, then wake the reporter."""
         async with self._lock:
             await self._context.ledger.step(*self.key, command)
             self._context.changed()
@@ -193,18 +194,20 @@ class Invocation:
         return capability
 
     async def _fence(self, why: str, *, permit_known: bool = False) -> None:
-        """Fence the row so that it can never launch. Has no effect if it is already fenced or consumed."""
+        """Durably bar the row from launching, log it and wake the reporter, unless it is fenced or consumed already."""
         decision = await self._context.ledger.step(*self.key, Fence(why, permit_known))
         if not isinstance(decision, Denied):
             _log.info("fenced", run_id=self.key[0], attempt=self.key[1], why=why)
             self._context.changed()
 
     async def _record_refusal(self, why: str, *, job_at_fault: bool, retry_after_ms: int | None = None) -> None:
+        """Finish the attempt in the ledger as refused, then wake the reporter."""
         outcome = refusal(why, self._context.clock.wall_ms(), job_at_fault=job_at_fault, retry_after_ms=retry_after_ms)
         await self._context.ledger.step(*self.key, End(outcome))
         self._context.changed()
 
     async def _record_unknown_submission(self, why: str) -> None:
+        """Mark the attempt lost in the ledger, with the engine's evidence of live work, then wake the reporter."""
         kind = ISOLATED_TASK if self._is_isolated else self.kind
         host = self._context.engine.prove(WorkRef(*self.key, execution_id=None, kind=kind))
         await self._context.ledger.step(*self.key, Lose(f"submission_unknown: {why}; {host.description}", host.alive))

@@ -44,6 +44,7 @@ class LogSink:
         self._write_batch(batch)
 
     def _write_batch(self, batch: bytes) -> None:
+        """Write all bytes, backing off on errors or a slow reader; raise `SinkClosed` if the sink closes first."""
         delay_s = 0.0
         while not self._closed.wait(delay_s):
             with suppress(OSError):  # the reader has exited, or the log's disk is full

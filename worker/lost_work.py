@@ -34,7 +34,7 @@ class LostWorkMonitor:
             await asyncio.sleep(CHECK_INTERVAL_S)
 
     async def check(self) -> None:
-        """Recheck every acknowledged lost row. Process scans are slow, so each call runs only one, in rotation."""
+        """Recheck acknowledged lost rows; store and report new findings. Runs one slow process scan, in rotation."""
         lost = [row for row in self._ledger.lost() if row.answer is not None]
         alive = [row for row in lost if row.alive]
         searched = alive[self._checks % len(alive)] if alive else None

@@ -63,7 +63,7 @@ async def await_result(work: Work, key: Key, store_receipt: Callable[[KeepReceip
 
 
 async def _observe_once(work: Work, key: Key) -> End | Lose | Receipt:
-    """Await `work.observe()` and convert its outcome or error to a ledger command. A receipt passes through."""
+    """Await `work.observe()` and return its receipt, `End` for an outcome, or `Lose` for an error, which is logged."""
     try:
         result = await work.observe()
         return result if isinstance(result, Receipt) else End(result)
@@ -79,7 +79,7 @@ class ResumedAttempt:
     """An attempt launched earlier, to which the engine has reattached. Implements `ActiveAttempt`."""
 
     def __init__(self, row: LedgerRow, work: Work, ledger: Ledger, changed: Callable[[], None]) -> None:
-        """`changed` is called when a new report may be due."""
+        """Stop the work at once if the row records a stop request. `changed` is called when a report may be due."""
         self.key: Key = (row.binding.run_id, row.binding.attempt)
         self.kind, self.pool = "task" if row.isolated_task else row.kind, row.binding.authority
         self.outlives_worker = True
@@ -92,11 +92,12 @@ class ResumedAttempt:
             work.stop()  # the earlier incarnation may have died before forwarding the stop
 
     async def run(self) -> None:
-        """Wait for the work and store its result."""
+        """Wait for the work, store and report its result, then release the engine's resources."""
         await self._store_and_report(await await_result(self._work, self.key, self._store_and_report))
         self._work.release()
 
     async def _store_and_report(self, result: KeepReceipt | End | Lose) -> None:
+        """Apply the result to the attempt's ledger row, then wake the reporter."""
         async with self._lock:
             await self._ledger.step(*self.key, result)
             self._changed()

@@ -90,7 +90,7 @@ class OutputLog:
         self._thread.start()
 
     def follow(self, claim: Claim) -> None:
-        """Start logging an attempt that is about to be launched."""
+        """Save a cursor and start logging an attempt before its launch; at `MAX_BACKLOG`, count it as dropped."""
         if len(self._entries) >= MAX_BACKLOG:
             self._dropped += 1
             return
@@ -146,7 +146,7 @@ class OutputLog:
                     self._closing.wait(max(_POLL_S, followed * _POLL_S_PER_JOB))
 
     def _advance(self, key: Key, entry: _Entry) -> bool:
-        """Log an attempt's next output, or its result once none is left; return whether there was output."""
+        """Log new output, save the cursor and return True; once finished, log the result and delete the cursor."""
         result, cursor = entry.result, entry.cursor  # read first: once there is a result, the files are complete
         progress = [self._log_chunk(entry, stream, is_complete=result is not None) for stream in cursor.offsets]
         if any(progress):

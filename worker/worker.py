@@ -223,10 +223,12 @@ class Worker:
             self.drain()
 
     def _occupy_slot(self, watched: ActiveAttempt) -> None:
+        """Register an attempt as live and count it against the slots of its kind and pool."""
         self._live[watched.key] = watched
         self._occupied.add(watched.kind, watched.pool)
 
     async def _run_and_free_slot(self, watched: ActiveAttempt) -> None:
+        """Run an attempt and finish its output log, then free its slot and notify the poller and any waiters."""
         try:
             await watched.run()
             if self._output_log is not None:
@@ -258,6 +260,7 @@ class Worker:
         return [key for key, watched in self._live.items() if not watched.outlives_worker]
 
     async def _wait_until_empty(self, left: Callable[[], Collection[Key]], within_s: float | None) -> None:
+        """Wait until `left()` is empty, rechecking as attempts finish; return silently on timeout."""
         with suppress(TimeoutError):
             async with asyncio.timeout(within_s):
                 while left():

@@ -30,6 +30,7 @@ def create(folder: Path, layout: Layout, token_hex: Callable[[int], str]) -> Non
 
 
 def _populate_folder(draft: Path, layout: Layout, token_hex: Callable[[int], str]) -> None:
+    """Write and sync a new cluster's config files, fresh tokens, certificates (with TLS) and voter disks."""
     for name, text in layout.files().items():
         write_new(draft / name, text, 0o644)
     (draft / "credentials").mkdir(mode=0o700)

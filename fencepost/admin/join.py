@@ -66,7 +66,7 @@ def join(folder: Path, invitation: Invitation, register: RegisterToken, token_he
 
 
 def _rotate_token(target: Path, invitation: Invitation, register: RegisterToken) -> None:
-    """Register and store a new token. The old one stays valid long enough for running processes to reload it."""
+    """Register and store a new token and a worker's certificate and URLs. The old token has a grace period."""
     text = None
     if invitation.role == "worker":
         text = _updated_worker_config(TomlFile.read(target / "worker.toml"), invitation)
@@ -104,6 +104,7 @@ def _replace(file: Path, text: str, mode: int) -> None:
 
 
 def _populate_folder(draft: Path, invitation: Invitation, seed: str) -> None:
+    """Write and sync the seed, the token derived from it, the config file and a worker's data directory."""
     (draft / "credentials").mkdir(mode=0o700)
     write_new(draft / _seed_path(invitation), seed + "\n", 0o600)
     write_new(draft / _token_path(invitation), _derive_token(draft, invitation) + "\n", 0o600)

@@ -85,6 +85,7 @@ def read_disk(folder: Path) -> LegacyDisk:
 
 
 def _read_checkpoint(path: Path, identity: Identity) -> LegacyCheckpoint:
+    """Return the applied position and digest, or an empty checkpoint; raise `Failure` if corrupt or foreign."""
     if not path.exists():
         return LegacyCheckpoint()
     with open_legacy(path) as db:

@@ -75,6 +75,7 @@ def replay(
 
 
 def _translate(db: sqlite3.Connection, op: Row, digests: TargetDigests) -> Row:
+    """Return a legacy operation in the current format, adding the targets of an `apply` to `digests`."""
     match op["type"]:
         case "apply":
             for spec in op["schedules"]:

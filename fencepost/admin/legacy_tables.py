@@ -102,6 +102,7 @@ def _rows(db: sqlite3.Connection, query: str) -> Iterator[Row]:
 
 
 def _insert(db: sqlite3.Connection, table: str, rows: Iterator[Row]) -> None:
+    """Insert the rows, dropping keys that are not columns of the table."""
     first = next(rows, None)
     if first is None:
         return
@@ -112,16 +113,19 @@ def _insert(db: sqlite3.Connection, table: str, rows: Iterator[Row]) -> None:
 
 
 def _payload(row: Row, digests: TargetDigests) -> Row:
+    """Return a payload row in the current format, and add its target to `digests`."""
     target = msgspec.json.decode(row["target"], type=CommandTarget)
     digests.add(target)
     return {"digest": digests.convert(row["digest"]), "target": target_bytes(target)}
 
 
 def _schedule(row: Row) -> Row:
+    """Return the `spec` column of a legacy schedule row in the current format."""
     return {"spec": _encode(msgspec.convert(convert_spec(msgspec.json.decode(row["spec"], type=Row)), ScheduleSpec))}
 
 
 def _attempt(row: Row) -> Row:
+    """Return the columns that a legacy attempt row lacks."""
     return {"released": 0, "kind": "command", "last_word": _last_word(row["evidence"])}
 
 
@@ -144,7 +148,7 @@ def _skip_events(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
 
 
 def _skip(row: Row, events: dict[str, tuple[int, int]]) -> Row:
-    """Link a skip range to its audit event, so that retention prunes both. The event may be pruned already."""
+    """Return the columns that link a skip range to its audit event, if any, so that retention prunes both."""
     first = instant_text(row["first_ms"]).replace("000Z", "Z")  # that release wrote three fractional digits
     revision, ordinal = events.get(f"{row['reason']} {row['namespace']}/{row['schedule']} {first}", _NO_EVENT)
     return {"line_revision": revision, "line_ordinal": ordinal}

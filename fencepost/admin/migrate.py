@@ -90,7 +90,7 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], answers:
     if len({voter.data_dir for voter in voters}) < len(voters):
         raise Failure(f"{folder}: several voters have the same data_dir; give each its own for the migration ({GUIDE})")
     try:
-        with _exclusive(folder), ExitStack() as locks:
+        with _migration_lock(folder), ExitStack() as locks:
             if any(is_legacy(voter.data_dir) for voter in voters):
                 disks = _read_disks(voters, config, answers, locks)
                 summary = _build_drafts(voters, disks, now_ms, token_hex)
@@ -111,7 +111,8 @@ def migrate(folder: Path, now_ms: int, token_hex: Callable[[int], str], answers:
 
 
 @contextmanager
-def _exclusive(folder: Path) -> Iterator[None]:
+def _migration_lock(folder: Path) -> Iterator[None]:
+    """Hold an exclusive lock on the folder; raise `Failure` if another migration has it."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         try:
@@ -126,6 +127,7 @@ def _exclusive(folder: Path) -> Iterator[None]:
 def _read_disks(
     voters: Sequence[_Voter], config: NodeConfig, answers: Callable[[str], bool], locks: ExitStack
 ) -> list[LegacyDisk]:
+    """Lock, read and verify each legacy disk, leaving the locks in `locks`; fail if a voter is running."""
     if running := [f"{name} ({url})" for name, url in sorted(config.voters.items()) if answers(url)]:
         raise Failure(f"still running: {', '.join(running)}; stop all voters first")
     disks = []
@@ -162,7 +164,7 @@ def _source_folder(voter: _Voter) -> Path:
 def _build_drafts(
     voters: Sequence[_Voter], disks: Sequence[LegacyDisk], now_ms: int, token_hex: Callable[[int], str]
 ) -> str:
-    """Create and sync all drafts; return a summary of their contents."""
+    """Build and sync each voter's converted data folder, replacing leftover drafts; return a summary."""
     identity = disks[0].identity
     scratch = voters[0].draft.with_suffix(".converting")
     drafts = {voter.name: voter.draft for voter in voters}
@@ -195,7 +197,7 @@ def _check_free_space(parent: Path, disks: Sequence[LegacyDisk]) -> None:
 
 
 def _convert(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
-    """Write the cluster's state to a new database; return a summary of it."""
+    """Write the converted tables, replayed log and a `migrate` audit event to a new database; return a summary."""
     base, tail = select_history(disks)
     machine, digests = Checkpoint(disks[0].identity.cluster_id, disks[0].identity.generation), TargetDigests()
     try:
@@ -227,6 +229,7 @@ def _convert(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
 
 
 def _install_drafts(voters: Sequence[_Voter]) -> None:
+    """Rename the archived Raft logs so they cannot be used, then move each draft to its data directory."""
     for voter in voters:
         if not voter.archive.is_dir():  # the commit point was not reached, so the drafts may be incomplete or stale
             raise Failure(f"{voter.archive}: missing; put the old folder of {voter.name} back where it was")
@@ -239,11 +242,13 @@ def _install_drafts(voters: Sequence[_Voter]) -> None:
 
 
 def _rename(source: Path, target: Path) -> None:
+    """Rename a path and fsync its new parent directory."""
     source.rename(target)
     sync_folder(target.parent)
 
 
 def _report(folder: Path, voters: Sequence[_Voter], summary: str) -> str:
+    """Return the success message, with the archive paths and next steps."""
     lines = [
         f"migrated {folder} from release 052dd86",
         f"  {summary}",

@@ -36,6 +36,7 @@ def add_apply(commands: Commands) -> None:
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:
+    """Apply the schedule files, or preview them; with --prune, also delete definitions that they omit."""
     if STDIN in arguments.file and shell.body is None and shell.sleep is None:
         raise Mistake("-f - is available only in a shell: this standard input carries commands")
     body = msgspec.Raw(msgspec.json.encode(load_set(arguments.file)) if shell.body is None else shell.body)
@@ -53,6 +54,7 @@ def _apply(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _dry_run(arguments: Namespace, shell: Shell, body: msgspec.Raw, to_prune: Sequence[str]) -> Exit:
+    """Print what `apply` would change or delete; return `Exit.CHANGES` if there is anything."""
     result = shell.client.read(api.preview_apply(body, force=arguments.force), shell.key(arguments))
     shell.warn_if_stale(result)
     preview = result.value
@@ -88,7 +90,7 @@ def _find_prunable(body: msgspec.Raw, shell: Shell) -> list[str]:
 
 
 def _confirm_prune(names: Sequence[str], shell: Shell) -> None:
-    """Raise Failure if the user declines, or Mistake without a terminal."""
+    """List the names and ask whether to delete them; raise Failure if declined, or Mistake without a terminal."""
     if shell.confirm is None:
         raise Mistake(f"this would delete {', '.join(names)}; add --yes to confirm")
     question = "Unfinished runs continue, and applying the same names restores them. Delete them? [y/N]"
@@ -97,7 +99,7 @@ def _confirm_prune(names: Sequence[str], shell: Shell) -> None:
 
 
 def _prune(names: Sequence[str], key: str, shell: Shell) -> Exit:
-    """Delete schedules and rules in rounds, because a schedule can be deleted only after its dependents.
+    """Delete schedules and rules and print each result, in rounds because dependents must be deleted first.
 
     Raises:
         Uncertain: with the `key` of the apply, so that repeating the command resumes the pruning.

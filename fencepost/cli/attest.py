@@ -93,6 +93,7 @@ def _statement(text: str) -> str:
 
 
 def _parse_row(text: str) -> tuple[str, int, int]:
+    """Parse RUN:ATTEMPT:ROW_REVISION."""
     run_id, *numbers = text_argument(text).split(":")
     if not run_id or len(numbers) != len(_ROW_NUMBERS):
         raise argparse.ArgumentTypeError("expected a run, an attempt and a row revision, such as RUN:1:42")
@@ -104,6 +105,7 @@ _ROW_NUMBERS: Final = ((1, MAX_ATTEMPT), (0, MAX_REVISION))
 
 
 def _attest(arguments: Namespace, shell: Shell) -> Exit:
+    """Build the attestation, asking for confirmation if needed, then submit it and print the result."""
     attested = _prepare(arguments, shell)
     if attested.summary:
         shell.write("\n".join(f"attesting {output.cell(line)}" for line in attested.summary), None)
@@ -148,6 +150,7 @@ def _prepare(arguments: Namespace, shell: Shell) -> Attestation:
 
 
 def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
+    """Build one attempt's attestation; without --row-revision, fetch the attempt and require confirmation."""
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     row_revision = arguments.row_revision
     if row_revision is None:
@@ -172,6 +175,7 @@ def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
 
 
 def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
+    """Build an incarnation's attestation; without --row, fetch its attempts and require confirmation."""
     summary: tuple[str, ...]
     if arguments.rows is None:
         rows = _fetch_unconfirmed(arguments.worker, arguments.incarnation, shell)
@@ -222,6 +226,7 @@ def _fetch_attempt(run_id: str, n: int, shell: Shell) -> AttemptInFull:
 
 
 def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[UnknownForm]:
+    """Fetch up to `MAX_ATTESTED` attempts of the incarnation to attest; raise `Failure` if there are none."""
     rows = shell.read(api.unknown(worker=worker, incarnation=incarnation, limit=MAX_ATTESTED))
     if not rows:
         subject = f"incarnation {quoted(incarnation)} of worker {quoted(worker)}"

@@ -39,7 +39,7 @@ _ABANDONED_S: Final = 6 * 3600
 
 
 def create_backup(arguments: Namespace, shell: Shell) -> Exit:
-    """Write a backup and delete old ones. Once it is written, failures are only warnings."""
+    """Write a backup, print its path and, if it is sound, apply --keep. Once written, failures only warn."""
     folder: Path | None = arguments.into
     if folder is None:
         raise Mistake("specify the destination with --into DIR")
@@ -67,7 +67,7 @@ def create_backup(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
-    """Back up a running voter and record that; return the file, its origin and whether it is current."""
+    """Back up a running voter; return the file, its origin and whether it is current. Record it if so, or warn."""
     download = shell.client.download_backup
     if download is None:
         raise Mistake("backup writes a local file: run the command in a shell")
@@ -83,7 +83,7 @@ def _back_up_running(folder: Path, shell: Shell) -> tuple[Path, image.Origin, bo
 
 
 def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, image.Origin, bool]:
-    """Back up a data directory; return the file, its origin and whether it is current and undamaged."""
+    """Lock and back up a data directory; return the file, its origin and whether it is sound, warning if not."""
     require_disk(data_dir)
     lock = FolderLock.take(data_dir)
     try:
@@ -164,7 +164,7 @@ def _check_integrity(db: sqlite3.Connection) -> None:
 
 
 def _record_backup(shell: Shell, origin: image.Origin) -> None:
-    """Report the backup to the cluster, for the backup age in `status` and metrics."""
+    """Report the backup to the cluster, for the backup age in `status` and metrics. A failure only warns."""
     call = api.record_backup(BackupBody(origin.voter, origin.applied_index))
     try:
         shell.client.change(call, shell.new_key())
@@ -173,7 +173,7 @@ def _record_backup(shell: Shell, origin: image.Origin) -> None:
 
 
 def _delete_older(newest: Path, stem: str, keep: int, shell: Shell) -> None:
-    """Keep this cluster's latest `keep` backups in the directory; other files are untouched."""
+    """Delete all but this cluster's latest `keep` backups, warning on failure; other files are untouched."""
     own = re.compile(rf"{re.escape(stem)}\d{{8}}T\d{{6}}\.\d{{3}}Z\.backup")
     older = [each for each in newest.parent.iterdir() if own.fullmatch(each.name) and each != newest]
     for each in sorted(older, reverse=True)[keep - 1 :]:
@@ -202,7 +202,7 @@ def _delete_abandoned(folder: Path, now_s: float) -> None:
 
 
 def verify(arguments: Namespace, shell: Shell) -> Exit:
-    """Verify and summarize every file, then fail if any was unusable."""
+    """Verify every backup file and print its summary, then raise `Failure` if any was unusable."""
     found, errors = [], []
     for path in arguments.files:
         try:

@@ -45,6 +45,7 @@ def outcome(result: Result[Struct]) -> Page:
 
 
 def _field_lines(result: Result[Struct]) -> Iterator[str]:
+    """Yield a `name: value` line for each response field or list item, except null and `_UNLISTED` fields."""
     decoded = structs.asdict(value) if (value := result.value_or_none) else {}
     for name, raw in result.json.items() if isinstance(result.json, dict) else ():
         field = decoded.get(name, raw)

@@ -110,10 +110,12 @@ def add_notify(commands: Commands) -> None:
 
 
 def _rules(arguments: Namespace, shell: Shell) -> Exit:
+    """Print all notification rules."""
     return shell.show(arguments, shell.client.read_all(api.notification_rules()), schedule_text.rules)
 
 
 def _test_rule(arguments: Namespace, shell: Shell) -> Exit:
+    """Trigger a test notification; with --wait, follow its first attempt."""
     name = schedule_name(arguments.rule, "rule")
     body = ManualBody(name.namespace, name.name)
     sleep = _sleep_for_wait(arguments, shell)
@@ -134,6 +136,7 @@ def _add_schedule_command(commands: Commands, name: str, description: str, handl
 
 
 def _trigger(arguments: Namespace, shell: Shell) -> Exit:
+    """Request a manual run and print the response; with --wait, follow the run until it finishes."""
     name = schedule_name(arguments.schedule)
     body = ManualBody(name.namespace, name.name, arguments.overlap)
     sleep = _sleep_for_wait(arguments, shell)
@@ -153,6 +156,7 @@ def _sleep_for_wait(arguments: Namespace, shell: Shell) -> Callable[[float], Non
 
 
 def _wait(run_id: str, shell: Shell, sleep: Callable[[float], None], shown: Collection[int] = ()) -> Exit:
+    """Follow a run with `wait_for_run`; on Ctrl-C, warn that the run continues and re-raise."""
     try:
         return wait_for_run(run_id, shell, sleep, shown)
     except KeyboardInterrupt:
@@ -173,6 +177,7 @@ def _disable(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _delete(arguments: Namespace, shell: Shell) -> Exit:
+    """Delete the named schedule and print the result."""
     body = schedule_name(arguments.schedule)
     return shell.change(arguments, api.delete(body))
 
@@ -198,6 +203,7 @@ def _add_backfill(commands: Commands) -> None:
 
 
 def _backfill(arguments: Namespace, shell: Shell) -> Exit:
+    """Submit a backfill and print the result, or only its preview with --dry-run."""
     name = schedule_name(arguments.schedule)
     body = BackfillBody(
         namespace=name.namespace,
@@ -218,6 +224,7 @@ def _cancel(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
+    """Request another attempt of a run; with --wait, follow it without repeating earlier attempts' output."""
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
     sleep = _sleep_for_wait(arguments, shell)
@@ -240,6 +247,7 @@ def _add_redeliver(commands: Commands) -> None:
 
 
 def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
+    """Request redelivery of one run, or of an endpoint's deliveries since a time; --dry-run only previews."""
     by_endpoint = arguments.endpoint is not None and arguments.since is not None and arguments.run is None
     if not by_endpoint and (arguments.run is None or (arguments.endpoint, arguments.since) != (None, None)):
         raise Mistake("specify RUN, or --endpoint NS/NAME and --since ISO")
@@ -298,5 +306,6 @@ def add_replace(actions: Commands) -> None:
 
 
 def _replace(arguments: Namespace, shell: Shell) -> Exit:
+    """Ask the cluster to accept a voter's replacement disk, and print the result."""
     body = ReplaceBody(arguments.name, arguments.disk)
     return shell.change(arguments, api.replace_voter(body))

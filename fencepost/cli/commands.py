@@ -77,6 +77,7 @@ class _Version(argparse.Action):
 
 
 def _add_one_machine(commands: Commands) -> None:
+    """Register the `dev` and `up` commands."""
     reloads = "Reloads the file when it changes and keeps its state across restarts."
     for name, description in (
         ("dev", "Run a schedule file on this machine and print each result."),
@@ -91,6 +92,7 @@ def _add_one_machine(commands: Commands) -> None:
 
 
 def _add_tasks(command: Parser) -> None:
+    """Add the repeatable `--tasks MODULE` option."""
     description = "import this module to register its @task functions; repeatable"
     command.add_argument("--tasks", action="append", default=[], metavar="MODULE", help=description)
 
@@ -129,6 +131,7 @@ def _add_init(commands: Commands) -> None:
 
 
 def _add_processes(commands: Commands) -> None:
+    """Register the `runner`, `worker`, `console` and `join` commands."""
     description = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
     runner = add_command(commands, "runner", description)
     runner.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
@@ -221,6 +224,7 @@ def _add_calendar(commands: Commands) -> None:
 
 
 def _add_voter(commands: Commands) -> None:
+    """Register `voter prepare` and `voter replace`."""
     voter = add_command(commands, "voter", "Replace a voter's lost disk.")
     actions = voter.add_subparsers(dest="action", required=True, metavar="ACTION")
     prepare = add_command(
@@ -306,6 +310,7 @@ def _add_mcp(commands: Commands) -> None:
 
 
 def _cluster_id(text: str) -> str:
+    """Return the argument if it is a lower-case UUID; otherwise raise a usage error."""
     with suppress(ValueError):
         if str(uuid.UUID(text)) == text:
             return text
@@ -313,6 +318,7 @@ def _cluster_id(text: str) -> str:
 
 
 def _host(text: str) -> tuple[str, str]:
+    """Parse a NODE=ADDR argument; raise a usage error if it is invalid."""
     node, equals, host = text.partition("=")
     if not node or not equals or not is_host(host):
         raise argparse.ArgumentTypeError('expected a node, "=" and an IP address or host name, such as node1=10.0.0.5')

@@ -22,7 +22,7 @@ _NAMES: Final = {
 
 
 def script(top: Parser, shell: str) -> str:
-    """Return the script for a shell."""
+    """Attach path and schedule name completers to the parser, and return the shell's completion script."""
     _attach_completers(top)
     return str(shtab.complete(top, shell=shell)).rstrip("\n")
 

@@ -70,6 +70,7 @@ def add_worker_actions(worker: Parser) -> None:
 
 
 def _names(text: str) -> list[str]:
+    """Split a comma-separated argument, rejecting invalid names."""
     names = text.split(",")
     if wrong := next((each for each in names if NAME.fullmatch(each) is None), None):
         raise ArgumentTypeError(f"{quoted(wrong)} is not a name: {NAME_FORM}")
@@ -81,6 +82,8 @@ def _list(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _add(arguments: Namespace, shell: Shell) -> Exit:
+    """Register a new credential with the cluster and print its invitation."""
+
     def request(digest: str) -> Change[Invited]:
         pools = arguments.pools if arguments.role == "worker" else None
         return api.add_credential(
@@ -91,6 +94,7 @@ def _add(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _rotate(arguments: Namespace, shell: Shell) -> Exit:
+    """Request a new token for a credential and print the invitation that redeems it."""
     return _invite(arguments, shell, lambda digest: api.rotate_credential(RotateCredentialBody(arguments.name, digest)))
 
 
@@ -126,6 +130,7 @@ def _invite(arguments: Namespace, shell: Shell, request: Callable[[str], Change[
 
 
 def _revoke(arguments: Namespace, shell: Shell) -> Exit:
+    """Revoke a credential, or only its previous token, then offer to revoke the credentials that it invited."""
     if not arguments.older and not arguments.yes:
         _confirm_if_busy(arguments.name, shell)
     code, result = shell.submit(arguments, api.revoke_credential(RevokeCredentialBody(arguments.name, arguments.older)))
@@ -153,13 +158,14 @@ def _confirm_if_busy(name: str, shell: Shell) -> None:
 
 
 def _table(credentials: Sequence[CredentialForm]) -> Page:
+    """Return the credentials table, preceded by a warning for each contested invitation."""
     contested = [
         Bad(f"A second host presented the invitation of {each.name}. Verify that the first one was yours.")
         for each in credentials
         if each.invitation == "contested"
     ]
     rows = [
-        (each.name, each.role, _scope(each), each.added, each.by or "config file", each.joined, _note(each))
+        (each.name, each.role, _scope(each), each.added, each.by or "config file", each.joined, _expiry_note(each))
         for each in credentials
     ]
     return [
@@ -169,10 +175,11 @@ def _table(credentials: Sequence[CredentialForm]) -> Page:
 
 
 def _scope(credential: CredentialForm) -> str:
+    """Format a credential's pools and namespaces; "all" if it is unrestricted."""
     return " ".join([*(credential.pools or ()), *(f"{name}/*" for name in credential.namespaces or ())]) or "all"
 
 
-def _note(credential: CredentialForm) -> str | None:
+def _expiry_note(credential: CredentialForm) -> str | None:
     if credential.invitation == "open":
         return f"may join until {credential.invited_until}"
     if credential.invitation == "ended" and credential.joined is None:

@@ -22,7 +22,7 @@ _SIGNS: Final = {"-": Bad, "+": Good}
 
 
 def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Iterator[Part]:
-    """Yield the removed and added lines of each changed schedule and endpoint, omitting any that cannot be read."""
+    """Fetch each changed schedule and endpoint and yield its removed and added lines, omitting unreadable ones."""
     calendars = Calendars.of(applied.calendars)
     changed = {*preview.changes, *preview.endpoints} - {*preview.new_endpoints}
     parts: list[ScheduleBody | EndpointBody] = [*applied.schedules, *applied.endpoints]

@@ -33,6 +33,7 @@ def redirected_streams() -> Mapping[str, Callable[[bytes], None]]:
 
 
 def _write(stream: TextIO, data: bytes) -> None:
+    """Write and flush all bytes; on error, redirect the stream to /dev/null and raise `Unwritten`."""
     try:
         while data:  # an unbuffered stream may take only a part
             data = data[stream.buffer.write(data) :]

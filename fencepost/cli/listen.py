@@ -59,11 +59,13 @@ class _TemporarySecret(SecretFiles):
         self.text = f"whsec_{b64encode(token_bytes(32)).decode()}"
 
     def read(self, namespace: str, name: str) -> str:
+        """Return the temporary secret, whichever name is requested."""
         del namespace, name
         return self.text
 
 
 def _listen(arguments: Namespace, shell: Shell) -> Exit:
+    """Validate the options, then forward webhook deliveries to --forward-to until interrupted."""
     if shell.sleep is None or arguments.json:
         raise Mistake("`webhook listen` is available only in a shell, without --json")
     if not arguments.forward_to.startswith(("http://", "https://")):
@@ -73,7 +75,7 @@ def _listen(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _follow(shell: Shell, schedule: str | None, url: str) -> None:
-    """Poll for new runs until interrupted."""
+    """Print a temporary signing secret, then forward a copy of each new delivery to `url` until interrupted."""
     assert shell.sleep is not None
     seen = {run.run_id for run in _runs(shell, schedule)}
     secret = _TemporarySecret()
@@ -115,6 +117,7 @@ def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
 
 
 def _send(request: Request) -> str:
+    """Send the request once; return its status line, or a description of the connection error."""
     connect = http.client.HTTPSConnection if request.url.scheme == "https" else http.client.HTTPConnection
     connection = connect(request.url.raw_host or "", request.url.port, timeout=TIMEOUT_S)
     try:

@@ -34,6 +34,7 @@ class _Poller(Generic[T]):
         self.error: str | None = None
 
     def run(self) -> None:
+        """Refresh `value` until stopped; a failed fetch sets `error` and keeps the previous value."""
         while not self.stopped.is_set():
             try:
                 self.value, self.error = self._fetch(self.value), None

@@ -48,7 +48,7 @@ def finished_attempts(run_id: str, shell: Shell) -> Collection[int]:
 
 
 def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earlier: Collection[int] = ()) -> Exit:
-    """Stream a run's output until it finishes, skipping the `earlier` attempts; return DONE if it succeeded."""
+    """Print a run's output, progress and final state, skipping `earlier` attempts; return DONE if it succeeded."""
     shown, progress = set(earlier), _ProgressReporter(shell, set(earlier))
     streams: list[_Stream] = []
     open_streams: list[_Stream] = []
@@ -76,7 +76,7 @@ def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earl
 
 
 def wait_for_first_attempt(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> Exit:
-    """Report the first finished attempt, without waiting for retries, which may take hours."""
+    """Wait for the first attempt, not for retries, and print its result; return DONE if it succeeded."""
     progress = _ProgressReporter(shell)
     while True:
         run = _fetch_from_owner(run_id, shell, sleep)
@@ -135,7 +135,7 @@ class _ProgressReporter:
 
 
 def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None]) -> ShowForm:
-    """Fetch a run from the owner, retrying indefinitely: during an election, other voters may not have it yet."""
+    """Fetch a run from the owner, since other voters may lag. Retries indefinitely, warning of a long outage."""
     since_ms, reported = shell.now_ms(), False
     while True:
         with suppress(NotYetKnown, Unanswered):
@@ -151,6 +151,7 @@ def _fetch_from_owner(run_id: str, shell: Shell, sleep: Callable[[float], None])
 
 
 def _logs(arguments: Namespace, shell: Shell) -> Exit:
+    """Print or follow an attempt's output; if it is unavailable, print the stored tail and re-raise."""
     if arguments.follow and (shell.sleep is None or arguments.json):
         raise Mistake("--follow is available only in a shell, without --json")
     if "/" in arguments.run:
@@ -254,6 +255,7 @@ class _Stream:
         self._show(len(self.buffer))
 
     def _show(self, size: int) -> None:
+        """Remove `size` bytes from the buffer and write them: raw to the pipe if there is one, otherwise escaped."""
         data, self.buffer = self.buffer[:size], self.buffer[size:]
         if self.pipe is not None:
             self.pipe(data)
@@ -298,7 +300,7 @@ def _latest_started_run(shell: Shell, schedule: str) -> str:
 
 
 def _flush(arguments: Namespace, attempt: _Attempt, streams: Sequence[_Stream]) -> Exit:
-    """Print the buffered output, or explain why there is none."""
+    """Print the buffered output, or why there is none, and any log link; with --json, print one object."""
     may_grow = any(each.may_grow for each in streams)
     if arguments.json:
         form = {"run_id": attempt.run_id, "attempt": attempt.n, "worker": attempt.worker}

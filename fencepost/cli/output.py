@@ -104,6 +104,7 @@ def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- si
 
 
 def _plain(part: Part, *, local: bool) -> str:
+    """Render one part of a page as unstyled text, with timestamps in local time if `local`."""
     if isinstance(part, Verbatim):
         return part
     in_time = _in_local_time if local else str

@@ -88,6 +88,7 @@ class Parser(argparse.ArgumentParser):
         return found
 
     def _refuse(self, word: str, command: str) -> NoReturn:
+        """Raise a usage error for an unexpected argument, or for an unknown option with a suggestion."""
         if not word.startswith("-"):
             self.error(f"unexpected argument {quoted(word)}")
         known = (self.command(command) or self).options
@@ -156,6 +157,7 @@ class Parser(argparse.ArgumentParser):
         }
 
     def _schema(self, action: argparse.Action) -> dict[str, Any]:
+        """Return the JSON Schema of one argument."""
         metavar = str(action.metavar or "")
         description = ": ".join(part for part in (metavar if len(metavar) > 1 else "", action.help) if part)
         value: dict[str, Any] = {"type": "string"}

@@ -131,6 +131,7 @@ def _events(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _show(arguments: Namespace, shell: Shell) -> Exit:
+    """Print a run's details, or the definition if the argument is NS/NAME."""
     namespace, _, name = arguments.run.partition("/")
     if NAME.fullmatch(namespace) and NAME.fullmatch(name):
         return _show_definition(arguments, shell)
@@ -139,6 +140,7 @@ def _show(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _show_definition(arguments: Namespace, shell: Shell) -> Exit:
+    """Print a definition as TOML and its latest run on stderr, or only the definition with --json."""
     try:
         result = shell.client.read(api.definition(arguments.run))
     except Forbidden as error:
@@ -161,6 +163,7 @@ def _query_time(text: str | None, now_ms: int, option: str) -> str | None:
 
 
 def _unknown(arguments: Namespace, shell: Shell) -> Exit:
+    """Print all unresolved attempts; if there are none but the cluster was restored, print a warning."""
     result = shell.client.read_all(api.unknown(worker=arguments.worker, incarnation=arguments.incarnation, limit=PAGE))
     shell.show(arguments, result, partial(run_text.unknown, recovery_config=shell.recovery()))
     if not arguments.json and not result.value:
@@ -171,6 +174,7 @@ def _unknown(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _why(arguments: Namespace, shell: Shell) -> Exit:
+    """Print why each occurrence of a schedule in the time range did or did not run."""
     now_ms = shell.now_ms()
     call = api.why(
         full_name(arguments.schedule),
@@ -211,11 +215,12 @@ def _add_next(commands: Commands) -> None:
 
 
 def _next(arguments: Namespace, shell: Shell) -> Exit:
+    """Print the next occurrences of a stored schedule or a cron expression."""
     return (_next_of_schedule if is_schedule(arguments.schedule) else _next_of_cron)(arguments, shell)
 
 
 def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
-    """Evaluate a cron expression offline."""
+    """Print the next occurrences of a cron expression, without contacting the cluster."""
     when = parse_timing(
         arguments.schedule,
         arguments.tz or "UTC",
@@ -229,6 +234,7 @@ def _next_of_cron(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _next_of_schedule(arguments: Namespace, shell: Shell) -> Exit:
+    """Print a stored schedule's next occurrences, with a warning if there are fewer than requested."""
     given = [f"--{key.replace('_', '-')}" for key in _CRON_OPTIONS if getattr(arguments, key) is not None]
     if given:
         raise Mistake(

@@ -18,7 +18,7 @@ def resolve_run_id(reference: str, shell: Shell) -> str:
 
 
 def resolve_run_for_change(reference: str, key: str | None, shell: Shell) -> str:
-    """Return the full ID of the run to change.
+    """Return the full ID of the run to change. A short reference is looked up, and the match printed on stderr.
 
     A schedule's latest run can change at any time, so `NS/NAME` needs confirmation at a terminal. A retry with `key`
     must target the same run as before, so it needs the full ID.

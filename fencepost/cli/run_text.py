@@ -112,17 +112,17 @@ def _attest_commands(rows: Sequence[UnknownForm], recovery_config: str | None) -
     for (worker, incarnation), group in groupby(rows, key=lambda row: (row.worker, row.incarnation)):
         attempts = list(group)
         if len(attempts) > 1 and any(row.reason in _INCARNATION_LOST for row in attempts):
-            yield _attest(f"--worker {cell(worker)} --incarnation {cell(incarnation)}", recovery_config)
+            yield _attest_command_hint(f"--worker {cell(worker)} --incarnation {cell(incarnation)}", recovery_config)
         else:
             yield from (attest_command(row.run_id, row.attempt, row.row_revision, recovery_config) for row in attempts)
 
 
 def attest_command(run_id: str, n: int, row_revision: int, recovery_config: str | None = None) -> ShellCommand:
     """Return the command that attests attempt `n` at this revision, with placeholders for the attester's input."""
-    return _attest(f"{cell(run_id)} {n} --row-revision {row_revision}", recovery_config)
+    return _attest_command_hint(f"{cell(run_id)} {n} --row-revision {row_revision}", recovery_config)
 
 
-def _attest(selector: str, recovery_config: str | None) -> ShellCommand:
+def _attest_command_hint(selector: str, recovery_config: str | None) -> ShellCommand:
     config = recovery_config or "DIR/recovery.toml"
     return ShellCommand(
         f"  fencepost attest {selector} --config {config} --attester NAME --statement TEXT --evidence TEXT"
@@ -152,6 +152,7 @@ def run(details: ShowForm, recovery_config: str | None = None) -> Page:
 
 
 def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
+    """Yield the (label, value) rows that summarize a run."""
     yield "schedule", schedule_of(details)
     yield "run", Verbatim(details.run_id)
     yield "state", _state(details)

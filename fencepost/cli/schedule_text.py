@@ -21,7 +21,14 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
     """Format a table of schedules, followed by the reasons why any is blocked."""
     cells = [
         (
-            *(_name(row), _trigger(row), row.timezone, row.pool, row.enabled, row.next and RelativeTime(row.next.at)),
+            *(
+                _name(row),
+                _describe_trigger(row),
+                row.timezone,
+                row.pool,
+                row.enabled,
+                row.next and RelativeTime(row.next.at),
+            ),
             *(row.last and state(row.last.state), row.last and RelativeTime(row.last.at), _problem(row)),
         )
         for row in rows
@@ -42,9 +49,9 @@ def _name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
     return f"{row.namespace}/{row.name}"
 
 
-def _trigger(row: ScheduleForm | TriggerBody) -> str:
+def _describe_trigger(row: ScheduleForm | TriggerBody) -> str:
     if isinstance(row, ScheduleForm) and row.triggers:
-        return ", or ".join(map(_trigger, row.triggers))
+        return ", or ".join(map(_describe_trigger, row.triggers))
     if isinstance(row, ScheduleForm) and row.after:
         return f"after {row.after}"
     if row.every_s is not None:
@@ -55,6 +62,7 @@ def _trigger(row: ScheduleForm | TriggerBody) -> str:
 
 
 def _problem(row: ScheduleForm) -> str | None:
+    """Return why a schedule is inactive, blocked or unhealthy, or None."""
     block = row.blocked.why if row.blocked else ""
     if block in {"disabled", "shadow"}:
         return block
@@ -96,6 +104,7 @@ def rules(rows: Sequence[NotifyForm]) -> Page:
 
 
 def _advice(rows: Sequence[EndpointForm | NotifyForm]) -> list[Part]:
+    """Return a blank line and one line per row that reports a problem; nothing if none does."""
     lines = [Bad(f"{_name(row)}: {row.says}") for row in rows if row.says]
     return ["", *lines] if lines else []
 

@@ -69,7 +69,7 @@ class Shell:
         return result.value
 
     def show(self, arguments: Namespace, result: Result[T], format_page: Callable[[T], output.Page]) -> Exit:
-        """Print a response as text, or with `--json` as the server sent it."""
+        """Print a response as text, or with `--json` as the server sent it. Warn if it is stale."""
         self.warn_if_stale(result)
         text = (
             output.as_json(result.json) if arguments.json else self.render(format_page(result.value), arguments.local)

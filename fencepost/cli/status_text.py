@@ -55,6 +55,7 @@ def _voting(voter: VoterForm) -> str | None:
 
 
 def _version_warnings(view: StatusForm) -> Iterator[Warn]:
+    """Yield warnings about an unfinished upgrade and about differing tzdata versions."""
     if upgraded := [voter.name for voter in view.voters if (voter.version or 0) > view.cluster_version]:
         yield Warn(
             f"Upgrade in progress; upgraded: {', '.join(upgraded)}. New features become available once all voters are"
@@ -70,6 +71,7 @@ def _version_warnings(view: StatusForm) -> Iterator[Warn]:
 
 
 def _workers(view: StatusForm) -> Iterator[Part]:
+    """Yield the workers table and a line about workers that the owner has not seen."""
     if view.workers is None:
         yield "Workers: unknown, because no owner is reachable."
         return

@@ -120,6 +120,7 @@ class Terminal:
             yield (line if n == 0 else Text(" " * indent)) + Text(part, row[-1].style)
 
     def _cell(self, value: object) -> Text:
+        """Render a table cell as a relative time, verbatim text, or abbreviated and styled text."""
         match value:
             case RelativeTime():
                 return Text(self._relative_time(parse_time(value)))

@@ -46,6 +46,7 @@ def add_top(commands: Commands) -> None:
 
 
 def _top(arguments: Namespace, shell: Shell) -> Exit:
+    """Show the live dashboard until the user quits; raise `Mistake` without a terminal."""
     if shell.confirm is None:
         raise Mistake("`fencepost top` needs a terminal; use `fencepost status` in scripts")
     from fencepost.cli.live import watch  # noqa: PLC0415 - loads rich
@@ -83,6 +84,7 @@ def screen(snapshot: Snapshot | None, error: str | None, now_ms: int, rows: int)
 
 
 def _tables(snapshot: Snapshot, now_ms: int) -> Iterator[Table]:
+    """Yield the tables of active runs, upcoming occurrences and finished runs."""
     yield Table(("RUNNING", "SINCE", "WORKER", "RUN"), list(map(_active_row, snapshot.active)), empty="No active runs.")
     due = sorted((row.next.at, f"{row.namespace}/{row.name}") for row in snapshot.schedules if row.next)
     upcoming = [(name, RelativeTime(at), at) for at, name in due if parse_time(at).timestamp() * 1_000 >= now_ms]

@@ -10,7 +10,7 @@ from fencepost.schedules.validation import Report
 
 
 def add_validate(commands: Commands) -> None:
-    """Add both commands."""
+    """Register the `validate` and `schema` commands."""
     description = (
         "Check schedule files without a cluster. Prints the next occurrence of each schedule. Exits with 0 if the "
         "files are valid and 2 otherwise."

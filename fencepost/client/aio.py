@@ -43,9 +43,11 @@ class AsyncClient:
 
     @property
     def _order(self) -> Sequence[str]:
+        """The voter URLs in the order to try them, unresponsive ones last."""
         return sorted(self.urls, key=self.unresponsive.__contains__)
 
     async def _run(self, steps: Steps[T], token: bytes, timeout_s: float | None = None) -> T:
+        """Perform the requests and sleeps that `steps` yields and return its result, updating `unresponsive`."""
         try:
             step = next(steps)
             while True:

@@ -27,6 +27,7 @@ def decode(data: object, model: type[T]) -> T:
 
 
 def _decode(data: object, model: Any) -> object:  # noqa: ANN401 -- any annotation
+    """Convert JSON data to `model`, trying each union member strictly and then leniently."""
     members = _union_members(model)
     for member in members:
         with suppress(ValidationError, TypeError):  # TypeError: it contains a union of untagged structs
@@ -38,6 +39,7 @@ def _decode(data: object, model: Any) -> object:  # noqa: ANN401 -- any annotati
 
 
 def _decode_leniently(data: object, model: Any) -> object:  # noqa: ANN401 -- any annotation
+    """Convert JSON data, ignoring constraints and accepting any string for an enum or string literal."""
     origin, arguments = get_origin(model), get_args(model)
     if origin is Annotated:
         return _decode(data, arguments[0])
@@ -51,6 +53,7 @@ def _decode_leniently(data: object, model: Any) -> object:  # noqa: ANN401 -- an
 
 
 def _decode_struct(data: dict[str, object], model: type[Struct]) -> Struct:
+    """Build a struct, ignoring unknown keys; a missing required field becomes None if it is nullable."""
     values = {}
     for field in _fields(model):
         if field.encode_name in data:

@@ -188,6 +188,7 @@ def _result(call: Call[T], response: Response, invalid: Exception) -> Result[T]:
 
 
 def _refusal(voter: str, response: Response) -> Failure:
+    """Return, without raising it, the exception that corresponds to an error response."""
     if response.status == HTTPStatus.UNAUTHORIZED:  # the server gives unauthenticated callers no details
         return Unrecognised(
             f"the credential is invalid, expired or revoked; ask its issuer for a new one (HTTP 401 from {voter})"

@@ -92,6 +92,7 @@ def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _certificates(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield a problem for each certificate that has expired or expires soon."""
     for holder, days in status.certificates.items():
         if days >= health.CERTIFICATE_WARNING_DAYS:
             continue
@@ -104,6 +105,7 @@ def _certificates(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _clocks(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield a problem if scheduling is paused because the clocks jumped or are behind."""
     if status.clock == "clock_stepped":
         yield HealthProblem(
             status.clock,
@@ -129,6 +131,7 @@ def _disk_space(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _workers(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield problems if there are no workers, or some are out of contact, refused or without capacity."""
     if status.workers == []:
         yield HealthProblem("no_workers", f"No workers are connected, so no job can run.{_unseen_hint(status)}")
     lost = [
@@ -152,6 +155,7 @@ def _workers(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _pools(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield problems for pools that a worker's credential denies, and for pools whose runs cannot start."""
     denied = set[str]()
     for name, instances in health.workers_by_credential(status).items():
         if pools := sorted({pool for worker in instances for pool in worker.denied_pools}):
@@ -171,6 +175,7 @@ def _pools(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _tasks(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield problems for schedules whose task no worker can call, summarizing those beyond `MAX_LISTED`."""
     schedules = status.uncalled or []
     for schedule in schedules[:MAX_LISTED]:
         yield HealthProblem("no_task", f"{schedule.name} cannot run: {schedule.says}.")

@@ -125,9 +125,11 @@ class Client:
 
     @property
     def _order(self) -> Sequence[str]:
+        """The voters in the order to try them, reversed for a retry."""
         return tuple(self.voters)[:: -1 if self.is_retry else 1]
 
     def _run(self, steps: Steps[T]) -> T:
+        """Perform the requests and sleeps that `steps` yields, feed back the responses and return its result."""
         try:
             step = next(steps)
             while True:

@@ -24,7 +24,7 @@ from fencepost.runner.ids import uuid7
 
 
 def init_cluster(arguments: Namespace) -> Exit:
-    """Create a cluster directory with new credentials."""
+    """Create a cluster directory with new credentials; print its files, the next step and any kernel warning."""
     layout = Layout(
         cluster_id=arguments.cluster_id or str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
         voters=arguments.voters,
@@ -38,12 +38,13 @@ def init_cluster(arguments: Namespace) -> Exit:
     if (warning := kernel_warning()) is not None:
         warn(warning)
     return report_done(
-        f"created {arguments.folder}: {', '.join(layout.files())}\n{_after_init(arguments)}",
+        f"created {arguments.folder}: {', '.join(layout.files())}\n{_next_step_hint(arguments)}",
         f"created {arguments.folder}",
     )
 
 
 def _hosts(arguments: Namespace) -> dict[str, str]:
+    """Return the --host addresses by voter; raise `Mistake` for an unknown or repeated voter."""
     known = {f"node{i}" for i in range(1, arguments.voters + 1)}
     hosts: dict[str, str] = {}
     for node, host in arguments.host:
@@ -53,7 +54,7 @@ def _hosts(arguments: Namespace) -> dict[str, str]:
     return hosts
 
 
-def _after_init(arguments: Namespace) -> str:
+def _next_step_hint(arguments: Namespace) -> str:
     folder = arguments.folder
     if arguments.cluster_id:  # its voters are lost
         return f"next: fencepost restore BACKUP {folder} (docs/how-to/disaster-recovery.md)"
@@ -62,7 +63,7 @@ def _after_init(arguments: Namespace) -> str:
 
 
 def join_cluster(arguments: Namespace) -> Exit:
-    """Read an invitation from standard input and redeem it."""
+    """Redeem an invitation from standard input, write this host's configuration and print the next step."""
     from fencepost.cli.join import redeem_invitation  # noqa: PLC0415 - keeps other commands fast
 
     if is_terminal():
@@ -82,7 +83,7 @@ def join_cluster(arguments: Namespace) -> Exit:
 
 
 def prepare_voter(arguments: Namespace) -> Exit:
-    """Create an empty data directory for a voter that lost its disk."""
+    """Create a voter's replacement data directory, by default with its peers' generation; print the next steps."""
     from fencepost.doctor.collect import Clocks, peer_generation  # noqa: PLC0415 - keeps other commands fast
 
     config = load_node(arguments.config)
@@ -97,7 +98,7 @@ def prepare_voter(arguments: Namespace) -> Exit:
 
 
 def restore_cluster(arguments: Namespace) -> Exit:
-    """Rebuild every voter's data directory from a backup."""
+    """Rebuild every voter's data directory from a backup, move the old ones aside and print the next steps."""
     from fencepost.admin import restore  # noqa: PLC0415 - keeps other commands fast
     from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
 
@@ -110,7 +111,7 @@ def restore_cluster(arguments: Namespace) -> Exit:
 
 
 def grow_cluster(arguments: Namespace) -> Exit:
-    """Convert a stopped single voter into three."""
+    """Convert a stopped single voter into three, and print the next steps."""
     from fencepost.admin import grow  # noqa: PLC0415 - keeps other commands fast
     from fencepost.process.one_machine import is_free  # noqa: PLC0415 - the same
 
@@ -120,7 +121,7 @@ def grow_cluster(arguments: Namespace) -> Exit:
 
 
 def migrate_cluster(arguments: Namespace) -> Exit:
-    """Convert the data directories of a stopped cluster from release 052dd86."""
+    """Convert the data directories of a stopped cluster from release 052dd86, and print a report."""
     from fencepost.admin.migrate import migrate  # noqa: PLC0415 - keeps other commands fast
     from fencepost.process.one_machine import is_reachable  # noqa: PLC0415 - the same
 

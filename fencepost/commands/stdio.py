@@ -41,7 +41,7 @@ def write_stdout(text: str) -> None:
 
 
 def write_line(text: str, stream: TextIO | None) -> None:
-    """Print and flush, so that a failure raises Unwritten now instead of being lost at exit."""
+    """Print and flush a line; on failure, redirect the stream to /dev/null and raise Unwritten."""
     if stream is None:  # closed before startup
         raise Unwritten(OSError(errno.EBADF, os.strerror(errno.EBADF)))
     try:
@@ -53,7 +53,7 @@ def write_line(text: str, stream: TextIO | None) -> None:
 
 
 def warn(line: str) -> None:
-    """Print a one-line diagnostic with the program's name, replacing control characters."""
+    """Print a one-line diagnostic on standard error with the program's name, replacing control characters."""
     write_stderr(f"fencepost: {printable(line)}")
 
 

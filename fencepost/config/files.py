@@ -337,6 +337,7 @@ def _node_tls(
 
 
 def _worker_tls(file: TomlFile, form: _WorkerForm, urls: tuple[str, ...]) -> WorkerTls | None:
+    """Read the CA file and return the worker's TLS settings, if any. With TLS, all URLs must be HTTPS."""
     if form.tls is None:
         return None
     require_https(file, {("admission_urls", i): url for i, url in enumerate(urls)})
@@ -377,6 +378,7 @@ def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
 
 
 def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
+    """Validate the [listen] table; the management address must be loopback."""
     texts = {
         "cluster": form.cluster,
         "admission": form.admission,
@@ -419,6 +421,7 @@ def parse_urls(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
 
 
 def _load_principal(file: TomlFile, index: int, form: _PrincipalForm) -> tuple[Principal, tuple[bytes, ...]]:
+    """Validate a [[principal]] entry and return it with the tokens read from its file."""
     at: Keys = ("principal", index)
     _check_name(file, (*at, "name"), form.name)
     if form.pools is not None and form.role != "worker":

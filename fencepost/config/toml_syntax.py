@@ -59,6 +59,7 @@ def describe_error(text: str, error: ValueError) -> tuple[int | None, str]:
 
 
 def _hint(line: str, column: int) -> str:
+    """Return a likely fix to append to a syntax error at this column, or an empty string."""
     if line.startswith("```"):
         return "; remove the Markdown code fence"
     character = line[column : column + 1]

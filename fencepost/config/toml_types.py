@@ -87,6 +87,7 @@ class TypeContext:
         return locations
 
     def _advise(self, key: str, within: Keys) -> str:
+        """Return a hint for an unknown key: a predefined one, the table it belongs in, or a similar key."""
         if not within and key in self.hints:
             return self.hints[key]
         if table := self.enclosing_keys(within).get(key):
@@ -96,6 +97,7 @@ class TypeContext:
         return suggestion(key, self._keys_at(within))
 
     def _nested_keys(self, key: str, within: Keys) -> Iterator[str]:
+        """Yield `table.key` for each direct subtable that accepts the key."""
         for table in self._keys_at(within):
             if key in self._keys_at((*within, table)):
                 yield f"{table}.{key}"
@@ -104,6 +106,7 @@ class TypeContext:
         return (*self.at, *(self.file_keys.get(key, key) if isinstance(key, str) else key for key in within))
 
     def _keys_at(self, within: Keys) -> list[str]:
+        """Return the keys that the table at this path accepts, as spelled in the file."""
         info = self._type_at(within)
         fields = info.fields if isinstance(info, inspect.StructType) else ()
         keys = [self.file_keys.get(each.encode_name, each.encode_name) for each in fields]
@@ -137,6 +140,7 @@ def _header(keys: Sequence[str | int]) -> str:
 
 
 def _type_hint(problem: str, expected: inspect.Type, keys: Keys) -> str:
+    """Return a fix to append to a type mismatch error, or an empty string."""
     actual = problem.partition(", got ")[2].strip("`")
     match expected:
         case inspect.CollectionType(item_type=inspect.StrType() | inspect.LiteralType()) if actual:

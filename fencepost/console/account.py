@@ -87,7 +87,7 @@ class Account:
         return replace(entry.fetched, error=entry.fetched.error or "The voters have not responded yet.")
 
     async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
-        """Send a query or dry run without the cache, allowing each voter `timeout_s`."""
+        """Send an uncached query, allowing each voter `timeout_s`. Failures are returned, except `Unrecognised`."""
         requested_ms = self.wall_ms()
         try:
             result = await self.client.read(call, self.token, timeout_s)
@@ -104,6 +104,7 @@ class Account:
         return await self.client.change(call, self.token, key, because or None)
 
     async def _refresh(self, call: Read[T], entry: _CacheEntry) -> Fetched[T]:
+        """Fetch into the cache entry and return it; an error other than Forbidden keeps the previous value."""
         requested_s = self.client.mono_s()
         try:
             new = await self.fetch(call, VOTER_TIMEOUT_S)

@@ -93,6 +93,7 @@ async def _load_schedules(ctx: PageContext) -> DialogData:
 
 
 def _bulk(field: str, values: Sequence[str], *, more: bool, error: str | None = None) -> DialogData:
+    """Return a bulk action's dialog data, with the first `MAX_BULK` values joined in one form field."""
     batch = values[:MAX_BULK]
     return {
         "fields": {field: ",".join(batch)},
@@ -103,6 +104,7 @@ def _bulk(field: str, values: Sequence[str], *, more: bool, error: str | None = 
 
 
 async def _load_backfill(ctx: PageContext) -> DialogData:
+    """Fetch the backfill dialog's preview, unless the range is missing or the cluster is frozen."""
     if not (ctx.param("from") and ctx.param("to")):
         return {"needs_range": True}
     if (since := await _frozen_since(ctx)) is not None:
@@ -113,6 +115,7 @@ async def _load_backfill(ctx: PageContext) -> DialogData:
 
 
 async def _load_redelivery(ctx: PageContext) -> DialogData:
+    """Fetch the redelivery dialog's preview, by default for the last 24 hours."""
     presets = since_presets(ctx.now)
     fields = {"endpoint": ctx.params["endpoint"], "since": ctx.param("since") or presets[24]}
     preview = await ctx.fetch(api.preview_redelivery(_redeliver_all_body(fields)))
@@ -126,11 +129,13 @@ async def _frozen_since(ctx: PageContext) -> str | None:
 
 
 async def _load_trigger(ctx: PageContext) -> DialogData:
+    """Fetch whether the cluster is frozen, in which case the dialog offers no run."""
     since = await _frozen_since(ctx)
     return {"frozen": since, "count": 0 if since else 1}
 
 
 async def _load_freeze(ctx: PageContext) -> DialogData:
+    """Count the Active and Cancelling runs for the freeze dialog."""
     status = (await ctx.read(api.status())).value
     return {"running": status and sum(status.runs.get(state, 0) for state in ("Active", "Cancelling"))}
 

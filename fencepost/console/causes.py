@@ -64,6 +64,7 @@ def _group_key(row: AnyRun) -> tuple[object, ...]:
 
 
 def _cause(group: Sequence[AnyRun]) -> Cause:
+    """Summarize runs that share a cause, given newest first, as one row."""
     newest, reason = group[0], group[0].reason or ""
     count = sum(map(occurrence_count, group))
     schedules = tuple(dict.fromkeys(map(schedule_of, group)))

@@ -72,6 +72,7 @@ def actor_name(event: EventForm) -> str:
 
 
 def _change(group: Sequence[EventForm]) -> Change:
+    """Summarize a group of related audit events as one row."""
     first, count = group[0], len(group)
     op, is_about_runs = first.op, first.op in _RUN_OPERATIONS
     what = (first.schedule or "a run") if is_about_runs else (first.why or "")

@@ -65,6 +65,7 @@ def describe_recent(states: Sequence[str]) -> str:
 
 
 def _small(kind: Kind, x: int) -> Iterator[Post]:
+    """Yield the rectangles that draw one run in the small chart."""
     match kind:
         case "unknown":
             yield Post(kind, x, 0, 7)
@@ -80,6 +81,7 @@ def _small(kind: Kind, x: int) -> Iterator[Post]:
 
 
 def _posts(states: Mapping[str, int], x: int, share: float) -> Iterator[Post]:
+    """Yield the rectangles for one history bucket: its most severe state, and a mark if runs were skipped."""
     kinds = {_KINDS.get(state) for state in states}
     if "unknown" in kinds:
         yield Post("unknown", x, 0, 17)

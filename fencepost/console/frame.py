@@ -95,6 +95,7 @@ def build_frame(status: Fetched[StatusForm], now: datetime) -> Frame:
 
 
 def _banners(view: StatusForm, status: Fetched[StatusForm], posts: Sequence[Post], age_s: float) -> Iterator[Banner]:
+    """Yield banners for stale data or a missing owner, and for a frozen cluster."""
     if age_s >= LIVE_S:
         yield Banner(
             "pending", "Not live.", f"Showing the last response from {view.node}. {status.error or 'Retrying.'}"

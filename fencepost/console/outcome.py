@@ -71,6 +71,7 @@ def combine(outcomes: Sequence[Outcome]) -> Outcome:
 
 
 async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
+    """Submit one change built from the form; return done, not done or unknown. `Unrecognised` propagates."""
     try:
         call = action.mutation(action.body(fields))
     except (KeyError, ValueError) as error:

@@ -164,6 +164,7 @@ def _row(run: AnyRun, status: StatusForm | None) -> RunRow:
 
 
 def _notes(run: AnyRun, status: StatusForm | None) -> Iterator[str]:
+    """Yield short phrases that explain a run: pool problem, manual trigger, failure, retries and catch-up."""
     if isinstance(run, RunForm) and run.state == "Pending" and (problem := health.pool_problem(run.pool, status)):
         yield problem
     if is_manual(run):

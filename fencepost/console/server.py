@@ -39,6 +39,7 @@ def run(config: ConsoleConfig) -> int:
 
 
 async def _serve(config: ConsoleConfig) -> None:
+    """Bind the listener, log its address and serve the console until a shutdown signal."""
     clock, randomness, stopping = SystemClock(), SystemRandom(), asyncio.Event()
     with bound("console", config.listen.host, config.listen.port) as socket:
         port = socket.getsockname()[1]

@@ -96,6 +96,7 @@ class Authenticator:
 
 
 def _reject_invitation(line: str) -> SignInResult:
+    """Return the sign-in error for an invitation entered in place of a token."""
     try:
         invitation = Invitation.read(line)
     except Mistake as fault:

@@ -83,7 +83,7 @@ class Site:
         return app
 
     def _guarded(self, answer: _Handler) -> _Handler:
-        """Wrap a handler with the cross-site checks and an error page."""
+        """Wrap a handler to answer 403 for a wrong host or origin, and to log exceptions and show an error page."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
             why = rejection_reason(request.method, request.headers, self.config.public)
@@ -124,6 +124,7 @@ class Site:
     # ---- pages
 
     async def _page(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
+        """Render a page, or serve its live updates if the query requests them."""
         if LIVE in request.query:
             return await self._live(page, request, session)
         return _html(self.renderer.page(page.template, await self._page_data(page, request, session)))
@@ -241,12 +242,14 @@ class Site:
         return web.Response(text=f"enter?code={self.auth.links.make(token)}")
 
     async def _enter(self, request: web.Request) -> web.StreamResponse:
+        """Consume a single-use sign-in link and start a session, or show the sign-in page with an error."""
         token = self.auth.links.take(request.query.get("code", ""))
         if token is None:
             return self._sign_in_page(request, "", "This link was already used or has expired.")
         return await self._start_session(request, token, "", "")
 
     async def _start_session(self, request: web.Request, token: str, zone: str, back: str) -> web.StreamResponse:
+        """Sign in, set the session cookie and redirect to `back`; on failure, show the sign-in page."""
         result = await self.auth.sign_in(token, zone)
         if result.error is not None:
             return self._sign_in_page(request, back, result.error, result.invited)
@@ -258,11 +261,13 @@ class Site:
         return web.Response(status=303, headers={"Location": "./", "Set-Cookie": self.auth.sign_out(request)})
 
     async def _zone(self, request: web.Request, session: Session) -> web.StreamResponse:
+        """Store the submitted time zone choice in the session and redirect back."""
         form = await _form(request)
         session.choose_zone(form.get("zone", ""))
         return web.Response(status=303, headers={"Location": f"./{quote(form.get('back', ''), safe=_URL_SAFE)}"})
 
     def _sign_in_page(self, request: web.Request, back: str, detail: str, invited: str | None = None) -> web.Response:
+        """Render the sign-in page, with status 401 for background requests and 200 otherwise."""
         data = {**self._common_data(request), "back": back, "detail": detail, "invited": invited}
         is_background = LIVE in request.query or "HX-Request" in request.headers
         return _html(self.renderer.page("sign_in.html", data), status=401 if is_background else 200)

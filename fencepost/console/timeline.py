@@ -104,6 +104,7 @@ def _creation_step(run: ShowForm, event: EventForm) -> Step:
 
 
 def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:
+    """Yield a step for the current state of an unfinished or Unknown run; nothing for other runs."""
     attempt = run.attempts[-1] if run.attempts else None
     worker = (attempt and attempt.worker) or None
     match run.state:
@@ -132,6 +133,7 @@ def _waiting_step(run: ShowForm, pool_problem: str | None) -> Step:
 
 
 def _backoff(previous: AttemptInFull | None, claim: EventForm) -> str:
+    """Describe the delay between the previous attempt and this claim; empty if unknown or under a second."""
     if previous is None or previous.ended_at is None:
         return ""
     delay_s = (datetime.fromisoformat(claim.at) - datetime.fromisoformat(previous.ended_at)).total_seconds()
@@ -139,6 +141,7 @@ def _backoff(previous: AttemptInFull | None, claim: EventForm) -> str:
 
 
 def _result(attempt: AttemptInFull) -> str:
+    """Return the attempt's nonzero exit code, HTTP status or reason as text."""
     if attempt.exit_code:
         return f"exit {attempt.exit_code}"
     return f"HTTP {attempt.http_status}" if attempt.http_status else (attempt.reason or "").replace("_", " ")
@@ -159,6 +162,7 @@ def typical_duration(rows: Sequence[AnyRun]) -> str | None:
 
 
 def _mark(state: str) -> str:
+    """Return the name of the visual marker for a state."""
     return {"NotLaunched": "cancelled", "Cancelling unresolved": "cancelling"}.get(state, state.lower())
 
 

@@ -106,11 +106,13 @@ class Times:
         return duration(max(0.0, (parse_time(ended) - parse_time(began)).total_seconds())) if began and ended else None
 
     def _format_token(self, token: str) -> Markup | str:
+        """Mark up a backquoted span as code and a timestamp as a time; return other text unchanged."""
         if token.startswith("`") and token.endswith("`"):
             return Markup("<code>{}</code>").format(token[1:-1])
         return self.at(token) if _TIMESTAMP.fullmatch(token) else token
 
     def _zone(self, schedule_zone: str | None) -> tzinfo:
+        """Return the display zone that the user chose (their own, the schedule's or UTC); UTC if it is invalid."""
         name = {"mine": self.own_zone, "own": schedule_zone}.get(self.zone) or "UTC"
         try:
             return zone(name)

@@ -29,6 +29,7 @@ class TaskConnections:
         await self._orm_thread.__aenter__()
 
     async def __aexit__(self, *_: object) -> None:
+        """Close the task's database connections, even if cancelled, and release its ORM thread."""
         closing = asyncio.create_task(sync_to_async(db.connections.close_all)())  # noqa: TID251 - awaited below
         try:
             await asyncio.shield(closing)

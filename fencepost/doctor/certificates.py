@@ -16,7 +16,7 @@ TlsFacts = tuple[ssl.SSLContext | None, Mapping[str, int]]
 
 
 def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
-    """Load a voter's TLS files; raises Unfit if they are unusable."""
+    """Return a voter's client TLS context and the days until its CA expires; raises Unfit for unusable files."""
     tls = asyncio.run(load_voter_tls(config, now_ms))
     if tls is None:
         return None, {}
@@ -24,7 +24,7 @@ def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
 
 
 def worker_tls(config: WorkerConfig, now_ms: Callable[[], int]) -> TlsFacts:
-    """Load a worker's TLS files; raises Unfit if they are unusable."""
+    """Return a worker's client TLS context and its certificate's days left; raises Unfit for unusable files."""
     if config.tls is None:
         return None, {}
     from fencepost.tls.authority import Unusable, certificates_in  # noqa: PLC0415 - only where there is TLS

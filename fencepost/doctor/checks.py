@@ -78,6 +78,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
 
 
 def _node(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
+    """Yield a voter's local checks, and the peer and quorum checks if `reports_cluster`."""
     config = facts.config
     if "elsewhere" in facts.ports.values():
         hosts = sorted({address.host for address, port in facts.ports.items() if port == "elsewhere"})
@@ -125,6 +126,7 @@ def _start_command(role: Literal["runner", "worker"], file: Path) -> str:
 
 
 def _ports(facts: NodeFacts) -> Check:
+    """Check that the voter is running and ready, or else that its ports are free and it need not run."""
     name = facts.config.name
     if _is_running(facts):
         own = facts.voters[name].cluster
@@ -200,6 +202,7 @@ def _unexpected_response(name: str, url: str, probe: Probe) -> str:
 
 
 def _clocks(responding: Mapping[str, Probe], step_s: float) -> Iterator[Check]:
+    """Compare each voter's clock with this host's; an offset beyond `step_s` is an error."""
     off = {name: _clock_offset_s(probe) for name, probe in responding.items()}
     near = [name for name, off_s in off.items() if abs(off_s) <= CLOCK_TOLERANCE_S]
     if near:
@@ -236,6 +239,7 @@ def _mixed_tzdata(probes: Mapping[str, Probe]) -> Iterator[Check]:
 
 
 def _versions(own: str, responding: Mapping[str, Probe]) -> Check:
+    """Check that the responding voters run the same release as this host."""
     versions = {name: probe.cluster.program for name, probe in responding.items()}
     others = {name: version for name, version in versions.items() if version != own}
     if not others:
@@ -245,6 +249,7 @@ def _versions(own: str, responding: Mapping[str, Probe]) -> Check:
 
 
 def _quorum(facts: NodeFacts) -> Check:
+    """Check for a running majority and a leader, and report how many failures the cluster tolerates."""
     running = [probe.cluster for name, probe in facts.voters.items() if probe.cluster.name == name]
     quorum = Quorum(len(facts.config.voters), len(running))
     count = f"voters running: {quorum.available}/{quorum.total}"
@@ -269,6 +274,7 @@ def _quorum(facts: NodeFacts) -> Check:
 
 
 def _disk(disk: Disk, low_bytes: int) -> Iterator[Check]:
+    """Yield checks of the measured writability, free space and fsync latency."""
     if disk.fault is not None:
         yield (
             "disk",
@@ -294,6 +300,7 @@ def _disk(disk: Disk, low_bytes: int) -> Iterator[Check]:
 
 
 def _descriptors(connections: int) -> Check:
+    """Check that the open file limit allows enough connections per listener."""
     if connections >= FEW_CONNECTIONS:
         most = min(connections, DEFAULT_LIMITS.connections)
         return "limits", "good", f"the open file limit allows {most:,} connections per listener"
@@ -316,6 +323,7 @@ def _certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
 
 
 def _worker(facts: WorkerFacts, nodes: Sequence[NodeFacts]) -> Iterator[Check]:
+    """Yield checks of a worker's process, credential, TLS, connectivity, pools, kernel, secrets, disk and limits."""
     config = facts.config
     yield (
         "configuration",

@@ -98,6 +98,7 @@ def _facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
 
 
 def _node(file: Path, clocks: Clocks) -> NodeFacts:
+    """Load a voter's config and, if it belongs to this host, probe all voters and time writes to its disk."""
     config = load_node(file)
     ports = {address: host.port_state(address) for address in config.listen.addresses.values()}
     if "elsewhere" in ports.values():
@@ -135,10 +136,12 @@ def _identity_error(config: NodeConfig) -> str | None:
 
 
 def _logs(folder: Path) -> Iterator[Path]:
+    """Yield the SQLite write-ahead log files in a folder."""
     return folder.glob("*-wal")
 
 
 def _worker(file: Path, clocks: Clocks) -> WorkerFacts:
+    """Load a worker's config, probe its admission URLs, time writes to its disk and inspect the host."""
     config = load_worker(file)
     tls, certificates = worker_tls(config, clocks.wall_ms)
     return WorkerFacts(

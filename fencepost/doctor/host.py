@@ -70,6 +70,7 @@ def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
 
 
 def _sync(descriptor: int, mono_s: Callable[[], float]) -> float:
+    """Write one block and return the seconds that its fdatasync takes."""
     os.write(descriptor, _BLOCK)
     began_s = mono_s()
     os.fdatasync(descriptor)
@@ -77,7 +78,7 @@ def _sync(descriptor: int, mono_s: Callable[[], float]) -> float:
 
 
 def check_limits(config: WorkerConfig) -> str | None:
-    """Return why this process's limits or privileges are insufficient for the worker, or None."""
+    """Raise the soft open file limit as a worker would; return why limits or privileges fall short, or None."""
     try:
         host_limits.ensure_limits(config.places, KINDS if config.serves is None else config.serves)
         host_limits.check_users(config.users)
@@ -92,6 +93,7 @@ def exposed_secrets(folder: Path) -> tuple[Path, ...]:
 
 
 def _exposed_files(folder: Path) -> Iterator[Path]:
+    """Yield the files in the folder's direct subfolders that other users can access."""
     for path in folder.glob("*/*"):
         try:
             if path.is_file() and path.stat().st_mode & _OTHERS:

@@ -34,6 +34,7 @@ def probe_all(
 
 
 def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLContext | None) -> Probe:
+    """Send one authenticated GET; return the response and clock offset, or the kind of connection failure."""
     parts = urlsplit(url)
     assert parts.hostname is not None, "the configuration was checked"
     if parts.scheme == "https":
@@ -65,6 +66,7 @@ def _probe(url: str, path: str, token: bytes, wall_s: WallClock, tls: ssl.SSLCon
 
 
 def _json_object(reply: http.client.HTTPResponse) -> dict[str, Any]:
+    """Read the body as a JSON object; return an empty dict if it is anything else."""
     with suppress(ValueError):
         found = json.loads(reply.read(MAX_RESPONSE_BYTES))
         if isinstance(found, dict):

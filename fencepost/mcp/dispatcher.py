@@ -79,6 +79,7 @@ class Dispatcher:
         return self._pager.first_part(_marked(result))
 
     def _execute(self, command: str, arguments: Mapping[str, Any]) -> Result:
+        """Run a command as a JSON input line; return its response without `line`, `command` and `text`."""
         line = json.dumps({**arguments, "command": command}).encode()
         answer = msgspec.to_builtins(self._lines.execute(Line(1, line), accept_aliases=False))
         return {key: value for key, value in answer.items() if key not in {"line", "command", "text"}}
@@ -131,4 +132,5 @@ def _proposal(shown: Result, n: object, recovery_hint: str | None) -> Result:
 
 
 def _marked(result: Result) -> Result:
+    """Return the result with the untrusted strings in its `answer` and `problem` marked."""
     return result | {name: mark_untrusted(result[name]) for name in ("answer", "problem") if name in result}

@@ -23,7 +23,7 @@ class ResultPager:
         self._numbers = count(1)
 
     def first_part(self, result: Result) -> Result:
-        """Return a short result unchanged, or else its first part, with the next cursor in `more`."""
+        """Return a short result unchanged; otherwise store its parts and return the first, with a cursor in `more`."""
         parts = list(split_json(result.get("answer")))
         if len(parts) == 1:
             return result
@@ -73,6 +73,7 @@ def _inner_limit(limit: int, key: str = "") -> int:
 
 
 def _split_string(text: str, limit: int) -> Iterator[str]:
+    """Yield pieces whose JSON size is within `limit`, breaking after a newline where possible."""
     while text:
         piece = text[:limit]
         while (length := size(piece)) > limit:
@@ -84,6 +85,7 @@ def _split_string(text: str, limit: int) -> Iterator[str]:
 
 
 def _pack_lists(pieces: Iterator[Any], limit: int) -> Iterator[list[Any]]:
+    """Group the pieces into lists, starting a new one when the JSON size would exceed `limit`."""
     part, length = list[Any](), len("[]")
     for piece in pieces:
         more = size(piece) + len(", ")
@@ -96,6 +98,7 @@ def _pack_lists(pieces: Iterator[Any], limit: int) -> Iterator[list[Any]]:
 
 
 def _pack_objects(members: Iterator[tuple[str, Any]], limit: int) -> Iterator[dict[str, Any]]:
+    """Group members into objects, starting a new one at a repeated key or when `limit` would be exceeded."""
     part, length = dict[str, Any](), len("{}")
     for key, piece in members:
         more = size(key) + size(piece) + len(": , ")

@@ -114,6 +114,7 @@ async def _list_resources(_: ServerRequestContext[Any], __: PaginatedRequestPara
 
 
 async def _read_resource(_: ServerRequestContext[Any], params: ReadResourceRequestParams) -> ReadResourceResult:
+    """Return the recovery runbook; raise `MCPError` for any other URI."""
     if params.uri != RECOVERY:
         raise MCPError(INVALID_PARAMS, f"There is no resource {params.uri!r}; there is {RECOVERY}.")
     text = files("fencepost.mcp").joinpath("recovery.md").read_text(encoding="utf-8")
@@ -121,6 +122,7 @@ async def _read_resource(_: ServerRequestContext[Any], params: ReadResourceReque
 
 
 async def _serve(server: Server[Any]) -> None:
+    """Serve MCP on standard input and output until the input closes."""
     async with stdio_server() as (incoming, outgoing), anyio.create_task_group() as group:
         passed_on, messages = anyio.create_memory_object_stream[SessionMessage | Exception]()
 

@@ -55,6 +55,7 @@ def open_admission(config: WorkerConfig, copy: str, clock: Clock) -> AbstractAsy
 async def _open_tls_admission(
     config: WorkerConfig, tls: WorkerTls, copy: str, clock: Clock
 ) -> AsyncIterator[HttpAdmission]:
+    """Open a TLS admission client, renewing the worker's certificate (if any) in the background until exit."""
     from fencepost.tls.authority import Unusable  # noqa: PLC0415 - as above
     from fencepost.tls.contexts import Contexts  # noqa: PLC0415 - the same
     from fencepost.tls.renewal import NotIssued  # noqa: PLC0415 - the same

@@ -229,6 +229,7 @@ def _record_response(answer: LineResponse, response: Response) -> None:
 
 
 def _record_failure(answer: LineResponse, printed: list[str], certainty: Certainty, line: str) -> None:
+    """Set the answer's certainty and problem, clear its result, and append the error line to `printed`."""
     answer.certainty = certainty
     answer.answer = answer.more = None
     answer.problem = answer.problem or {"detail": output.cell(line)}

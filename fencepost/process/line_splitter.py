@@ -58,11 +58,13 @@ class LineSplitter:
         return self._take_line(LineDefect.CUT_OFF) if self._buffer else None
 
     def _append_bounded(self, piece: bytes) -> None:
+        """Buffer the bytes that fit, and mark the line as overflowed if any are dropped."""
         room = self._max_bytes - len(self._buffer)
         self._overflowed = self._overflowed or len(piece) > room
         self._buffer += piece[:room]
 
     def _take_line(self, defect: LineDefect | None) -> Line:
+        """Return the buffer as the next numbered line and reset it."""
         self._number += 1
         raw = bytes(self._buffer)
         self._buffer.clear()

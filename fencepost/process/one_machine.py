@@ -121,6 +121,7 @@ def _quorum_wait_message(folder: Path) -> str:
 
 
 def _create_cluster_folder(folder: Path) -> None:
+    """Initialize a cluster of one voter and one worker on free ports, with webhooks to loopback allowed."""
     layout = Layout(
         cluster_id=str(uuid.UUID(bytes=secrets.token_bytes(16), version=4)),
         voters=1,

@@ -76,7 +76,7 @@ class ScheduleFollower:
             return False
 
     def apply_if_changed(self) -> None:
-        """Apply the file if it or one of its calendar files has changed; an invalid file changes nothing."""
+        """Apply the file if it or a calendar file changed, and print the result. An invalid file changes nothing."""
         if self._seen and all(_stamp(path) == stamp for path, stamp in self._seen.items()):
             return
         seen = {self._file: _stamp(self._file)}  # stamp before reading, so that a concurrent save is not missed
@@ -155,6 +155,7 @@ class ScheduleFollower:
         return []
 
     def _change(self, call: Change[T]) -> Result[T]:
+        """Send a change under a new idempotency key."""
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
     def report_runs(self) -> None:

@@ -91,6 +91,7 @@ class EmbeddedWorker(AsyncContextDecorator):
             self._pid = None
 
     def _record_failure(self, error: BaseException) -> None:
+        """Store the error and call the application's failure callback, if any."""
         self.error = error
         if self._on_failure is not None:
             self._on_failure(error)
@@ -108,6 +109,7 @@ class _WorkerThread(threading.Thread):
         self._drained = threading.Event()
 
     def run(self) -> None:
+        """Run the worker on a new event loop, passing a startup error to `ready` and a later one to its `error`."""
         try:
             asyncio.run(self._serve())
         except BaseException as error:
@@ -119,12 +121,14 @@ class _WorkerThread(threading.Thread):
             self._drained.set()
 
     async def _serve(self) -> None:
+        """Start the worker, resolve `ready`, and stop the worker when `drain` is called."""
         async with self._worker:
             self.ready.set_result(None)
             await asyncio.wait([asyncio.wrap_future(self._until_cancelled)])
         self._drained.set()  # closing the loop waits for tasks that ignore cancellation; `drain` must not
 
     def drain(self) -> None:
+        """Request shutdown and wait for it, unless called from this thread. Does nothing in a forked child."""
         if self._pid == os.getpid():
             self._until_cancelled.cancel()
             if threading.current_thread() is not self:

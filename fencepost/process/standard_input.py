@@ -57,6 +57,7 @@ class StandardInput:
             _log.info("standard input ended; the runner keeps running")
 
     async def _serve_lines(self) -> None:
+        """Execute and answer input lines one at a time until end of input or shutdown."""
         splitter = LineSplitter()
         while chunk := await self._streams.read():
             for line in splitter.feed(chunk):
@@ -68,6 +69,7 @@ class StandardInput:
             await self._execute_and_respond(half)
 
     async def _execute_and_respond(self, line: Line) -> None:
+        """Run a line in a thread and write its response; if cancelled, abort the request and still try to respond."""
         answering = asyncio.ensure_future(self._thread.call(partial(self._lines.execute, line)))
         try:
             answer = await asyncio.shield(answering)

@@ -55,6 +55,7 @@ class SupervisedProcess:
         self._start()
 
     def _start(self) -> None:
+        """Spawn the child in its own session, appending its output to the log; it dies with this process."""
         self._began_s = self._mono_s()
         with self._log.open("ab") as log:
             # A new session, so that Ctrl-C reaches only the supervisor.
@@ -67,7 +68,7 @@ class SupervisedProcess:
             )
 
     def restart_if_exited(self) -> None:
-        """Restart the process if it has exited.
+        """If the process has exited, restart it and print why it exited.
 
         Raises:
             Failure: it refused its first start with an error, or failed `MAX_FAILED_STARTS` starts in a row.

@@ -112,7 +112,7 @@ async def _work(
     *,
     hands_over: bool,
 ) -> None:
-    """Assemble the engines and the worker, and run it until it has drained."""
+    """Assemble and run the worker until drained. Exit the process if the ledger breaks or tasks do not stop."""
     secrets = SecretFiles(config.secrets)
     pace = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     calls = TaskEngine(tasks, clock, folder)

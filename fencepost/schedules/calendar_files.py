@@ -83,6 +83,7 @@ def referenced_files(path: Path) -> list[Path]:
 
 
 def _load_dates(file: TomlFile, index: int, form: CalendarForm) -> tuple[CalendarBody, _Source]:
+    """Return a calendar with its inline dates and those read from its file, plus their origin for errors."""
     if form.dates is None and form.file is None:
         message = f'calendar {form.name}: write dates = ["2026-12-25"], file = "holidays.toml", or both'
         raise file.mistake(("calendar", index), message)

@@ -75,6 +75,7 @@ def _table(name: str, struct: Schema) -> Schema:
 
 
 def _property(field: str, schema: Schema, description: str) -> Schema:
+    """Adapt an API field's schema and description to the schedule file syntax. May modify `schema`."""
     if field in DURATION_KEYS:
         default = schema.get("default")
         schema = {"anyOf": [{"type": "string"}, {"const": 0}], "examples": ["30s", "1h30m", "2 days"]}

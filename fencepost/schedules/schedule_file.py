@@ -121,6 +121,7 @@ class _Loader:
         return tuple(bodies)
 
     def _convert(self, entry: object, struct: type[B], check: Callable[[B], object], context: TypeContext) -> B:
+        """Normalize an entry, convert it to `struct` and run `check`; errors point to their line in the file."""
         if isinstance(entry, dict):
             self._check_names(entry, context.at)
             self._check_misplaced_keys(entry, context)
@@ -159,6 +160,7 @@ class _Loader:
                     raise self._error((*context.at, *path, key), message)
 
     def _error(self, keys: Keys, message: str) -> TomlError:
+        """Return an error located at `keys`, prefixed with the entry's label and the key."""
         key = ".".join(each for each in keys[2:] if isinstance(each, str))
         prefix = f"{key if key.isprintable() else quoted(key)}: " if key and not message.startswith(f"{key} ") else ""
         return self._file.mistake(keys, _label(self._file, keys) + prefix + message)

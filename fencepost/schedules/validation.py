@@ -56,6 +56,7 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
 
 
 def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
+    """Return a schedule's next time or its dependency, if any; raise `Mistake` if its trigger can never match."""
     name = f"{spec.namespace}/{spec.name}"
     if isinstance(spec.trigger, After):
         return NextOccurrence(name, after=f"{spec.namespace}/{spec.trigger.schedule}")
@@ -80,6 +81,7 @@ def _check_cycles(rows: Sequence[NextOccurrence]) -> None:
 
 
 def _undefined(body: ApplyBody) -> list[str]:
+    """Return the pools, schedules and endpoints that `body` refers to but does not define."""
     defined = {
         "pool default",
         *(f"pool {each.name}" for each in body.pools),
@@ -90,6 +92,7 @@ def _undefined(body: ApplyBody) -> list[str]:
 
 
 def _references(body: ApplyBody) -> Iterator[str]:
+    """Yield "KIND NAME" for each pool, schedule and endpoint that a schedule or rule refers to."""
     for schedule in body.schedules:
         yield f"pool {schedule.pool}"
         if schedule.after:

@@ -195,6 +195,7 @@ def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
 def _builder(
     subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, now: datetime, life: timedelta
 ) -> x509.CertificateBuilder:
+    """Start a certificate with a random serial number, valid from `now - BACKDATED` to `now + life`."""
     return (
         x509.CertificateBuilder()
         .subject_name(subject)

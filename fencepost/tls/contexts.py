@@ -45,6 +45,7 @@ class Contexts:
 
 
 def _context(purpose: int, trusted: bytes, verify: ssl.VerifyMode) -> ssl.SSLContext:
+    """Return a TLS 1.3 context that trusts only the given PEM certificates; raise `Unusable` if unreadable."""
     made = ssl.SSLContext(purpose)
     made.minimum_version = ssl.TLSVersion.TLSv1_3
     made.verify_mode = verify

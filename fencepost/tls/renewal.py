@@ -86,6 +86,7 @@ class Renewal:
         return self._shown is None or is_due(self._shown, self._now_ms())
 
     def _log_renewed(self, *, is_apart: bool) -> None:
+        """Clear the last failure and log the renewal, as a clock skew warning if `is_apart`."""
         self._why = ""
         if is_apart:
             todo = "compare `date` on this host and on a voter's"

@@ -13,7 +13,7 @@ class Backoff:
         self._next_s = first_s
 
     def pause_s(self) -> float:
-        """Return the next delay and double the one after it, up to the maximum."""
+        """Return a random 50-100% of the current delay, then double that delay up to the maximum."""
         pause_s = self._next_s * (0.5 + self._randomness.random() / 2)
         self._next_s = min(self._next_s * 2, self._max_s)
         return pause_s

@@ -35,7 +35,7 @@ class HeldListing:
         self._due = dict.fromkeys((row.binding.run_id, row.binding.attempt) for row in self._ledger.unanswered())
 
     def next(self) -> list[Held]:
-        """Return the entries for the next poll. If there are `MAX_ITEMS`, more may remain."""
+        """Return the next poll's entries and remember them for `answered`. At `MAX_ITEMS`, more may remain."""
         self._due.update(dict.fromkeys(sorted(self._changed)))
         self._changed.clear()
         self._sent.clear()

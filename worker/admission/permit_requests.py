@@ -58,7 +58,7 @@ class PermitRequests:
                 self._wakeup.set()
 
     async def _send(self) -> bool:
-        """Send one batch of the oldest requests; return whether all got final answers. Raises NotAnswered."""
+        """Send the oldest batch and deliver its answers; return whether all were final. Raises NotAnswered."""
         requests = [request for request, answer in self._open.values() if not answer.done()][: self._batch.limit]
         if not requests:
             return True
@@ -77,6 +77,7 @@ class PermitRequests:
         return not waiting
 
     def _resolve_request(self, key: Key, answer: Answer | None) -> None:
+        """Pass the answer to the attempt's waiting request, if it is still open."""
         _, waiting = self._open.get(key, (None, None))
         if waiting is not None and not waiting.done():
             waiting.set_result(answer)

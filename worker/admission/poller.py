@@ -132,7 +132,7 @@ class Poller:
             self._waiting = None
 
     async def run(self) -> None:
-        """Poll, until cancelled."""
+        """Poll the owner and pass its claims and requests to the handler until cancelled, backing off on failure."""
         empty_replies = 0  # consecutive immediate replies without new work
         while True:
             message = self._build_poll()
@@ -241,7 +241,7 @@ class Poller:
         return found
 
     def _is_mine(self, claim: Claim) -> bool:
-        """Return whether a claim is valid, addressed to this incarnation, and not already being handled."""
+        """Return whether a claim is valid, for this incarnation and not yet handled; log invalid or foreign ones."""
         binding = claim.binding
         key = (binding.run_id, binding.attempt)
         if key in self._handler.live:

@@ -109,7 +109,7 @@ class Reporter:
         await self._flushed.wait()
 
     async def run(self) -> None:
-        """Report, until cancelled."""
+        """Send due reports and store the answers until cancelled, releasing `wait_flushed` when none remain."""
         while True:
             self._wakened.clear()
             await self._ledger.steps([])  # wait for writes in progress, to report them in the same batch
@@ -123,7 +123,7 @@ class Reporter:
                     await self._wakened.wait()
 
     def _due(self) -> tuple[list[OpenReport], float | None]:
-        """Return the reports that are due and, if none is, the seconds to wait (None: until `wake`)."""
+        """Refresh pending reports; return a batch of due ones, or else the seconds to wait (None: until `wake`)."""
         mono_s, now_ms = self._clock.mono_s(), self._clock.wall_ms()
         self._not_before_mono_s = {key: at_s for key, at_s in self._not_before_mono_s.items() if at_s > mono_s}
         for key in sorted(self._changed):  # only changed rows: most have no new report for hours

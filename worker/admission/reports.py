@@ -124,6 +124,7 @@ def _phase(row: LedgerRow) -> Phase:
 
 
 def _pending_acceptance(row: LedgerRow) -> Acceptance | None:
+    """Return the engine's acceptance of the attempt if the owner has not yet acknowledged it."""
     if row.receipt is None or row.accept_answered:
         return None
     return Acceptance(row.receipt.execution_id, row.receipt.started_ms)

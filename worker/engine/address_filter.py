@@ -84,7 +84,7 @@ class _Resolver(AbstractResolver):
     async def resolve(
         self, host: str, port: int = 0, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[ResolveResult]:
-        """Return the addresses of a name. Raises OSError."""
+        """Resolve a name in a new thread. Raises Forbidden if any address is blocked, or OSError if lookup fails."""
         future: Future[list[Any]] = Future()
         threading.Thread(
             target=_getaddrinfo_into, args=(future, host, port, family), name=f"name-{host}"[:40], daemon=True

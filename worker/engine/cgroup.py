@@ -18,7 +18,7 @@ class CgroupsUnsupported(OSError):
 
 
 def enter_own() -> str:
-    """Move this process into a new child of its current cgroup and return the path.
+    """Remove earlier workers' empty cgroups, move this process into a new child cgroup and return its path.
 
     Raises:
         OSError: the current cgroup is not delegated, or contains other processes.

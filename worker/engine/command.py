@@ -69,6 +69,7 @@ class CommandEngine:
         self._keepers = KeeperPool(data_dir / "keepers", self._limits)
 
     def __enter__(self) -> Self:
+        """Start the keeper pool, logging a warning if the kernel lacks pidfds."""
         if not host.has_pidfd():
             _log.warning("pidfd_unavailable", effect="commands are signalled by PID", needs="Linux 5.3 or later")
         self._keepers.__enter__()

@@ -187,6 +187,7 @@ def send(target: Key, number: int) -> bool:
 
 
 def _send_by_pidfd(target: Key, number: int) -> None:
+    """Signal the process through a pidfd, unless its PID has been reused."""
     handle = linux.pidfd_open(target[0])
     try:
         if key_of(target[0]) == target:  # read after opening: if it matches, the descriptor is that process's
@@ -210,6 +211,7 @@ def kill_with_group(target: Key) -> None:
 
 
 def _descendants_in(table: Mapping[int, Process], root: int) -> list[Process]:
+    """Return the live descendants of `root`, ordered by PID."""
     children = defaultdict[int, list[Process]](list)
     for each in table.values():
         children[each.parent].append(each)
@@ -224,6 +226,7 @@ def _descendants_in(table: Mapping[int, Process], root: int) -> list[Process]:
 
 
 def _pids() -> list[int]:
+    """Return all PIDs in /proc, or an empty list if it cannot be read."""
     try:
         return [int(name) for name in os.listdir(_PROC) if name.isdigit()]  # noqa: PTH208 - hot path
     except OSError:  # out of descriptors; the next scan may succeed
@@ -249,6 +252,7 @@ def _has_attempt_variables(pid: int, run_id: str, attempt: int) -> bool:
 
 
 def _open_files(pid: int) -> set[str]:
+    """Return the link targets of a process's file descriptors, skipping unreadable ones."""
     found = set[str]()
     folder = f"/proc/{pid}/fd"
     try:

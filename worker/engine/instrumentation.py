@@ -38,7 +38,7 @@ class ChildTaskExit(BaseException):
 
 @cache
 def install() -> None:
-    """Install the wrappers, once per process."""
+    """Patch thread, process and pool APIs process-wide, once, so that work started by a task is tracked."""
     forks.reset_signals_in_children(
         lambda: CURRENT_TRACKER.get() is not None or hasattr(threading.current_thread(), _MARK)
     )
@@ -90,6 +90,7 @@ def _run_with(tracker: Tracker, function: Original, /, *args: Any, **kwargs: Any
 
 
 def _submit_to_thread(tracker: Tracker, submit: Original, pool: Any, job: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Submit a thread pool job and track its future; the job inherits the tracker if it shares memory."""
     shares_memory = not any(each.__name__ == "InterpreterPoolExecutor" for each in type(pool).__mro__)
     future = submit(pool, partial(_run_with, tracker, job) if shares_memory else job, *args, **kwargs)
     tracker.add_future(future, "thread pool job")
@@ -97,6 +98,7 @@ def _submit_to_thread(tracker: Tracker, submit: Original, pool: Any, job: Any, /
 
 
 def _submit_to_process(tracker: Tracker, submit: Original, /, *args: Any, **kwargs: Any) -> Any:
+    """Submit a process pool job and track its future."""
     future = submit(*args, **kwargs)
     tracker.add_future(future, "process pool job")
     return future
@@ -118,6 +120,7 @@ def _pool_job_is_running(pool: Any, job: int, first_workers: list[Any]) -> bool:
 
 
 async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /, *args: Any, **kwargs: Any) -> Any:
+    """Run a job in an anyio thread and track it until it returns, even if the caller is cancelled."""
     future = Future[None]()
     tracker.add_future(future, "anyio thread job")
 
@@ -166,6 +169,7 @@ def _signal_process(tracker: Tracker, send: Original, process: Any, /, *args: An
 
 
 def _start_asyncio_process(tracker: Tracker, init: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
+    """Initialize an asyncio subprocess and track it, unless it belongs to anyio's process pool."""
     init(process, *args, **kwargs)
     # anyio keeps its pool workers for reuse, and itself kills and awaits one whose job is cancelled.
     if all(module != "anyio.to_process" for module, _ in _callers()):

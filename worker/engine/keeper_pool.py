@@ -73,6 +73,7 @@ class OwnKeeper:
         return record is not None and (record.run_id, record.attempt) == (run_id, attempt)
 
     async def next(self) -> Record | None:
+        """Wait for the next record, or None if the keeper is gone; that or a reported problem prevents its reuse."""
         record = await self._records.get()
         if record is None or record.trouble:
             self.is_reusable, self.trouble = False, record
@@ -81,6 +82,7 @@ class OwnKeeper:
         return record
 
     def stop(self) -> bool:
+        """Signal the keeper to stop its command and prevent its reuse; return whether the signal was sent."""
         assert self._key is not None, "it has started a command"
         self.is_reusable = False  # the signal may come late, and must not hit another command
         return host.send(self._key, STOP)
@@ -157,6 +159,7 @@ class KeeperPool:
         self._fork_server: tuple[subprocess.Popen[bytes], socket.socket] | None = None
 
     def __enter__(self) -> Self:
+        """Create the folder, index the records left by earlier workers and start the fork server."""
         self._folder.mkdir(mode=0o700, exist_ok=True)
         found = list(self._folder.iterdir())
         self._unclaimed = set(found)
@@ -241,6 +244,7 @@ class KeeperPool:
         self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle) if self._idle else None
 
     def _discard(self, keeper: OwnKeeper) -> None:
+        """Close the keeper, delete its record file and remove it from the pool."""
         keeper.close()
         keeper.path.unlink(missing_ok=True)
         self._own.discard(keeper)

@@ -76,6 +76,7 @@ class HttpClient:
 
 
 def _session(connections: aiohttp.TCPConnector, proxy: URL | None = None) -> aiohttp.ClientSession:
+    """Create an HTTP session with bounded headers and no cookies, decompression or automatic resending."""
     return aiohttp.ClientSession(
         connector=connections,
         proxy=proxy,

@@ -42,7 +42,7 @@ class BoundedOutput:
         return self._last
 
     def take(self, chunk: bytes) -> None:
-        """Append a chunk, rotating files as needed."""
+        """Append a chunk, rotating files as needed. After a write error, only the in-memory tail is updated."""
         self._last = (self._last + chunk[-_LAST_BYTES:])[-_LAST_BYTES:]
         rest = memoryview(chunk)
         try:
@@ -63,6 +63,7 @@ class BoundedOutput:
         self._handle, self._failed = -1, True
 
     def _rotate(self) -> None:
+        """Open the next output file, deleting the oldest part beyond `KEPT_PARTS`. The first file is always kept."""
         if self._handle >= 0:
             os.close(self._handle)
             self._handle = -1
@@ -102,7 +103,7 @@ class Stream:
         return self._files.last
 
     def drain(self) -> bool:
-        """Read and store one chunk; return False at EOF. Blocks if the pipe is empty."""
+        """Read one chunk and store it with secrets masked; return False at EOF. Blocks if the pipe is empty."""
         chunk = os.read(self.source, _CHUNK_BYTES)
         self._files.take(self._masker.feed(chunk) if chunk else self._masker.flush())
         return bool(chunk)
@@ -113,7 +114,7 @@ class Stream:
         self._files.take(f"{separator}fencepost: {mask_text(message, self._secrets)}\n".encode(errors="replace"))
 
     def close(self) -> None:
-        """Stop reading. Called once."""
+        """Close the pipe's read end and the output file. Call once."""
         os.close(self.source)
         self._files.close()
 

@@ -175,7 +175,7 @@ class RemoteEngine:
         """Fetch a job's status, and the delay that the service requests before the next poll.
 
         Raises:
-            Missing: the service does not know the job.
+            JobNotFound: the service does not know the job.
             NoAnswer: there was no usable response.
         """
         answer, _ = await self._send("GET", claim, status_path)

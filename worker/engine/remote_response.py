@@ -77,7 +77,7 @@ def require_accepted(answer: Answer) -> None:
     """Raise unless the response to a submission is 202 Accepted.
 
     Raises:
-        NotNow: the job was rate limited.
+        TemporarilyRefused: the job was rate limited.
         Refused: the job was rejected.
         NoAnswer: the job may have started; the response could be from an intermediary.
     """
@@ -109,7 +109,7 @@ def parse_status(answer: Answer) -> Job:
     """Parse a status response and redact its message.
 
     Raises:
-        Missing: the service does not know the job.
+        JobNotFound: the service does not know the job.
         NoAnswer: the response is an error or is malformed.
     """
     if answer.status in _GONE:

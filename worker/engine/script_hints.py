@@ -51,6 +51,7 @@ def _scripts(job: Job, argv: list[str]) -> Iterator[tuple[Path, bool]]:
 
 
 def _first_line(path: Path) -> bytes:
+    """Read up to `_HEAD_BYTES` of a regular file's first line; return no bytes on any error."""
     try:
         if not path.is_file() or path.stat().st_size == 0:  # reading a pipe, a device or a /proc file can block
             return b""

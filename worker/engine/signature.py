@@ -81,6 +81,7 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
 
 
 def _signature(name: str, function: Function) -> Signature:
+    """Build a task's parameter descriptions and converters; raise `Unfit` if JSON cannot supply a required one."""
     inner = _innermost(function)
     described, converters = [], {}
     for each in _parameters(name, function):
@@ -138,7 +139,7 @@ def _parameters(name: str, function: Function) -> list[inspect.Parameter]:
 
 
 def _annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, Any]) -> object:
-    """Evaluate one annotation; Any if it is absent or exists only for type checkers."""
+    """Evaluate one annotation; return Any if it is absent or, with a logged warning, cannot be evaluated."""
     if parameter.annotation is parameter.empty:
         return Any
     holder = SimpleNamespace(__annotations__={"value": parameter.annotation})

@@ -17,7 +17,7 @@ ExcInfo = tuple[type[BaseException], BaseException, TracebackType | None] | tupl
 
 
 def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook]) -> Result:
-    """Call a blocking task in the current thread."""
+    """Call a blocking task inside its hooks in this thread. Exceptions become the result; a forked child exits."""
     pid, entered, called = os.getpid(), [], False
     raised: ExcInfo = (None, None, None)
     try:
@@ -41,7 +41,7 @@ def call_blocking(function: Callable[[], object], run: Run, hooks: Iterable[Hook
 
 
 async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook]) -> Result:
-    """Await an asynchronous task in the current asyncio task."""
+    """Await a task inside its hooks in this asyncio task. Exceptions become the result; a forked child exits."""
     pid, entered, called = os.getpid(), [], False
     raised: ExcInfo = (None, None, None)
     try:
@@ -71,7 +71,7 @@ async def call_async(function: Callable[[], Any], run: Run, hooks: Iterable[Hook
 
 
 def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool) -> tuple[Result, ExcInfo]:
-    """Return the result for an exception, and the exception info to pass to the hooks."""
+    """Return an exception's result and the info for the hooks, logging a failure. A forked child exits instead."""
     _exit_if_forked(pid, task_result.exit_status(fault))
     result = task_result.from_exception(fault, run, exit_succeeds=called)
     if not called:
@@ -80,6 +80,7 @@ def _handle_exception(fault: BaseException, run: Run, pid: int, *, called: bool)
 
 
 def _note_hook_failure(result: Result, fault: BaseException, raised: ExcInfo, run: Run) -> Result:
+    """Log a hook's exception and note it in the result, unless the hook only re-raised the task's own."""
     if fault is raised[1]:
         return result
     task_result.log_exception("a hook failed after the task", fault, run)

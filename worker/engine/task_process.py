@@ -52,7 +52,7 @@ class Request(TypedDict):
 
 
 def main(folder: str) -> NoReturn:
-    """Run the request in a folder, then exit."""
+    """Run the task requested in a folder, write its result there, and exit with 0 on success or else 1."""
     IN_TASK_PROCESS.set()
     faulthandler.enable()
     forks.reset_signals_in_children()
@@ -78,6 +78,7 @@ def resolve(reference: str) -> Function:
 
 
 def _run_of(request: Request) -> Run:
+    """Build the task's `Run` from the request and the FENCEPOST_* environment variables."""
     deadline_ms = request["deadline_ms"]
     return Run(
         id=os.environ["FENCEPOST_RUN_ID"],
@@ -112,6 +113,7 @@ def _call(request: Request, run: Run) -> Result:
 
 
 def _call_on_new_loop(function: Callable[[], object], run: Run, hooks: list[Hook]) -> Result:
+    """Run an async task and its hooks on a new event loop, with SIGTERM handlers that cancel it."""
     import asyncio  # noqa: PLC0415 - slow to import, and blocking tasks do not need it
 
     with asyncio.Runner() as runner:
@@ -123,6 +125,7 @@ def _call_on_new_loop(function: Callable[[], object], run: Run, hooks: list[Hook
 
 
 def _write_result(path: Path, result: Result, pid: int) -> None:
+    """Write the result as JSON, ignoring I/O errors. Does nothing in a forked child of `pid`."""
     if os.getpid() == pid:
         with suppress(OSError):  # on a full disk, the exit status decides
             path.write_text(json.dumps(result._asdict()), encoding="ascii")

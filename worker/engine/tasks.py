@@ -46,7 +46,7 @@ class TaskEngine:
     """
 
     def __init__(self, tasks: Mapping[str, Signature], clock: Clock, data_dir: Path) -> None:
-        """Serve `tasks`; `data_dir` holds the ledger."""
+        """Replace the loop's default executor and, given tasks, install work tracking. `data_dir` holds the ledger."""
         self._tasks = tasks
         self._clock = clock
         self._disk = DiskSpace(data_dir)
@@ -219,6 +219,7 @@ class Call:
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
     async def _run_async(self) -> None:
+        """Await the task and its hooks if it may still start, then settle the call."""
         result = await call_async(self._function, self._run, registered_hooks()) if self._may_start() else None
         if self._body is not None:
             self._body.remove_done_callback(self._never_started)
@@ -229,6 +230,7 @@ class Call:
         self._settle(None, self._cause)
 
     def _run_blocking(self) -> None:
+        """Run the task and its hooks in this thread if it may still start, then settle the call on the event loop."""
         result = call_blocking(self._function, self._run, registered_hooks()) if self._may_start() else None
         try:
             self._loop.call_soon_threadsafe(self._settle, result, self._cause)

@@ -103,6 +103,7 @@ class Tracker:
         return ", ".join(each.name for each in running[:_MAX_NAMED]) + more
 
     def _add(self, key: object, item: _Item) -> None:
+        """Track an item unless the tracker is closed, occasionally pruning finished ones."""
         with self._lock:
             if not self.is_closed:
                 self._items[key] = item
@@ -114,6 +115,7 @@ class Tracker:
             self._items.pop(key, None)
 
     def _prune(self) -> None:
+        """Drop finished items and set the size at which to prune again."""
         for key, item in self._items.copy().items():
             if not item.is_running():
                 self._items.pop(key, None)

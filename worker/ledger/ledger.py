@@ -228,6 +228,7 @@ class Ledger:
 
     @contextmanager
     def _transaction(self) -> Iterator[None]:
+        """Begin and commit a write transaction; an SQLite error raises `LedgerBroken`. Never rolls back."""
         try:
             self._db.execute("BEGIN IMMEDIATE")
             yield

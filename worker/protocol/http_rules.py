@@ -43,6 +43,7 @@ def split_url(url: str) -> UrlParts:
 
 
 def _is_authority(text: str) -> bool:
+    """Return whether the text is a valid host name or IP address with an optional port."""
     match = _AUTHORITY.fullmatch(text)
     if match is None:
         return False

@@ -45,6 +45,7 @@ async def now(ctx: PageContext) -> PageData:
 
 
 async def _problems(ctx: PageContext) -> PageData:
+    """Fetch the page data for Unknown runs, stalled pools, health problems, workers and the last backup."""
     status = await ctx.full_status()
     unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
@@ -87,6 +88,7 @@ async def _stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str, list
 
 
 async def _failures(ctx: PageContext, since: str) -> PageData:
+    """Fetch failed and skipped runs, grouped by cause, with the last output lines of the first causes."""
     skipped, failed = await asyncio.gather(
         ctx.read(api.runs(state="Skipped", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
         ctx.read(api.runs(state="Failed", since=since, limit=ROWS), fresh_s=SLOW_REFRESH_S),
@@ -116,6 +118,7 @@ async def _successes(ctx: PageContext, since: str) -> PageData:
 
 
 async def _history(ctx: PageContext, hour: datetime) -> PageData:
+    """Fetch the run counts up to the end of `hour` and lay out the history chart."""
     call = api.history(until=_timestamp(hour + timedelta(minutes=59)), limit=BUCKETS_PER_HOUR * (HOURS + 1))
     history = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
     return {

@@ -85,6 +85,7 @@ def _last_contact(workers: Fetched[WorkersForm], run: ShowForm) -> str | None:
 
 
 def _number(text: str | None) -> int | None:
+    """Parse a non-negative integer; return None if it is missing, invalid or too long."""
     return (
         int(text)
         if text is not None and text.isascii() and text.isdigit() and len(text) < len(str(output.END))

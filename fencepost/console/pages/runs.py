@@ -54,7 +54,7 @@ async def runs(ctx: PageContext) -> Mapping[str, object]:
 
 
 async def _load_rows(ctx: PageContext, call: Read[list[RunOrRange]]) -> Fetched[list[RunOrRange]]:
-    """Bypass the cache on the first load, whose query is unique; only live updates repeat it."""
+    """Fetch a page of runs, bypassing the cache on the first load: only live updates repeat its query."""
     if "top" in ctx.params:
         return await ctx.read(call, fresh_s=FRESH_S)
     return await ctx.fetch(call, PAGE_WAIT_S)

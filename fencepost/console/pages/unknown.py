@@ -58,6 +58,7 @@ def _requested_attempt(params: Mapping[str, str]) -> tuple[str | None, str | Non
 
 
 def _find_attempt(run_id: str | None, attempt: str | None, rows: list[UnknownForm]) -> UnknownForm | None:
+    """Return the first row that matches the run and attempt; without a run ID, the first row."""
     if run_id is None:
         return next(iter(rows), None)
     return next((row for row in rows if row.run_id == run_id and attempt in {None, str(row.attempt)}), None)

@@ -16,7 +16,7 @@ _KILLED: Final = "a command in the background, where it is killed when the job e
 
 
 def in_foreground(line: str, shell: str, review: Review) -> str:
-    """Return the command without its trailing `&`. Any other background process blocks the job."""
+    """Return the command without its trailing `&`, noting that. Any other background process blocks the job."""
     masked = _mask(line)
     found = list(_BACKGROUND.finditer(masked))
     if len(found) == 1 and not masked[found[0].end() :].strip(" \t)}"):

@@ -63,7 +63,7 @@ def parse_entry(line: str) -> Entry | None:
 
 
 def cron_timing(entry: Entry, review: Review) -> dict[str, Any]:
-    """Return `ScheduleBody` fields for standard cron, with cronie's random ranges (`0~30`)."""
+    """Return `ScheduleBody` fields for cron. Random ranges (`0~30`) add a note; `@reboot` blocks the job."""
     if entry.fields == ["@reboot"]:
         review.block("@reboot has no equivalent; use a systemd service, or set `cron`")
         return {"cron": PLACEHOLDER}
@@ -114,7 +114,7 @@ def review_dialect(fields: Sequence[str], review: Review) -> None:
 
 
 def anacron_timing(entry: Entry, start_hours: str | None, review: Review) -> dict[str, Any]:
-    """Return `ScheduleBody` fields for an anacron period and delay, given START_HOURS_RANGE."""
+    """Return `ScheduleBody` fields for an anacron period, delay and START_HOURS_RANGE, adding to `review`."""
     period, delay = entry.fields
     review.note(
         "anacron ran this as the anacrontab's owner, usually root, at no fixed time, and with -s one job at a time; "

@@ -42,6 +42,7 @@ def split_user(text: str, defaults: Defaults, review: Review) -> tuple[str | Non
 
 
 def _may_be_user(match: re.Match[str], defaults: Defaults) -> bool:
+    """Guess whether the first word after the time fields is a user name rather than a program."""
     word, options, following = match[1], match[2], match[3].split(" ")[0]
     if word in _ONLY_ACCOUNTS:
         return True

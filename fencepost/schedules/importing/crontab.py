@@ -86,6 +86,7 @@ class _Crontab:
             self._supercronic = any(len(each.fields) == cron_time.WITH_SECONDS_AND_YEAR for each in entries)
 
     def jobs(self, path: str) -> Iterator[Job | Rejected]:
+        """Yield a job or a rejection for each entry, storing variable assignments along the way."""
         lines = self._lines
         if self._supercronic:
             lines = sorted(lines, key=lambda each: _VARIABLE.fullmatch(each[1]) is None)
@@ -136,6 +137,7 @@ class _Crontab:
         return Job(origin, schedule, review, identity=_argv(shell, command, stdin))
 
     def _timing(self, entry: Entry, review: Review, *, is_cron: bool) -> dict[str, Any]:
+        """Return the entry's trigger, catch-up and jitter fields, adding caveats to `review`."""
         start_hours = self._variables.get("START_HOURS_RANGE")
         if entry.anacron_id:
             timing = cron_time.anacron_timing(entry, start_hours, review)
@@ -162,6 +164,7 @@ class _Crontab:
         return timing
 
     def _random_delay_s(self, review: Review) -> int:
+        """Return RANDOM_DELAY in seconds, or 0 if invalid; note a nonzero or invalid value in `review`."""
         minutes = self._variables.get("RANDOM_DELAY") or "0"
         if not re.fullmatch(r"[0-9]{1,4}", minutes) or int(minutes) * 60 > DAY_S:
             review.note(f"RANDOM_DELAY={minutes} is ignored: expected 0 to 1440 minutes")
@@ -171,6 +174,7 @@ class _Crontab:
         return int(minutes) * 60
 
     def _review_variables(self, review: Review) -> None:
+        """Add notes for time zone, mail and daemon variables that behave differently after import."""
         variables, host_zone = self._variables, self._defaults.source_timezone
         zone = variables.get("CRON_TZ") or host_zone
         if zone != host_zone and not self._supercronic:
@@ -184,7 +188,7 @@ class _Crontab:
 
 
 def _strip_options(text: str, review: Review) -> str:
-    """Remove cronie's and the BSDs' options: -n (mail on failure), -q (do not log) and -s (do not overlap)."""
+    """Remove and note -n (mail on failure), -q (do not log) and -s (do not overlap); others block the job."""
     if options := _OPTIONS.match(text):
         review.note(f"dropped {options[0].strip()}: runs are always logged, do not overlap, and send no mail")
         text = text[options.end() :]

@@ -105,6 +105,7 @@ def _translate(job: _Job, defaults: Defaults, review: Review) -> Job:
 
 
 def _review_settings(job: _Job, review: Review) -> None:
+    """Add a note or a blocker to `review` for each job setting without an exact equivalent."""
     if job.disabled:
         review.block("the job is disabled")
     if job.ephemeral:
@@ -124,6 +125,7 @@ def _review_settings(job: _Job, review: Review) -> None:
 
 
 def _review_tags(tags: Mapping[str, str], review: Review) -> None:
+    """Note how node selection changes, and block a job whose tags give a node count other than one."""
     counts = [int(match[1]) for each in tags.values() if (match := re.search(r":([0-9]{1,9})\Z", each))]
     if not counts:
         review.note("dkron ran this on all nodes that match; it now runs on one worker")
@@ -134,6 +136,7 @@ def _review_tags(tags: Mapping[str, str], review: Review) -> None:
 
 
 def _timing(job: _Job, timezone: str, review: Review) -> dict[str, Any]:
+    """Translate the job's schedule into trigger fields, adding notes and blockers to `review`."""
     text = "0 * * * * *" if job.schedule == "@minutely" else job.schedule
     if text == "@manually":
         review.block("@manually has no equivalent; set `cron` and shadow = true, and start it with `fencepost trigger`")
@@ -159,6 +162,7 @@ def _resolve_hashes(name: str, text: str) -> str:
 
 
 def _command(job: _Job, review: Review) -> CommandTarget:
+    """Translate a shell or HTTP executor; if that fails, block the job and return a placeholder."""
     config = job.executor_config or {}
     if job.executor not in _CONFIG_KEYS:
         review.block(f"executor {job.executor!r} has no equivalent; use a command or a webhook")
@@ -195,7 +199,7 @@ def _shell_command(name: str, config: Mapping[str, str], review: Review) -> Comm
 
 
 def _split(command: str, review: Review) -> tuple[str, ...]:
-    """Split a command as go-shellwords does: at whitespace only, with backslash escapes except in single quotes."""
+    """Split a command as go-shellwords does. Shell syntax blocks the job and yields a `/bin/sh -c` command."""
     words: list[list[str]] = [[]]
     for token in _TOKEN.finditer(command):
         match token.lastgroup:

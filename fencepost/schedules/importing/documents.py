@@ -19,6 +19,7 @@ class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[mi
     """Keeps `2024-02-30`, `12:30` and `=` as strings, as Kubernetes does."""
 
     def resolve(self, kind: type, value: str | None, implicit: object) -> str:
+        """Resolve a YAML tag, keeping timestamps, `=` and values with a colon as strings."""
         tag: str = super().resolve(kind, value, implicit)
         return "tag:yaml.org,2002:str" if tag.endswith(("timestamp", "value")) or ":" in (value or "") else tag
 
@@ -47,6 +48,7 @@ def parse_documents(text: str) -> list[Any]:
 
 
 def _parse_json(text: str) -> list[Any]:
+    """Parse JSON within the size and depth limits, wrapping a value that is not an array in a list."""
     structure, strings = _JSON_STRING.subn("", text, MAX_VALUES + 1)
     opened, closed = (sum(map(structure.count, signs)) for signs in (",:[{", "]}"))
     check_limit(max(strings, opened, closed), MAX_VALUES, "values")
@@ -60,6 +62,7 @@ def _parse_json(text: str) -> list[Any]:
 
 
 def _parse_yaml(text: str) -> list[Any]:
+    """Return all YAML documents; raise `Mistake` if they are invalid or expand beyond the limits."""
     try:
         _check_expansion(yaml.parse(text, Loader=_Loader))
         return list(yaml.load_all(text, Loader=_Loader))
@@ -73,6 +76,7 @@ def _parse_yaml(text: str) -> list[Any]:
 
 
 def _check_expansion(events: Iterable[yaml.Event]) -> None:
+    """Reject YAML with undefined or recursive aliases, or that is too large or deep once they are expanded."""
     anchors: dict[str | None, _Extent] = {}
     stack: list[tuple[str | None, _Extent]] = [(None, _Extent())]
     values = chars = 0

@@ -68,6 +68,7 @@ class _Reader:
         self._encoding, self._total = encoding, 0
 
     def read(self, path: Path) -> str:
+        """Read and decode a file or standard input, counting its bytes toward the limit for the whole import."""
         if path == STDIN:
             raw = sys.stdin.buffer.read(MAX_INPUT_BYTES + 1)
         else:

@@ -73,6 +73,7 @@ def _detect_format(text: str) -> Format:
 
 
 def _next_steps(scheduler: str, defaults: Defaults) -> Iterator[str]:
+    """Yield the output's header comments, which explain how to apply it without running jobs twice."""
     yield f"# Imported from {scheduler}. Review this file, then run: fencepost apply --dry-run -f FILE"
     if defaults.shadow:
         yield f"# These schedules launch nothing. Disable each job in {scheduler} before removing its shadow = true."

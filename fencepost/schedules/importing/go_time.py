@@ -58,6 +58,7 @@ def explicit_steps(field: str, first: int, last: int) -> str:
 
 
 def _translate_fields(text: str, field_count: int, review: Review) -> str:
+    """Convert five or six Go cron fields to a cron expression; block the job unless there are `field_count`."""
     fields = text.replace("?", "*").split()
     problem = f"expected {field_count} fields, found {len(fields)}"
     if len(fields) not in {_WITH_SECONDS - 1, _WITH_SECONDS}:

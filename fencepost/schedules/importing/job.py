@@ -98,7 +98,7 @@ class Review:
         self.notes.append(text)
 
     def block(self, reason: str) -> None:
-        """Comment out the schedule."""
+        """Record a reason why the schedule needs review, so that it is written commented out."""
         self.blockers.append(reason)
 
 

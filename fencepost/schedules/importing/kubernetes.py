@@ -130,6 +130,7 @@ class _Translator:
         self._expanded_chars = 0
 
     def schedule(self) -> ScheduleBody:
+        """Return the CronJob as a schedule, adding notes and blockers to the review."""
         if self._spec.suspend:
             self._review.block("the CronJob is suspended")
         for key, count in (("completions", self._job.completions), ("parallelism", self._job.parallelism)):
@@ -152,6 +153,7 @@ class _Translator:
         )
 
     def _command(self) -> CommandTarget:
+        """Return the first container's command, adding notes and blockers to the review."""
         pod = self._job.template.spec
         container = pod.containers[0]
         self._review.note(f"runs without the image {container.image}")
@@ -174,6 +176,7 @@ class _Translator:
         )
 
     def _variable(self, variable: _Variable, earlier: Mapping[str, Value]) -> Value:
+        """Return an expanded value or a secret reference (with a note); any other source blocks the job."""
         source = variable.value_from
         if source is None:
             return self._expand(variable.value or "", earlier)
@@ -188,7 +191,7 @@ class _Translator:
         return PLACEHOLDER
 
     def _expand(self, word: str, env: Mapping[str, Value]) -> str:
-        """Replace `$(NAME)` with a known variable and `$$` with `$`, as the kubelet does."""
+        """Expand `$(NAME)` and `$$` as the kubelet does. A reference to a secret blocks the job."""
 
         def replace(match: re.Match[str]) -> str:
             known = env.get(match[2]) if match[2] else "$"

@@ -38,7 +38,7 @@ _ADVICE: Final = {
 
 
 def review_fields(document: Mapping[str, Any], parsed: Struct, review: Review) -> None:
-    """Report the fields of `document` that parsing it into `parsed` dropped."""
+    """Add a note or blocker to `review` for each significant field of `document` that `parsed` lacks."""
     noted = []
     for key, value in _dropped_fields(document, parsed):
         if key in _HARMLESS or value in (None, "", [], {}, _SERVER_DEFAULTS.get(key)):
@@ -57,6 +57,7 @@ def review_fields(document: Mapping[str, Any], parsed: Struct, review: Review) -
 
 
 def _dropped_fields(raw: object, parsed: object) -> Iterator[tuple[str, object]]:
+    """Recursively yield the keys and values that parsing ignored, except within `metadata`."""
     if isinstance(raw, list) and isinstance(parsed, list):
         for pair in zip(raw, parsed, strict=True):
             yield from _dropped_fields(*pair)

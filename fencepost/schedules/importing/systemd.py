@@ -67,6 +67,7 @@ def _instantiate(names: list[str], units: UnitFiles, instances: tuple[str, ...])
 
 
 def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
+    """Convert the named timer and its service into a job; raise `Untranslatable` if a unit is missing."""
     review = Review()
     timer = units.load(name)
     if timer is None:
@@ -124,7 +125,7 @@ def _is_system(service: Unit, defaults: Defaults) -> bool | None:
 
 
 def _parse_triggers(timer: Unit, specifiers: Specifiers, review: Review) -> tuple[list[Calendar], list[int]]:
-    """Return the calendar expressions and the intervals in seconds."""
+    """Return calendars and intervals in seconds. Boot triggers add a note; OnUnitInactiveSec blocks the job."""
     calendars, intervals = [], []
     assignments = dict.fromkeys(timer.assignments("Timer", "OnCalendar", *_INTERVALS, *_AT_BOOT))
     check_limit(len(assignments), MAX_TRIGGERS, "triggers per timer")
@@ -141,7 +142,7 @@ def _parse_triggers(timer: Unit, specifiers: Specifiers, review: Review) -> tupl
 
 
 def _timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) -> dict[str, Any]:
-    """Return the trigger fields of a `ScheduleBody`."""
+    """Return the trigger fields of a `ScheduleBody`, blocking the job if its triggers cannot be combined."""
     calendars, intervals = _parse_triggers(timer, specifiers, review)
     triggers = [each.trigger for each in calendars]
     if intervals:
@@ -165,7 +166,7 @@ def _timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) 
 
 
 def _delays(timer: Unit, review: Review) -> dict[str, Any]:
-    """Return the jitter and catch-up fields of a `ScheduleBody`."""
+    """Return the jitter and catch-up fields. An invalid delay blocks the job; one over 24 h is capped and noted."""
     delay = timer.value("Timer", "RandomizedDelaySec") or "0"
     try:
         jitter_s = parse_duration_s(delay)

@@ -86,6 +86,7 @@ def review_directives(unit: Unit, sections: Collection[str], own_units: Collecti
 
 
 def _lost_safeguard(unit: Unit, key: str, value: str) -> str | None:
+    """Return why dropping a Condition, Assert or PrivateTmp directive is unsafe, or None."""
     if key.startswith(("Condition", "Assert")):
         return "is not checked; test for it in the command"
     if key == "PrivateTmp" and value.lower() not in FALSE and _uses_temporary_path(unit):

@@ -68,7 +68,7 @@ class ServiceTranslator:
         self._expanded_chars = 0
 
     def command(self) -> CommandTarget:
-        """Return the command. Raises `Untranslatable` if the service has no valid one."""
+        """Return the command and add its caveats to the review. Raises `Untranslatable` if there is no valid one."""
         self._review_process()
         if not self._service.values("Service", "ExecStart"):
             raise Untranslatable(f"{self._service.name} has no ExecStart=")
@@ -98,6 +98,7 @@ class ServiceTranslator:
         return value
 
     def _review_process(self) -> None:
+        """Add notes and blockers for the service's Type=, Group= and default user."""
         kind, group = self._value("Type"), self._expand(self._value("Group"))
         if kind not in {"", "simple", "exec", "oneshot", "idle"}:
             self._review.block(f"Type={kind}: the command must do its work in the foreground and exit")
@@ -113,6 +114,7 @@ class ServiceTranslator:
             self._review.note(f"systemd ran this as {owner}; it runs as the worker's user unless you set command.user")
 
     def _environment(self) -> Iterator[tuple[str, str]]:
+        """Yield the expanded Environment= assignments, noting invalid ones in the review."""
         for line in self._service.values("Service", "Environment"):
             for word in split_words(line):
                 name, equals, value = self._expand(unquote(word)).partition("=")
@@ -148,6 +150,7 @@ class ServiceTranslator:
         return ("/", [f"cd {shell_quote(path)}"]) if is_deferred(path) else (path, [])
 
     def _argv(self, setup: list[str]) -> tuple[str, ...]:
+        """Return a single plain command as is, or else a `/bin/sh` script that runs `setup` and every step."""
         steps, loads, redirections = list(self._steps()), list(self._env_file_loads()), self._redirections()
         if not steps:
             raise Untranslatable(f"{self._service.name} has no ExecStart=")
@@ -165,6 +168,7 @@ class ServiceTranslator:
         return ("/bin/sh", "-ec", "; ".join(script))
 
     def _steps(self) -> Iterator[_Step]:
+        """Yield the commands of ExecStartPre=, ExecStart= and ExecStartPost=, in that order."""
         for key in ("ExecStartPre", "ExecStart", "ExecStartPost"):
             for line in self._service.values("Service", key):
                 for is_separator, words in groupby(split_words(line), lambda word: word == ";"):
@@ -172,6 +176,7 @@ class ServiceTranslator:
                         yield self._step(*(";" if word == "\\;" else unquote(word) for word in words))
 
     def _step(self, first: str, *arguments: str) -> _Step:
+        """Expand one Exec command's specifiers and variables; an unsupported prefix blocks the job."""
         program = first.lstrip("-@:+!|")
         prefix = first.removesuffix(program)
         if self._user and ("+" in prefix or "!" in prefix):
@@ -201,6 +206,7 @@ class ServiceTranslator:
         return [_REFERENCE.sub(replace, word)]
 
     def _variable(self, name: str) -> str | None:
+        """Return a variable's value or a run-time reference; if it is unset, block the job and return None."""
         if name in self._env and not self._env_files:
             self._count_expansion(len(self._env[name]))
             return self._env[name]
@@ -211,10 +217,12 @@ class ServiceTranslator:
         return None
 
     def _count_expansion(self, chars: int) -> None:
+        """Add to the job's total of expanded characters; raise `Mistake` if it exceeds the limit."""
         self._expanded_chars += chars
         check_limit(self._expanded_chars, MAX_LINE_CHARS, "characters of expanded variables per job")
 
     def _env_file_loads(self) -> Iterator[str]:
+        """Yield a shell command and add a review note for each EnvironmentFile=; a wildcard blocks the job."""
         for value in self._env_files:
             path = shell_quote(value.removeprefix("-"))
             self._review.note(
@@ -235,6 +243,7 @@ class ServiceTranslator:
         return [each for each in (stdin, stdout, stderr) if each]
 
     def _redirection(self, key: str, descriptor: int, operators: dict[str, str]) -> str:
+        """Return a stream's shell redirection, if any; a file adds a note and an unsupported value blocks the job."""
         value = self._value(key)
         mode, _, path = value.partition(":")
         if value == "null":

@@ -138,6 +138,7 @@ def split_listing(text: str) -> dict[str, str]:
 
 
 def _parse(text: str) -> Iterator[Setting]:
+    """Yield (section, key, value) per setting, joining continued lines; a line without `=` has an empty key."""
     section = continued = ""
     for raw in [*split_lines(text), ""]:
         if raw.lstrip().startswith(("#", ";")):

@@ -122,6 +122,7 @@ class Specifiers:
         return _SPECIFIER.sub(lambda match: self._resolve(match[1]), text)
 
     def _resolve(self, letter: str) -> str:
+        """Return a % specifier's value or run-time expression, adding a note or blocker if it is uncertain."""
         if letter in self._known:
             return self._known[letter]
         if letter in _HOST:

@@ -104,7 +104,7 @@ def _collect(found: Iterable[Job | Rejected]) -> list[Job | Rejected]:
 
 
 def _review_encoding(job: Job) -> Job:
-    """Block a command with bytes that are not UTF-8: converted, a path would refer to a different file."""
+    """Block a job whose command is not UTF-8, as conversion changes paths; return it decoded as Windows-1252."""
     command = job.schedule.command
     assert command is not None
     guessed = msgspec.structs.replace(
@@ -127,7 +127,7 @@ def _review_encoding(job: Job) -> Job:
 
 
 def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> str:
-    """Complete a job's review and return its comments and schedule."""
+    """Reserve a job's name, complete its review and return its TOML, commented out if the job is blocked."""
     source, review = job.schedule, job.review
     after = source.after and names.active.get((source.namespace, source.after))
     if source.after and not after:

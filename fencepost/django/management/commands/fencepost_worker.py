@@ -29,7 +29,7 @@ class Command(BaseCommand):
         )
 
     def handle(self, *_: object, config: Path | str, hand_over: bool, **__: object) -> None:
-        """Run the worker until it is stopped."""
+        """Close the database connections, then run a worker that serves only tasks until it is stopped."""
         if platform.system() != "Linux":
             raise CommandError(f"Fencepost workers need Linux, and this is {platform.system()}")
         if not registered():
