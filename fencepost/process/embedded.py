@@ -20,6 +20,7 @@ from fencepost.worker import errors
 from fencepost.worker.engine import host
 from fencepost.worker.engine.isolated_tasks import check_importable, isolated_names
 from fencepost.worker.engine.signature import signatures
+from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.ledger.copies import open_copy
 from fencepost.worker.ledger.lineage import Host
@@ -123,6 +124,7 @@ def _add_fallback_handler() -> None:
     ours = logging.getLogger(ROOT)
     if not ours.hasHandlers():
         handler = logging.StreamHandler()
+        handler.setFormatter(EscapingFormatter())
         handler.addFilter(lambda _: not logging.root.handlers)
         ours.addHandler(handler)
         if ours.level == logging.NOTSET:

@@ -1,6 +1,7 @@
 """`fencepost worker`: assembles and runs a worker."""
 
 import asyncio
+import logging
 import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -24,6 +25,7 @@ from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_imp
 from fencepost.worker.engine.remote import PollSettings, RemoteEngine
 from fencepost.worker.engine.secret_files import SecretFiles
 from fencepost.worker.engine.signature import Signature
+from fencepost.worker.engine.task_result import EscapingFormatter
 from fencepost.worker.engine.tasks import TaskEngine
 from fencepost.worker.engine.webhook import WebhookEngine
 from fencepost.worker.errors import LedgerBroken
@@ -56,6 +58,8 @@ def run(
     """
     if not structlog.is_configured():  # under manage.py, the project may have configured it
         log_to_stderr(worker=config.name, never_block=config.log_output)
+    if logging.lastResort:  # prints task tracebacks unless a task module configures logging
+        logging.lastResort.setFormatter(EscapingFormatter())
     ensure_limits(config.places, KINDS if config.serves is None else config.serves)
     check_users(config.users)
     here = Host(host.machine(), host.boot_id(), _own_cgroup() if own_cgroup else None)

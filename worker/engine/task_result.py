@@ -94,6 +94,14 @@ def log_exception(event: str, fault: BaseException, run: Run) -> None:
         _log.error("run %s, attempt %s: %s", run.id, run.attempt, event, exc_info=info)
 
 
+class EscapingFormatter(logging.Formatter):
+    """Keeps control characters in exception messages from reaching a terminal or log file."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        """Return the message and traceback, with control characters other than tab and newline escaped."""
+        return _escape(super().format(record))
+
+
 def _reject_unstarted(value: object) -> None:
     """Raise TypeError if a task returned a coroutine or generator that has not run."""
     if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
