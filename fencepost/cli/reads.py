@@ -12,6 +12,7 @@ from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.calls import UnexpectedResponse
+from fencepost.client.problems import RESTORE_WARNING
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake
 from fencepost.models.common import Fold, Gap
@@ -22,10 +23,6 @@ from fencepost.schedules.file_text import file_text
 PAGE: Final = 1_000
 MAX_OCCURRENCES: Final = 10_000
 _CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude")
-_RESTORED: Final = (
-    "this cluster was restored from a backup; jobs started between the backup and the restore are not listed,"
-    " even if they are still running (see docs/how-to/disaster-recovery.md)"
-)
 
 
 def add_reads(commands: Commands) -> None:
@@ -169,7 +166,7 @@ def _unknown(arguments: Namespace, shell: Shell) -> Exit:
     if not arguments.json and not result.value:
         with suppress(Failure):  # the list itself was read
             if shell.client.read(api.status()).value.generation > 1:
-                shell.warn(_RESTORED)
+                shell.warn(RESTORE_WARNING)
     return Exit.DONE
 
 

@@ -9,6 +9,10 @@ from fencepost.client.health import WorkerState
 from fencepost.models.cluster import ALLOW_POOL_HINT, StatusForm
 
 MAX_LISTED: Final = 5
+RESTORE_WARNING: Final = (
+    "this cluster was restored from a backup; jobs started between the backup and the restore are not listed,"
+    " even if they are still running (see docs/how-to/disaster-recovery.md)"
+)
 
 
 class HealthProblem(NamedTuple):

@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from fencepost.client import api, health
+from fencepost.client.problems import RESTORE_WARNING
 from fencepost.client.records import schedule_of
 from fencepost.console.context import SLOW_REFRESH_S, PageContext
 from fencepost.console.timeline import timeline
@@ -29,6 +30,7 @@ async def unknown(ctx: PageContext) -> Mapping[str, object]:
         "held": [row for row in rows if not row.released],
         "released": [row for row in rows if row.released],
         "gone": await _load_unlisted(ctx, run_id) if run_id and not chosen and fetched.value is not None else None,
+        "restore_warning": RESTORE_WARNING if status and status.generation > 1 else None,
         "chosen": chosen,
         "details": details,
         "steps": timeline(details) if details else [],

@@ -240,3 +240,11 @@ async def test_advice_depends_on_the_workers_last_contact(story, last_contact_s,
     async with console(voters) as site:
         await site.sign_in()
         assert advice in await site.get(f"unknown?run={story.runs['unknown']}")
+
+
+@pytest.mark.parametrize(("generation", "warns"), [(1, False), (2, True)])
+async def test_a_restored_cluster_warns_about_unlisted_jobs(story, generation, warns):
+    story.db.execute("UPDATE head SET generation = ?", (generation,))
+    async with console(night.voters(story.db)) as site:
+        await site.sign_in()
+        assert ("between the backup and the restore are not listed" in await site.get("unknown")) is warns
