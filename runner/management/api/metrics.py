@@ -164,6 +164,8 @@ class _StatusCollector(Collector):
         taken_s = 0.0 if form.backup is None else datetime.fromisoformat(form.backup).timestamp()
         yield _gauge("fencepost_last_backup_timestamp_seconds", taken, taken_s)
         yield _labelled("fencepost_runs", "Retained occurrences, by run state.", "state", form.runs)
+        unhealthy = "1 for an endpoint that is failing, or disabled with deliveries waiting."
+        yield _labelled("fencepost_endpoint_unhealthy", unhealthy, "endpoint", {each.name: 1 for each in form.held_up})
         linked = {each.name: each.connected for each in form.voters}
         yield _labelled("fencepost_voter_connected", "1 for a connected voter.", "voter", linked)
         low = {each.name: each.disk_low for each in form.voters}

@@ -216,3 +216,13 @@ async def test_status_and_the_console_show_an_endpoint_that_fails_for_one_run():
         assert "9 consecutive attempts failed" in page
         assert "is healthy" not in page
         assert "demo/ledger" in await site.get("")
+
+
+@pytest.mark.parametrize(("failures", "is_reported"), [(4, False), (5, True)])
+async def test_metrics_report_a_failing_endpoint(failures, is_reported):
+    book = delivering()
+    run_id = book.a_run()
+    for n in range(1, failures + 1):
+        attempt(book, run_id, n, 500)
+    reply = await night.voters(book.db)[0].ask("GET", "/metrics")
+    assert (b'fencepost_endpoint_unhealthy{endpoint="demo/ledger"} 1.0' in reply.body) is is_reported
