@@ -2406,7 +2406,7 @@ components:
       schema:
         type: integer
         minimum: 1
-        maximum: 1000
+        maximum: 2147483647
     before:
       name: before
       in: query

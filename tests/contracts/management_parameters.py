@@ -2,6 +2,7 @@
 
 from typing import Any, Final
 
+from fencepost.models.requests import MAX_ATTEMPT
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api.idempotency_key import MOST_CHARS
@@ -32,7 +33,7 @@ PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
         f"{_INSTANT}. Exclusive start; defaults to the later of now and the planning watermark.",
         _TEXT,
     ),
-    "attempt": ("attempt", "Attempt number; defaults to the latest launched attempt.", _number(MOST_ROWS)),
+    "attempt": ("attempt", "Attempt number; defaults to the latest launched attempt.", _number(MAX_ATTEMPT)),
     "before": ("before", _CURSOR, _TEXT),
     "before_byte": (
         "before",

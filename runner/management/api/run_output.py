@@ -9,6 +9,7 @@ from typing import Final, get_args
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
+from fencepost.models.requests import MAX_ATTEMPT
 from fencepost.models.runs import OutputForm
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
@@ -48,7 +49,7 @@ def parse(request: Request) -> ReadOutput:
     offset = request.query.get(name, "0")
     if not (offset.isascii() and offset.isdigit() and len(offset) < len(str(LARGEST))):
         raise bad_request(f"{name} is {offset!r}; give a number of bytes.")
-    attempt = number(request, "attempt") if "attempt" in request.query else None
+    attempt = number(request, "attempt", most=MAX_ATTEMPT) if "attempt" in request.query else None
     return ReadOutput(request.params["id"], attempt, stream, int(offset), back)
 
 
