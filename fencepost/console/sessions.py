@@ -64,15 +64,19 @@ class Sessions:
 
     def get(self, cookie: str) -> Session | None:
         """Return a cookie's session and reset its idle timer; None if it is unknown or expired."""
-        key, now_s = _digest(cookie), self.mono_s()
+        session = self.peek(cookie)
+        if session is not None:
+            session.seen_s = self.mono_s()
+            self._by_digest.move_to_end(_digest(cookie))
+        return session
+
+    def peek(self, cookie: str) -> Session | None:
+        """Like `get`, but without resetting the idle timer. Deletes the session if it has expired."""
+        key = _digest(cookie)
         session = self._by_digest.get(key)
-        if session is None:
-            return None
-        if now_s - session.seen_s > IDLE_S:
+        if session is not None and self.mono_s() - session.seen_s > IDLE_S:
             del self._by_digest[key]
             return None
-        session.seen_s = now_s
-        self._by_digest.move_to_end(key)
         return session
 
     def delete(self, cookie: str) -> None:

@@ -54,6 +54,10 @@ class Authenticator:
         """Return None if the request is not signed in."""
         return self.sessions.get(request.cookies.get(self.name, ""))
 
+    def is_signed_in(self, request: web.Request) -> bool:
+        """Return whether the request's session is still valid, without resetting its idle timer."""
+        return self.sessions.peek(request.cookies.get(self.name, "")) is not None
+
     def expiry_message(self, request: web.Request) -> str:
         """For a request without a session, return the expiry message if it still has a cookie."""
         return SESSION_EXPIRED if request.cookies.get(self.name) else ""

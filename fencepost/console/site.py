@@ -4,6 +4,7 @@ import asyncio
 import re
 import traceback
 from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import partial
@@ -130,19 +131,18 @@ class Site:
         return _html(self.renderer.page(page.template, await self._page_data(page, request, session)))
 
     async def _live(self, page: Page, request: web.Request, session: Session) -> web.StreamResponse:
-        """Stream a page's changed regions until the browser disconnects."""
+        """Stream a page's changed regions until the browser disconnects or the session is no longer valid."""
         before = self.renderer.parts(page.template, await self._page_data(page, request, session))
         stream = web.StreamResponse(headers={"Content-Type": "text/event-stream"})
         await stream.prepare(request)
         new: Mapping[str, str] = before
-        try:
-            while True:
+        with suppress(ConnectionError, Unrecognised):
+            while self.auth.is_signed_in(request):
                 await stream.write(sse_message(new))
                 await asyncio.sleep(UPDATE_INTERVAL_S)
                 parts = self.renderer.parts(page.template, await self._page_data(page, request, session))
                 new, before = changed_regions(before, parts, always=("fresh",)), parts
-        except (ConnectionError, Unrecognised):
-            return stream  # the browser reconnects, and is then asked to sign in
+        return stream  # the browser reconnects, and is then asked to sign in
 
     async def _file(self, file: File, request: web.Request, session: Session) -> web.StreamResponse:
         """Stream a download. A failure aborts the connection, so that a partial file never looks complete."""

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from html import unescape
+from itertools import count
 from urllib.parse import urljoin
 
 import aiohttp
@@ -276,3 +277,20 @@ async def proxied(site: Console, path: str) -> AsyncIterator[str]:
         yield f"http://127.0.0.1:{runner.addresses[0][1]}{path}"
     finally:
         await runner.cleanup()
+
+
+@pytest.mark.parametrize("cause", ["sign-out", "expiry"])
+async def test_live_updates_stop_with_the_session(cause, monkeypatch):
+    monkeypatch.setattr("fencepost.console.site.UPDATE_INTERVAL_S", 0.001)
+    async with console() as site:
+        await site.sign_in()
+        async with site.http.get(f"{site.url}?live=1") as stream:
+            assert b"#verdict" in await stream.content.readuntil(b"\n\n")
+            if cause == "sign-out":
+                await site.post("sign-out")
+            else:  # five hours pass per update, so the session expires only if updates do not count as activity
+                site.site.auth.sessions.mono_s = count(0, 5 * 3_600).__next__
+            messages = [await stream.content.readuntil(b"\n\n") for _ in range(20)]
+            assert messages[-1] == b""
+        async with site.http.get(f"{site.url}?live=1") as reconnected:
+            assert reconnected.status == 401
