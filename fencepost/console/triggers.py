@@ -51,20 +51,28 @@ def describe_cron(expression: str) -> str:
 
 def _times_of_day(minute: str, hour: str) -> str | None:
     """Describe the minute and hour fields; None if they are too complex."""
-    step = _STEP.fullmatch(minute)
-    if hour == "*" and (minute == "*" or step):
-        return "Every minute" if step is None or step[1] == "1" else f"Every {step[1]} min"
+    if hour == "*" and (step := _uniform_step(minute, 60)):
+        return "Every minute" if step == 1 else f"Every {step} min"
     minutes, hours = minute.split(","), hour.split(",")
     if not all(map(_NUMBER.fullmatch, minutes)) or len(minutes) * len(hours) > 3:  # noqa: PLR2004 -- a longer list is not short
         return None
     past = "" if [*map(int, minutes)] == [0] else f" at {' and '.join(f':{int(each):02}' for each in minutes)}"
-    if hour == "*":
-        return f"Every hour{past}"
-    if step := _STEP.fullmatch(hour):
-        return f"Every {step[1]} h{past}"
+    if step := _uniform_step(hour, 24):
+        return f"Every hour{past}" if step == 1 else f"Every {step} h{past}"
     if not all(map(_NUMBER.fullmatch, hours)):
         return None
     return f"At {' and '.join(f'{int(at):02}:{int(past):02}' for at in hours for past in minutes)}"
+
+
+def _uniform_step(field: str, period: int) -> int | None:
+    """Return the interval of `*` or `*/N`; None for other fields, or if N does not divide the period.
+
+    Steps restart each period: `*/45` matches :00 and :45, which is not every 45 minutes.
+    """
+    if field == "*":
+        return 1
+    step = int(match[1]) if (match := _STEP.fullmatch(field)) else 0
+    return step if step and period % step == 0 else None
 
 
 def _days(weekday: str) -> str | None:
