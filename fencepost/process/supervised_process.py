@@ -77,7 +77,7 @@ class SupervisedProcess:
         if code is None:
             return
         reason = _exit_reason(self._log) if code > 0 else ""
-        how = f"exited with code {code}{reason}" if code >= 0 else f"was killed by {signal.Signals(-code).name}"
+        how = f"exited with code {code}{reason}" if code >= 0 else f"was killed by {_signal_name(-code)}"
         self._failed_starts = self._failed_starts + 1 if self._mono_s() - self._began_s < MIN_UPTIME_S else 0
         if self._failed_starts == MAX_FAILED_STARTS or (reason and self._is_first):
             raise Failure(f"{self._name} {how}; its log is {self._log}")
@@ -97,6 +97,13 @@ class SupervisedProcess:
         """Send SIGKILL and wait for the exit."""
         self._process.kill()
         self._process.wait()
+
+
+def _signal_name(number: int) -> str:
+    try:
+        return signal.Signals(number).name
+    except ValueError:  # most real-time signals have no name
+        return f"signal {number}"
 
 
 def _exit_reason(log: Path) -> str:

@@ -39,3 +39,11 @@ def test_one_that_lived_a_while_is_always_started_again(tmp_path: Path) -> None:
     wait_for("many lives", lambda: process.restart_if_exited() or len(said) > 5)
     process.stop()
     assert "worker was killed by SIGKILL, and was restarted" in said[-1]
+
+
+def test_a_process_killed_by_a_real_time_signal_is_restarted(tmp_path):
+    messages = []
+    process = kept(tmp_path, "kill -40 $$", messages, MIN_UPTIME_S)
+    wait_for("a restart", lambda: process.restart_if_exited() or bool(messages))
+    process.stop()
+    assert "worker was killed by signal 40, and was restarted" in messages[0]
