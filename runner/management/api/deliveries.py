@@ -187,7 +187,11 @@ def _select(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Princip
 
 
 def _take_oldest(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> Steps[Selection]:
-    """Select the oldest runs and missed occurrences that fit into one operation."""
+    """Select the oldest runs and missed occurrences that fit into one operation.
+
+    Deliveries with the same time stay in one batch, unless they alone exceed it. Missed occurrences then go first, and
+    `more_from_ms` is that same time: the next request skips this batch as long as it is queued.
+    """
     missed: list[tuple[_Stretch, list[int]]] = []
     unclear: list[SkipRange] = []
     room = MAX_WAITING
@@ -199,7 +203,10 @@ def _take_oldest(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch])
             missed.append((each, instants))
     every = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, instants in missed for at_ms in instants])
     more_from_ms = every[room] if len(every) > room else None
-    if more_from_ms is not None:
+    if more_from_ms is not None and more_from_ms == every[0]:
+        missed = [(each, instants[:1]) for each, instants in missed if instants[0] == more_from_ms][:room]
+        runs = runs[: room - len(missed)]
+    elif more_from_ms is not None:
         runs = [each for each in runs if each[0] < more_from_ms]
         missed = [(each, [at_ms for at_ms in instants if at_ms < more_from_ms]) for each, instants in missed]
     ops = []

@@ -288,3 +288,24 @@ async def _fail(live: LiveOwner, owner: Voter, run_id: str, status: int = 503) -
     of = {"run_id": run_id, "attempt": 1, "incarnation": "a4", "ledger": "l1"}
     said = Finish(**of, succeeded=False, reason="http", http_status=status, ended_ms=owner.clock.now_ms)
     assert live.commit(ReportOp("w1", said)).kind == "recorded"
+
+
+@pytest.mark.parametrize("failed", [0, 2, 4])
+async def test_redelivery_splits_deliveries_that_share_a_time(failed, monkeypatch):
+    monkeypatch.setattr("fencepost.runner.management.api.deliveries.MAX_WAITING", 3)
+    owner, _, live = live_cluster()
+    hooks = [HOOK | {"name": f"hook-{n}", "every_s": 60, "retry": {"attempts": 1}} for n in range(4)]
+    await change(owner, "/v1/apply", {"endpoints": [LEDGER], "schedules": hooks}, 1)
+    rows = list(queries.schedules(owner.db))
+    at_ms = owner.clock.now_ms = rows[0].anchor_ms + 60_000
+    for n, row in enumerate(rows):
+        plan = (row.schedule_id, row.definition_revision, row.watermark_ms, at_ms)
+        if n < failed:
+            (run_id,) = live.commit(Materialise(*plan, (), (at_ms,))).detail["runs"]
+            await _fail(live, owner, run_id)
+        else:
+            live.commit(Materialise(*plan, (Missed(at_ms, at_ms, 1, "missed_window"),), ()))
+    first = decoded(await change(owner, "/v1/redeliver", ALL | {"since": instant_text(at_ms)}, 2))
+    second = decoded(await change(owner, "/v1/redeliver", ALL | {"since": first["more_from"]}, 3))
+    assert (len(first["runs"]), len(second["runs"]), second.get("more_from")) == (3, 1, None)
+    assert len({*first["runs"], *second["runs"]}) == 4
