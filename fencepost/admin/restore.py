@@ -4,6 +4,7 @@ All folders are staged first. The old ones are then moved aside, and only then a
 interrupted restore thus leaves some voter without a folder, which prevents any election; it must be repeated in full.
 """
 
+import os
 import shutil
 import sqlite3
 import tempfile
@@ -15,7 +16,7 @@ from typing import Final, NamedTuple
 
 from fencepost.admin.atomic_files import rename_into_place
 from fencepost.admin.requirements import require_sqlite
-from fencepost.admin.voter_folders import create_disks, load_voters, move_aside
+from fencepost.admin.voter_folders import aside_path, create_disks, load_voters, move_aside
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.snapshot.copy import InvalidCopy
@@ -116,7 +117,7 @@ def restore_backup(
 
     Raises:
         Failure, Mistake, Unfit: the backup, configuration or a folder is unusable, or a voter is still reachable;
-            nothing was changed.
+            nothing was changed, unless the message says that the restore is incomplete.
     """
     require_sqlite()
     nodes = load_voters(request.folder)
@@ -141,16 +142,35 @@ def restore_backup(
             origin, declared = loaded.origin, loaded.declared
             tables = Tables(Path(scratch) / "tables.db", origin.cluster_version)
             create_disks(drafts, tables, origin.cluster_id, declared.generation, token_hex)
-            aside = tuple(
-                move_aside(data_dir) for data_dir in data_dirs.values() if data_dir.is_dir() and any(data_dir.iterdir())
-            )
+            aside = _swap_folders(drafts, data_dirs)
         except OSError as fault:
             raise Failure(f"{fault.filename or request.folder}: cannot be restored: {fault.strerror}") from fault
-        for name, draft in drafts.items():
-            rename_into_place(draft, data_dirs[name], "restore")
     elsewhere = tuple(name for name in data_dirs if name not in nodes)
     held = origin.taken_ms, loaded.changed_ms, loaded.schedules
     return Restored(*held, declared.now_ms, declared.generation, loaded.runs, data_dirs, elsewhere, aside)
+
+
+def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> tuple[Path, ...]:
+    """Move the old data folders aside, rename the drafts into place, and return the old folders' new paths.
+
+    Raises:
+        Failure: a move failed; the message gives the location of every old folder.
+    """
+    moves = {old: aside_path(old) for old in data_dirs.values() if old.is_dir() and any(old.iterdir())}
+    try:
+        moved = tuple(move_aside(old) for old in moves)
+        for name, draft in drafts.items():
+            rename_into_place(draft, data_dirs[name], "restore")
+    except (OSError, Failure) as fault:
+        cause = str(fault)
+        if isinstance(fault, OSError):
+            cause = f"{fault.filename or 'an old data folder'}: cannot be moved aside: {fault.strerror}"
+        locations = ", ".join(str(aside if os.path.lexists(aside) else old) for old, aside in moves.items())
+        kept = f" The old data folders are at {locations}." if moves else ""
+        raise Failure(
+            f"{cause}.{kept} The restore is incomplete: fix the cause and repeat it before starting any voter"
+        ) from fault
+    return moved
 
 
 def _require_voters_unreachable(voters: Mapping[str, str], is_reachable: Callable[[str], bool]) -> None:

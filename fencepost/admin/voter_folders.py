@@ -41,11 +41,17 @@ def create_disks(
         create_disk(folder, Identity(cluster_id, generation, name, members[name], members), tables)
 
 
-def move_aside(folder: Path) -> Path:
-    """Durably rename a folder to the first free `NAME.old-N`, and return that path. Raises OSError."""
+def aside_path(folder: Path) -> Path:
+    """Return the first free `NAME.old-N` next to a folder."""
     n = 1
     while (aside := folder.with_name(f"{folder.name}.old-{n}")).exists():
         n += 1
+    return aside
+
+
+def move_aside(folder: Path) -> Path:
+    """Durably rename a folder to its `aside_path`, and return that path. Raises OSError, possibly after renaming."""
+    aside = aside_path(folder)
     folder.rename(aside)
     sync_folder(folder.parent)
     return aside

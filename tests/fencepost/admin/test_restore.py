@@ -1,5 +1,6 @@
 """`fencepost restore`: a backup becomes all voters' folders in a later generation, or nothing changes."""
 
+import errno
 import shutil
 import socket
 import sqlite3
@@ -11,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.admin import restore as restoring
+from fencepost.admin import voter_folders
 from fencepost.cluster.snapshot import image
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
 from fencepost.cluster.storage.disk_identity import FolderLock, read_identity
@@ -263,3 +265,35 @@ def test_a_restore_that_is_cut_off_is_repeated_as_a_whole(
     assert restore(backup, cluster) == 0
     assert [generations(cluster)[name] for name in NAMES] == [3, 3, 3]
     assert not list((cluster / "data").glob(".*"))
+
+
+@pytest.mark.parametrize(
+    ("failing", "old_names"),
+    [
+        ("node2", ["node1.old-1", "node2", "node3"]),
+        ("sync", ["node1.old-1", "node2", "node3"]),
+        (".node2.restore", ["node1.old-1", "node2.old-1", "node3.old-1"]),
+    ],
+)
+def test_a_failed_move_reports_where_the_old_folders_are(cluster, backup, capsys, failing, old_names):
+    rename, data = Path.rename, cluster / "data"
+
+    def failing_rename(source, target):
+        if source.name.startswith(failing):
+            raise OSError(errno.EIO, "Input/output error", str(source))
+        return rename(source, target)
+
+    def failing_sync(_):
+        if failing == "sync" and not (data / "node1").exists():
+            raise OSError(errno.EIO, "Input/output error")
+
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(restoring, "_require_voters_unreachable", lambda *_: None)
+        with pytest.MonkeyPatch.context() as faults:
+            faults.setattr(Path, "rename", failing_rename)
+            faults.setattr(voter_folders, "sync_folder", failing_sync)
+            assert restore(backup, cluster) == 1
+        locations = ", ".join(str(data / name) for name in old_names)
+        assert f"Input/output error. The old data folders are at {locations}." in capsys.readouterr().err
+        assert [generations(cluster)[name] for name in old_names] == [1, 1, 1]
+        assert restore(backup, cluster) == 0
