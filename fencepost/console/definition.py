@@ -73,6 +73,7 @@ def timeout_s(definition: ScheduleBody | None) -> float | None:
 
 
 def _describe_edit(event: EventForm) -> str:
+    """Return "changed KEYS", or the action (such as "restored it") if the event lists no keys."""
     if event.fact and event.fact.keys:
         return f"changed {', '.join(event.fact.keys)}"
     return "restored it" if event.to_state == "revived" else f"{event.to_state} it"

@@ -98,6 +98,7 @@ def _posts(states: Mapping[str, int], x: int, share: float) -> Iterator[Post]:
 
 
 def _healthy_count(span: SpanForm) -> int:
+    """Count the span's Succeeded, Active and Pending runs."""
     return sum(count for state, count in span.states.items() if state in {"Succeeded", "Active", "Pending"})
 
 

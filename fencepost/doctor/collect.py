@@ -98,7 +98,11 @@ def _facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
 
 
 def _node(file: Path, clocks: Clocks) -> NodeFacts:
-    """Load a voter's config and, if it belongs to this host, probe all voters and time writes to its disk."""
+    """Load a voter's config and check its ports.
+
+    If it belongs to this host, also probe all voters, time writes to its disk, and collect its certificates, connection
+    limit, program version and SQLite problems. If it is not running, check its data folder too.
+    """
     config = load_node(file)
     ports = {address: host.port_state(address) for address in config.listen.addresses.values()}
     if "elsewhere" in ports.values():

@@ -172,6 +172,7 @@ def _nth_weekday(weekday: int, nth: int) -> Pick:
 
 def _last_weekday(weekday: int) -> Pick:
     def pick(length: int, first: int) -> int | None:
+        """Return the last day of the month that falls on `weekday`, such as the last Friday for `5L`."""
         return length - (weekday_of(length, first) - weekday) % 7
 
     return pick
