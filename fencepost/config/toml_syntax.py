@@ -11,10 +11,11 @@ MAX_CONTAINERS: Final = 150_000
 MAX_DIGITS: Final = 1_000
 
 # Closing quotes are optional, which keeps the scan linear on invalid input.
+# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
 STRING_OR_COMMENT: Final = (
-    r'"{3}(?:[^"\\]++|\\[\s\S]|"(?!""))*+"{0,5}'
-    r"|'{3}(?:[^']++|'(?!''))*+'{0,5}"
-    r'|"(?:[^"\\\n]++|\\.)*+"?'
+    r'"{3}(?:[^"\\]++|\\[\s\S]|"(?!"")|(?!))*+"{0,5}'
+    r"|'{3}(?:[^']++|'(?!'')|(?!))*+'{0,5}"
+    r'|"(?:[^"\\\n]++|\\.|(?!))*+"?'
     r"|'[^'\n]*+'?"
     r"|#[^\n]*+"
 )

@@ -1,13 +1,13 @@
-"""The Python of Debian 12 is 3.11.2: what it has not, or does wrongly, is in no source."""
+"""The source avoids known bugs of Python 3.11.2, which Debian 12 ships."""
 
 import re
 
 from tests.house.test_sizes import ROOT, sources
 
-POSSESSIVE_GROUP = re.compile(r"\)(?:[*+?]|\{[0-9,]+\})\+|\(\?>")
+UNSAFE_GROUP = re.compile(r"(?<!\|\(\?!\))\)(?:[*+?]|\{[0-9,]+\})\+|\(\?>")
 
 
-def test_no_group_of_a_pattern_is_possessive() -> None:
-    """It matches less there than it should; a set such as `[^x]*+` is right."""
-    found = [str(path.relative_to(ROOT)) for path in sources() if POSSESSIVE_GROUP.search(path.read_text())]
-    assert not found
+def test_possessive_groups_end_with_a_failing_alternative() -> None:
+    """3.11.2 keeps the input that a failed repetition consumed. A final `|(?!)` resets the position."""
+    assert UNSAFE_GROUP.search("(?:ab)*+")
+    assert not [str(path.relative_to(ROOT)) for path in sources() if UNSAFE_GROUP.search(path.read_text())]

@@ -9,7 +9,10 @@ from typing import Final
 
 from fencepost.schedules.importing.job import Defaults, Review
 
-_USER_COLUMN: Final = re.compile(r"(\w[\w.@-]*+\$?)[ \t]++((?:-[nqs]++[ \t]++)*+)(?!\d*+[<>])([^\s&|;#-].*)", re.ASCII)
+# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
+_USER_COLUMN: Final = re.compile(
+    r"(\w[\w.@-]*+\$?)[ \t]++((?:-[nqs]++[ \t]++|(?!))*+)(?!\d*+[<>])([^\s&|;#-].*)", re.ASCII
+)
 _ONLY_ACCOUNTS: Final = frozenset({"root", "www-data", "nobody", "apache", "wwwrun", "ubuntu", "ec2-user"})
 _ALSO_ACCOUNTS: Final = frozenset({"backup", "git", "mail", "mysql", "nginx", "postgres"})
 _PROGRAM: Final = re.compile(

@@ -23,8 +23,9 @@ _HARMLESS: Final = frozenset(
     {"id", "displayname", "owner", "metadata", "status", "next"}
     | {"success_count", "error_count", "last_success", "last_error"}
 )
+# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
 _TOKEN: Final = re.compile(
-    r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]|\\.)*+)"|(?P<bare>(?:[^ \t\r\n'"\\;&|<>()`]|\\.)++)"""
+    r"""'(?P<single>[^']*)'|"(?P<double>(?:[^"\\]|\\.|(?!))*+)"|(?P<bare>(?:[^ \t\r\n'"\\;&|<>()`]|\\.|(?!))++)"""
     r"|(?P<space>[ \t\r\n]+)|.",
     re.DOTALL,
 )

@@ -12,7 +12,8 @@ import yaml
 from fencepost.errors import Mistake
 from fencepost.schedules.importing.limits import MAX_DEPTH, MAX_INPUT_BYTES, MAX_VALUES, check_limit
 
-_JSON_STRING: Final = re.compile(r'"(?:[^"\\]++|\\.)*+"?')
+# `|(?!)` never matches; it works around a bug in the possessive groups of Python 3.11.2.
+_JSON_STRING: Final = re.compile(r'"(?:[^"\\]++|\\.|(?!))*+"?')
 
 
 class _Loader(getattr(yaml, "CSafeLoader", yaml.SafeLoader)):  # type: ignore[misc]  # libyaml is optional
