@@ -23,8 +23,8 @@ def test_every_subpackage_has_tests_and_a_row() -> None:
     assert len(subpackages) > 15
     for subpackage in subpackages:
         assert f"`{subpackage}`" in rows
-        process_test = TESTS / "processes" / f"test_{Path(subpackage).name}.py"
-        assert any((TESTS / subpackage).glob("test_*.py")) or process_test.exists(), subpackage
+        examples = re.findall(rf"`{subpackage}`.*`tests/([\w/]+\.py)`", rows)
+        assert any(path.is_file() for path in (*(TESTS / subpackage).glob("test_*.py"), *map(TESTS.joinpath, examples)))
 
 
 @pytest.mark.host

@@ -152,7 +152,7 @@ def test_a_new_host_comes_renews_its_credential_and_goes(tmp_path: Path) -> None
 def test_people_hand_out_no_more_than_they_have(tmp_path: Path) -> None:
     with running_cluster(tmp_path, voters=3, workers=0) as cluster:
         refused = cluster.cli("credential", "add", "rita", "--role", "recovery")
-        assert (refused.returncode, "not of 'recovery'" in refused.stderr) == (1, True)
+        assert (refused.returncode, "not 'recovery'" in refused.stderr) == (1, True)
         invitation = invited(cluster, "credential", "add", "rita", "--role", "recovery", config="recovery.toml")
         assert join(tmp_path / "rita", invitation).returncode == 0
         for node in (1, 2, 3):  # each knows her at once, whoever recorded it

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 CONTACT_S = 6.0
 _ONE_AT_A_TIME = Lock()
-WORKERS_TIMING = "poll_wait_s = 1.0\npoll_pause_s = 0.05\nbackoff_first_s = 0.05\nbackoff_most_s = 0.3\ndenied_repeat_s = 0.3\nengine_missing_s = 0.5\nengine_silent_s = 8.0"
+WORKERS_TIMING = "poll_wait_s = 1.0\npoll_pause_s = 0.05\nbackoff_first_s = 0.05\nbackoff_most_s = 0.3\ndenied_repeat_s = 0.3\nengine_missing_s = 0.5"
 
 
 class CrashWorker:
@@ -44,11 +44,12 @@ class CrashWorker:
 
     def _written(self, file: str, data: Path, grant_expiry_s: float = HANG_S) -> Path:
         path = self._harness.cluster.dir / f"{file}.{self.name}.toml"
+        silent_s = 8.0 if self.name == "job-silent" else HANG_S  # only that scenario waits for this timeout
         path.write_text(
             f'name = "{self.worker_name}"\npools = ["{self.name}"]\nslots = 4\ndata_dir = "{data}"\n'
             f'admission_urls = ["http://127.0.0.1:{self.proxy.port}"]\ncredential = "credentials/{self.worker_name}.token"\n'
             'networks = ["127.0.0.0/8"]\n'
-            f"[timing]\n{WORKERS_TIMING}\ngrant_expiry_s = {grant_expiry_s}\n"
+            f"[timing]\n{WORKERS_TIMING}\ngrant_expiry_s = {grant_expiry_s}\nengine_silent_s = {silent_s}\n"
         )
         return path
 

@@ -191,7 +191,7 @@ def test_a_credential_with_ever_new_incarnations_is_remembered_once() -> None:
             owned = one.runner.owned
             assert owned is not None
             kept = owned.workers
-            assert [len(kept._contacts), len(kept._held_polls), len(kept._last_sent)] == [1, 0, 1]
+            assert [len(kept._contacts), len(kept.polls._polls), len(kept._last_sent)] == [1, 0, 1]
             assert refused >= 149, "and only the life that stands is heard"
 
     simulate(story)
