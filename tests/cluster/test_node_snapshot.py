@@ -36,6 +36,7 @@ def open_small(home: Path, name: str) -> Node:
     )
 
 
+@pytest.mark.slow
 async def test_a_voter_that_was_away_is_sent_a_snapshot_while_the_others_work(tmp_path: Path) -> None:
     for name in NAMES:
         disk(tmp_path, name, 3)

@@ -152,6 +152,7 @@ MESSAGES: dict[str, dict[str, Any]] = {
 
 
 @pytest.mark.parametrize("path", list(MESSAGES))
+@pytest.mark.slow
 def test_handler_and_document_agree_on_what_is_a_message(path: str) -> None:
     name = OPERATIONS[path][0].__name__
     schema = DOCUMENT["components"]["schemas"][name]

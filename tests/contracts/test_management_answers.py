@@ -475,6 +475,7 @@ async def replays(*, whole_incarnation):
     return at.members
 
 
+@pytest.mark.slow
 async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatch: pytest.MonkeyPatch) -> None:
     night = a_bad_night()
     owner, _ = served(night)

@@ -26,6 +26,7 @@ def schemas(part):
             yield from schemas(value)
 
 
+@pytest.mark.slow
 def test_schemas_are_valid_and_use_only_known_keywords(document):
     combined = {"allOf": list(schemas(document))}
     Validator.check_schema(combined)

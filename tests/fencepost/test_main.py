@@ -462,6 +462,7 @@ def in_shell(command: str) -> subprocess.CompletedProcess[bytes]:
     [(">/dev/full", "No space left"), (">&-", "Bad file descriptor"), ("> >(true)", None)],
     ids=["a full disk", "closed", "a reader that left"],
 )
+@pytest.mark.slow
 def test_a_change_that_was_done_is_done_whatever_becomes_of_its_output(
     tmp_path: Path, lost: str, said: str | None
 ) -> None:
@@ -475,6 +476,7 @@ def test_a_change_that_was_done_is_done_whatever_becomes_of_its_output(
     assert ended.stderr.count(b"\n") == 1
 
 
+@pytest.mark.slow
 def test_an_outcome_is_told_by_the_exit_code_where_nothing_at_all_can_be_written(tmp_path: Path) -> None:
     done, lost = answers(200, {"run_id": "r7", "state": "Pending"}), hangs_up
     with ScriptedVoter(done, done, lost, answers(200, [])) as voter:
@@ -485,6 +487,7 @@ def test_an_outcome_is_told_by_the_exit_code_where_nothing_at_all_can_be_written
     assert codes == [0, 0, 3, 1]
 
 
+@pytest.mark.slow
 def test_a_read_that_cannot_be_written_ends_with_1_and_one_line() -> None:
     ended = in_shell(f"{fencepost('next', '* * * * *')} >/dev/full")
     assert ended.returncode == 1
@@ -497,6 +500,7 @@ def test_a_folder_that_was_created_is_created_whatever_becomes_of_the_output(tmp
     assert ended.stderr.decode().startswith(f"fencepost: created {tmp_path / 'c'}; the output could not be written")
 
 
+@pytest.mark.slow
 def test_a_reader_that_went_away_is_no_reason_for_a_traceback() -> None:
     command = [sys.executable, "-m", "fencepost", "next", "* * * * *", "-n", "5000"]
     buffered = {name: value for name, value in os.environ.items() if name != "PYTHONUNBUFFERED"}

@@ -2,9 +2,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 PARTS = "fencepost.main, fencepost.process.runner_process, fencepost.process.worker_process"
 
 
+@pytest.mark.slow
 def test_modules_of_a_user_with_the_names_of_our_folders_are_left_alone(tmp_path: Path) -> None:
     for name in ("cluster", "runner", "worker"):
         (tmp_path / f"{name}.py").write_text("raise SystemExit(f'{__name__} of the user was imported')\n")

@@ -134,6 +134,7 @@ async def test_whoever_takes_all_connections_keeps_nobody_out(socket: sockets.so
         assert (await polled)[0] == 200
 
 
+@pytest.mark.slow
 async def test_whoever_does_not_read_an_answer_keeps_nobody_out(socket: sockets.socket) -> None:
     house = House()
     house.body = json.dumps({"certainty": "x" * (32 << 20)}).encode()  # more than any buffer between the two holds

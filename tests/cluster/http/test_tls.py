@@ -192,6 +192,7 @@ async def test_whoever_has_shaken_hands_gives_way_to_nobody_who_does(
 
 
 @pytest.mark.parametrize(("connections", "shaking"), [(20, 4_096), (4_096, 20)])
+@pytest.mark.slow
 async def test_a_thousand_half_handshakes_hold_up_nobody(
     issuer: ClusterCA, monkeypatch: pytest.MonkeyPatch, connections: int, shaking: int
 ) -> None:

@@ -129,6 +129,7 @@ def raw_frames(draw: st.DrawFn) -> bytes:
 @ROLES
 @settings(max_examples=30, suppress_health_check=[HealthCheck.too_slow])
 @given(raws=st.lists(raw_frames(), min_size=1, max_size=12))
+@pytest.mark.slow
 def test_no_frame_of_a_member_stops_a_voter_or_moves_what_is_committed(
     become: Callable[[Bench], None], raws: list[bytes]
 ) -> None:

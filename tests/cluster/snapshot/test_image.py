@@ -106,6 +106,7 @@ def test_it_is_of_one_moment_while_the_writer_goes_on(source: sqlite3.Connection
     assert out.getvalue() == before
 
 
+@pytest.mark.slow
 def test_a_changed_byte_anywhere_is_noticed(source: sqlite3.Connection) -> None:
     source.execute("DELETE FROM deep WHERE size > ?", (3 - (1 << 62),))
     content = written(source)

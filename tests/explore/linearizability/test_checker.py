@@ -169,6 +169,7 @@ def lived(dice: random.Random, clients: int, operations: int, unknown_share: flo
     return history
 
 
+@pytest.mark.slow
 def test_thousands_of_operations_need_few_ways() -> None:
     history = lived(random.Random(1), clients=4, operations=5000, unknown_share=0.005)
     assert sum(isinstance(o.outcome, Unknown) for o in history) > 10

@@ -32,11 +32,13 @@ def test_dying_anywhere_leaves_what_was_synced_and_nothing_that_was_not_written(
     assert reopened.opened > 120, "the ways of dying differ too little to show anything"
 
 
+@pytest.mark.slow
 def test_a_log_that_is_not_flushed_is_found_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(LogStore, "flush", lambda log: log._put_mark(durably=False))
     assert found_wrong("its disk is in 0")  # whose term the high-water mark keeps
 
 
+@pytest.mark.slow
 def test_a_name_that_is_not_synced_is_found_lost(monkeypatch: pytest.MonkeyPatch) -> None:
     """Without it a power loss takes the installed snapshot away, whose log is compacted already."""
     monkeypatch.setattr("fencepost.cluster.snapshot.installer.fsync", Unsynced)

@@ -18,6 +18,7 @@ def test_nothing_acknowledged_is_lost_and_nobody_diverges(first: int) -> None:
     assert acknowledged > SEEDS_PER_TEST, "the faults left no room for work: this shows nothing"
 
 
+@pytest.mark.slow
 def test_a_seed_replays_exactly() -> None:
     _, once = run_seed(3)
     _, again = run_seed(3)

@@ -45,6 +45,7 @@ def connect_to_the_living(world: World, name: str) -> None:
 
 
 @pytest.mark.parametrize("order", [*permutations(NAMES)], ids="-".join)
+@pytest.mark.slow
 def test_c70_after_a_power_cut_of_all_any_order_of_starts_finds_everything(tmp_path: Path, order: list[str]) -> None:
     world, leader = working(tmp_path)
     asked = committed(world, leader, 25)

@@ -378,6 +378,7 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
 
 
 @pytest.mark.parametrize("place", range(1, 40, 2))
+@pytest.mark.slow
 def test_a_leader_may_die_at_any_place_of_a_replacement(tmp_path: Path, place: int) -> None:
     world, leader, (lost, _) = cluster(tmp_path)
     kept = work(world)

@@ -57,6 +57,7 @@ def sound_at_end(world: World) -> None:
     assert world.violations == []
 
 
+@pytest.mark.slow
 def test_the_log_is_bounded_on_every_voter_and_a_restart_needs_no_more_of_it(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     for _ in range(20):
@@ -71,6 +72,7 @@ def test_the_log_is_bounded_on_every_voter_and_a_restart_needs_no_more_of_it(tmp
     sound_at_end(world)
 
 
+@pytest.mark.slow
 def test_a_voter_that_missed_thousands_is_sent_a_snapshot_under_load_and_no_commit_waits(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
@@ -308,6 +310,7 @@ def test_a_leader_that_loses_its_office_sends_no_more_and_its_successor_begins_a
     assert world.installed == 1
 
 
+@pytest.mark.slow
 def test_the_log_behind_the_copy_stays_until_the_voter_has_caught_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -350,6 +353,7 @@ def test_pieces_move_neither_commit_index_nor_term_nor_log(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("place", range(1, 25, 4))
 @pytest.mark.parametrize("power", [False, True])
+@pytest.mark.slow
 def test_the_receiver_may_die_at_any_place_of_an_installation(tmp_path: Path, place: int, *, power: bool) -> None:
     world, leader, late = cluster(tmp_path, Bounds(every_entries=20, keep_entries=5, piece_bytes=1 << 16))
     world.kill(late)

@@ -79,6 +79,7 @@ def test_all_die_at_once_and_everything_acknowledged_is_there(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("place", range(1, 30))
+@pytest.mark.slow
 def test_a_leader_may_die_at_any_place_of_its_tick(tmp_path: Path, place: int) -> None:
     world, leader = cluster(tmp_path)
     first = world.propose(leader.name)
@@ -302,6 +303,7 @@ def expect_stopped(world: World, name: str) -> None:
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
 @pytest.mark.parametrize("commands", [1, 600])
+@pytest.mark.slow
 def test_a_voter_whose_state_differs_stops_and_the_majority_goes_on(tmp_path: Path, who: str, commands: int) -> None:
     world, leader = cluster(tmp_path)
     odd = leader if who == "leader" else world.live[others(world, leader)[0]]

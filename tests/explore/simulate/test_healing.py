@@ -16,6 +16,7 @@ from tests.explore.simulate.views import Read, Views
 from tests.explore.simulate.world import World
 
 
+@pytest.mark.slow
 def test_work_that_never_ends_and_begins_after_the_last_run_ended_is_stopped_too(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -38,6 +39,7 @@ def test_work_that_never_ends_and_begins_after_the_last_run_ended_is_stopped_too
     assert not ended.violations
 
 
+@pytest.mark.slow
 def test_a_voter_that_never_gets_its_tables_back_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(SnapshotSender, "pieces", lambda *_: None)
     monkeypatch.setattr(healing, "STOPS", 0)

@@ -42,6 +42,7 @@ def test_oracle_detects_defect_of_version_1(name):
     assert "\n".join(violations).startswith(VERSION_1_DEFECTS[name])
 
 
+@pytest.mark.slow
 def test_saved_plan_replays_exactly():
     plan = draw_operations(5)
     with quieted():

@@ -33,6 +33,7 @@ def saved_plans():
 
 
 @pytest.mark.parametrize("path", list(saved_plans()))
+@pytest.mark.slow
 def test_what_was_found_once_stays_repaired(path: Path) -> None:
     with quieted():
         ended = run_plan(Plan.from_json(path.read_text(encoding="utf-8")))

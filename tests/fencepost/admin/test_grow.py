@@ -186,6 +186,7 @@ def small_files() -> Iterator[None]:
     signal.signal(signal.SIGXFSZ, handler)
 
 
+@pytest.mark.slow
 def test_where_the_disk_takes_no_more_the_old_voter_still_starts(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -198,6 +199,7 @@ def test_where_the_disk_takes_no_more_the_old_voter_still_starts(
     assert may_start(folder) == {"node1": 1}
 
 
+@pytest.mark.slow
 def test_a_fault_after_the_decision_says_to_repeat_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     (folder / ".worker.toml.new").mkdir()  # in the way of what it writes there
@@ -242,6 +244,7 @@ def test_each_refusal_is_one_line_and_changes_nothing(tmp_path: Path, capsys: py
     assert may_start(folder) == {"node1": 1}
 
 
+@pytest.mark.slow
 def test_the_old_voter_says_that_it_has_grown(tmp_path: Path) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     before = (folder / "node1.toml").read_text()

@@ -235,6 +235,7 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize("message", REFUSALS)
+@pytest.mark.slow
 def test_unusable_folders_are_refused_and_left_unchanged(data, message):
     REFUSALS[message](data)
     before = files(data)

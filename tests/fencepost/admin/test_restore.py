@@ -107,6 +107,7 @@ def test_the_same_backup_restored_again_begins_a_later_generation_still(cluster:
 
 
 @pytest.mark.parametrize("lost", ["removed", "spoilt"])
+@pytest.mark.slow
 def test_what_was_moved_aside_alone_never_begins_a_generation_that_was_there(
     cluster: Path, backup: Path, lost: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -123,6 +124,7 @@ def test_what_was_moved_aside_alone_never_begins_a_generation_that_was_there(
 
 
 @pytest.mark.parametrize("begun", ["init", "init, and work", "voter prepare"])
+@pytest.mark.slow
 def test_a_voter_that_was_made_after_the_loss_tells_nothing_of_earlier_generations(
     cluster: Path, backup: Path, tmp_path: Path, begun: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -71,6 +71,7 @@ async def said(voter: Voter, line: str) -> LineResponse:
 
 
 @pytest.mark.parametrize("body", DEFINITIONS.values(), ids=DEFINITIONS)
+@pytest.mark.slow
 async def test_what_is_shown_is_taken_back_as_no_change(tmp_path: Path, body: dict[str, Any]) -> None:
     owner, _, _ = live_cluster()
     assert (await change(owner, "/v1/apply", {"schedules": [body], "calendars": CALENDARS}, 1)).status == 200

@@ -44,6 +44,7 @@ def _read(terminal: int) -> bytes:
         return b""
 
 
+@pytest.mark.slow
 def test_a_person_gets_colours_and_short_ids_unless_they_want_none(tmp_path: Path) -> None:
     with ScriptedVoter(*[responds(list[RunForm], [RUN])] * 3) as voter:
         words = ["runs", "--config", operator(tmp_path, voter.url)]
@@ -65,6 +66,7 @@ def test_a_person_gets_colours_and_short_ids_unless_they_want_none(tmp_path: Pat
     ],
     ids=["a voter and a worker", "a command in a pipe"],
 )
+@pytest.mark.slow
 def test_nobody_else_loads_what_a_terminal_needs(tmp_path: Path, what: str) -> None:
     with ScriptedVoter(responds(list[RunForm], [RUN])) as voter:
         words = ["runs", "--config", operator(tmp_path, voter.url)]

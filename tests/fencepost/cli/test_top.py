@@ -64,6 +64,7 @@ def picture() -> tuple[Act, ...]:
     return responds(StatusForm, STATUS), answers(200, []), answers(200, []), answers(200, [])
 
 
+@pytest.mark.slow
 def test_q_ends_it_though_nobody_is_there(tmp_path: Path) -> None:
     top = Watched(operator(tmp_path, closed_url()))
     top.wait_for("cannot connect to any voter")
@@ -71,6 +72,7 @@ def test_q_ends_it_though_nobody_is_there(tmp_path: Path) -> None:
     assert top.ends() == 0
 
 
+@pytest.mark.slow
 def test_the_last_picture_stays_and_says_how_old_it_is_once_the_voter_is_away(tmp_path: Path) -> None:
     with ScriptedVoter(*picture()) as voter:
         top = Watched(operator(tmp_path, voter.url))

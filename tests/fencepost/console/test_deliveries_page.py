@@ -171,6 +171,7 @@ async def test_who_may_not_send_sees_no_button_for_it(told: night.Night) -> None
         assert "Redeliver" not in text
 
 
+@pytest.mark.slow
 async def test_an_endpoint_that_nothing_was_sent_to_is_not_said_to_be_well() -> None:
     story = payouts.a_night(bad=False)
     story.apply(endpoints=(rigged_endpoint("pager", namespace="ops"),))
@@ -182,6 +183,7 @@ async def test_an_endpoint_that_nothing_was_sent_to_is_not_said_to_be_well() -> 
         assert rows(text, "endpoints")[0].startswith("ops/pager https://ledger.example/… Unused")
 
 
+@pytest.mark.slow
 async def test_where_there_is_no_endpoint_nothing_is_listed() -> None:
     async with console(payouts.voters(bad=False)) as site:
         await site.sign_in()

@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from fencepost.console.causes import group_by_cause
 from fencepost.console.fence import history_posts as drawn
 from fencepost.models.runs import RangeForm, RunForm, SpanForm
@@ -51,6 +53,7 @@ async def test_what_runs_now_is_said_wherever_somebody_looks_for_it() -> None:
         assert active.startswith("03:11:30 Active ops/ping for 1 min 10 s worker1")
 
 
+@pytest.mark.slow
 async def test_the_first_page_says_when_the_last_backup_was_taken_or_that_there_is_none() -> None:
     for voters, said in (
         (night.voters(night.a_bad_night().db), "none recorded"),

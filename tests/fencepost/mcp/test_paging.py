@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -30,6 +31,7 @@ def leaves(answer: object) -> Iterator[str]:
 
 
 @given(ANSWERS)
+@pytest.mark.slow
 def test_parts_fit_and_say_all_in_the_same_order(answer: object) -> None:
     parts = list(split_json(answer, MOST))
     assert [letter for part in parts for letter in leaves(part)] == list(leaves(answer))

@@ -263,6 +263,7 @@ async def test_the_recovery_page_is_there_to_read() -> None:
             await client.read_resource("file:///etc/passwd")
 
 
+@pytest.mark.slow
 def test_voters_workers_and_other_commands_do_not_import_the_library() -> None:
     parts = "fencepost.main, fencepost.process.runner_process, fencepost.process.worker_process"
     program = f"import sys, {parts}; print([each for each in ('mcp', 'pydantic') if each in sys.modules])"

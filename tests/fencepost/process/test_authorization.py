@@ -229,6 +229,7 @@ def told(method: str, status: int, text: str, foreign: Sequence[str]) -> str:
     return "not there" if status == 404 or has_none else "let in"
 
 
+@pytest.mark.slow
 async def test_every_path_answers_everybody_as_the_table_says(house: House) -> None:
     """A change that is to be let in lacks its key: it is refused as incomplete, and changes nothing."""
     await troubled(house)
@@ -318,6 +319,7 @@ WRONG = {
 }
 
 
+@pytest.mark.slow
 async def test_c81_every_wrong_bearer_is_answered_alike_on_every_path(
     house: House, capfd: pytest.CaptureFixture[str]
 ) -> None:

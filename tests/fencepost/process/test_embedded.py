@@ -91,6 +91,7 @@ async def test_it_says_what_it_offers_to_whom_and_when_contact_is_lost_and_found
     await runner.cleanup()
 
 
+@pytest.mark.slow
 def test_a_program_without_a_log_of_its_own_says_it_on_standard_error(tmp_path: Path) -> None:
     file = worker_file(tmp_path, "http://127.0.0.1:9")
     program = f"""if True:

@@ -90,6 +90,7 @@ async def test_listed_attempts_keep_their_revisions(voter):
         ({"command": "schedules", "limit": "many"}, "limit"),
     ],
 )
+@pytest.mark.slow
 async def test_invalid_lines_change_nothing(voter, line, cause):
     answer = await said(voter, line)
     assert (answer.certainty, voter.owner.ops) == ("not_done", [])

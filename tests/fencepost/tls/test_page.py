@@ -49,6 +49,7 @@ def test_a_plain_cluster_gets_tls_by_hand(tmp_path: Path) -> None:
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl here: apt-get install openssl")
 @pytest.mark.parametrize("first_ca", ["init", "openssl"])
+@pytest.mark.slow
 def test_hosts_one_step_apart_connect_throughout_a_ca_rotation(tmp_path, first_ca):
     create_ca, issue, trust_both, install_key, remove_old = blocks("sh")
     files = tmp_path / "credentials"

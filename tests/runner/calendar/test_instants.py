@@ -50,6 +50,7 @@ def test_agrees_with_the_oracle_around_every_kind_of_change(
 
 @settings(max_examples=60)
 @given(st.sampled_from(sorted(names())), st.sampled_from(POLICIES), st.integers(0, 2**32))
+@pytest.mark.slow
 def test_agrees_with_the_oracle_in_any_zone_at_any_time(name: str, policy: DstPolicy, seed: int) -> None:
     rng = random.Random(seed)
     centre = SINCE + timedelta(seconds=rng.randrange(int((UNTIL - SINCE).total_seconds())))

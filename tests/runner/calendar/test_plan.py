@@ -167,6 +167,7 @@ TRIGGERS = st.one_of(
 
 
 @given(TRIGGERS, st.lists(st.integers(0, 40 * HOUR), min_size=2, max_size=6), st.integers(0, 10**7))
+@pytest.mark.slow
 def test_every_planned_instant_is_accounted_for_once_however_often_one_looks(
     trigger: Cron | Every, looks: list[int], anchor_ms: int
 ) -> None:

@@ -31,6 +31,7 @@ def commands_of(path: Path, monkeypatch: pytest.MonkeyPatch) -> list[bytes]:
 
 
 @pytest.mark.parametrize("path", STORIES, ids=lambda path: path.stem)
+@pytest.mark.slow
 def test_a_story_goes_alike_however_memory_is_treated(path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert difference(CLUSTER, commands_of(path, monkeypatch)) is None
 

@@ -218,6 +218,7 @@ def run_times(book: Book, count: int) -> None:
 
 
 @pytest.mark.parametrize("retention_s", [3_600, 30 * 86_400])
+@pytest.mark.slow
 def test_what_forgetting_costs_depends_on_what_goes_and_never_on_what_stays(retention_s: int) -> None:
     costs = set()
     for keep in (20, 400):
@@ -272,6 +273,7 @@ def test_a_set_of_runs_costs_as_many_statements_as_one() -> None:
     assert costs[1].total() <= 15
 
 
+@pytest.mark.slow
 def test_the_database_stops_growing() -> None:
     book = keeping(30)
     pages = []

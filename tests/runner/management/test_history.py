@@ -14,6 +14,7 @@ async def asked(**more: object) -> list[dict[str, int]]:
     return [row["states"] for row in rows]
 
 
+@pytest.mark.slow
 async def test_each_span_says_what_its_instants_came_to() -> None:
     spans = await asked()
     assert spans[0] == {"Succeeded": 5}, "what is due every 10, 30 and 60 minutes"
@@ -23,6 +24,7 @@ async def test_each_span_says_what_its_instants_came_to() -> None:
     assert spans[-4:] == [{}] * 4
 
 
+@pytest.mark.slow
 async def test_it_tells_the_same_where_runs_are_too_many_to_read_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     whole = await asked()
     monkeypatch.setattr(history, "MANY", 20)

@@ -133,6 +133,7 @@ def test_an_instant_waits_only_so_long_for_a_worker_that_stays_away() -> None:
 
 @pytest.mark.parametrize("leads_s", [-0.001, 0.001, 0.74])
 @pytest.mark.parametrize("lost_s", [-2.6, -0.001, 0.002])
+@pytest.mark.slow
 def test_c37_an_instant_in_the_gap_between_two_owners_has_its_one_run(lost_s: float, leads_s: float) -> None:
     """The old owner may stop before the instant, at it, or with its command on the way."""
 
@@ -255,6 +256,7 @@ def test_c45_a_trigger_whose_reply_was_lost_is_repeated_at_the_next_owner_and_ma
     simulate(story)
 
 
+@pytest.mark.slow
 def test_c45_the_key_is_kept_through_many_other_commands_and_in_a_snapshot() -> None:
     async def story() -> None:
         one = voter()

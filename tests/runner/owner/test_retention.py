@@ -183,6 +183,7 @@ def left_of(one: Voter, done: list[str]) -> list[str]:
     return [row.run_id for row in one.runs() if isinstance(row, Run) and row.run_id in done]
 
 
+@pytest.mark.slow
 def test_a_number_of_runs_is_kept_while_more_are_made() -> None:
     async def story() -> None:
         one = voter(linger_s=2.0)
@@ -197,6 +198,7 @@ def test_a_number_of_runs_is_kept_while_more_are_made() -> None:
     simulate(story)
 
 
+@pytest.mark.slow
 def test_a_run_is_there_for_a_minute_after_its_end_however_few_are_kept() -> None:
     async def story() -> None:
         one = voter()

@@ -175,6 +175,7 @@ def rare_schedules() -> list[schedule_spec.ScheduleSpec]:
     return [spec(f"rare{n}", RARE, schedule_id=f"id{n:04}") for n in range(1_000)]
 
 
+@pytest.mark.slow
 def test_a_new_owner_of_a_thousand_rare_schedules_reckons_in_slices_and_serves_meanwhile(looks: list[None]) -> None:
     async def story() -> None:
         log = FakeLog()

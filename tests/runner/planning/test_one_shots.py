@@ -128,6 +128,7 @@ ENDINGS = (
 
 
 @pytest.mark.parametrize(("at_ms", "end"), ENDINGS)
+@pytest.mark.slow
 def test_c29_after_its_end_nothing_brings_it_back(at_ms: int, end: Callable[[Voter], Awaitable[str]]) -> None:
     """Three restarts, a change of owners, a snapshot, the same definition again, and an edit of anything else."""
     definition = once(at_ms)

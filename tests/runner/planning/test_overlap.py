@@ -136,6 +136,7 @@ def assert_one_after_the_other(worker: AtWork, minutes: list[int]) -> None:
         assert ended_s <= began_s < ended_s + 6
 
 
+@pytest.mark.slow
 def test_c24_queue_one_keeps_the_one_that_waits_and_skips_what_comes_after_it() -> None:
     async def story(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_one"))
@@ -149,6 +150,7 @@ def test_c24_queue_one_keeps_the_one_that_waits_and_skips_what_comes_after_it() 
     story_of(story)
 
 
+@pytest.mark.slow
 def test_c24_queue_all_lets_so_many_wait_and_counts_what_is_too_many() -> None:
     async def story(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="queue_all", queue_limit=2))
@@ -164,6 +166,7 @@ def test_c24_queue_all_lets_so_many_wait_and_counts_what_is_too_many() -> None:
 
 
 @pytest.mark.parametrize(("limit", "skipped"), [(10, []), (2, [3, 6])])
+@pytest.mark.slow
 def test_c24_allow_runs_all_side_by_side_as_far_as_its_limit_goes(limit: int, skipped: list[int]) -> None:
     async def story(one: Voter) -> None:
         await one.apply(spec(trigger=MINUTELY, overlap="allow", max_concurrent=limit))
@@ -190,6 +193,7 @@ def test_c24_what_waits_longer_than_its_window_is_missed() -> None:
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
+@pytest.mark.slow
 def test_c24_what_is_caught_up_runs_one_after_the_other_whatever_the_policy(overlap: Any) -> None:
     """Down from before minute 1 to after minute 4; all four run, oldest first, and none beside another."""
 
@@ -238,6 +242,7 @@ async def _restored(one: Voter) -> None:
 
 
 @pytest.mark.parametrize("change", [_edited, _applied_anew, _resumed, _restored])
+@pytest.mark.slow
 def test_c19_an_instant_counts_only_if_it_is_later_than_what_planned_it(
     change: Callable[[Voter], Awaitable[None]],
 ) -> None:

@@ -3,6 +3,7 @@
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -150,6 +151,7 @@ def test_no_limit_is_ever_exceeded_and_no_place_idles_that_all_limits_allow(
 
 
 @given(places=some_places, others=st.lists(work, max_size=60), wanted=work)
+@pytest.mark.slow
 def test_no_kind_and_no_pool_takes_the_places_that_another_has_for_itself(
     places: Places, others: list[Work], wanted: Work
 ) -> None:

@@ -7,6 +7,7 @@ from random import Random
 from tempfile import TemporaryDirectory
 from unittest.mock import patch
 
+import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
@@ -58,6 +59,7 @@ def heard(registry: WorkerRegistry, poll: Poll) -> Contact:
     )
 )
 @example(story=RETURNING)
+@pytest.mark.slow
 def test_a_listing_that_passes_for_whole_is_what_the_worker_holds(story: list[tuple[str, int | str]]) -> None:
     """Rows come, change and go, polls and answers are lost, and two voters take turns to own; each remembers what it heard."""
     with (

@@ -215,6 +215,7 @@ def test_thousands_of_jobs_are_asked_after_in_turn(folder: Path, is_new: bool) -
     simulate(story)
 
 
+@pytest.mark.slow
 async def test_jobs_that_wait_cost_neither_a_connection_nor_a_task_each(folder: Path) -> None:
     script = Script(POST=accepted(), GET=standing("running", head="Retry-After: 3600\r\n"))
     async with receiver(script) as at, remote(folder, PollSettings()) as engine, asyncio.timeout(60):

@@ -6,6 +6,8 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
 
+import pytest
+
 from fencepost.cluster.messages import Matched, Vote, decode_frame
 from fencepost.cluster.snapshot.installer import recover_stores
 from fencepost.cluster.storage.checkpoint_db import CheckpointStore
@@ -128,6 +130,7 @@ def test_hazard_04_l1_ours_drops_nothing_from_the_log_that_the_checkpoint_may_lo
 # ---- 5, L2: a compaction that is cut short
 
 
+@pytest.mark.slow
 def test_hazard_05_l2_ours_may_die_at_any_place_of_a_compaction(ours: NewOurs) -> None:
     rig = ours(bounds=SMALL)
     eight_commands(rig)

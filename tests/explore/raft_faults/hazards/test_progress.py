@@ -46,6 +46,7 @@ def test_hazard_16_r_ours_finds_where_the_logs_part_and_sends_the_rest_once(ours
 
 
 @pytest.mark.parametrize("size", [65_536, 131_000 - 12, 131_072, 4_000_000])
+@pytest.mark.slow
 def test_hazard_17_m_ours_sends_a_large_command_whole(ours: NewOurs, size: int) -> None:
     rig = ours(batch_bytes=65_536)
     rig.begin()

@@ -264,6 +264,7 @@ def test_counts_are_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str])
 
 
 @pytest.mark.parametrize("form", TEXTS)
+@pytest.mark.slow
 def test_legacy_bytes_matter_only_in_commands(tmp_path, capsys, form):
     file = tmp_path / "file"
     comment = "" if form == "dkron" else "# café\n"

@@ -40,6 +40,7 @@ FRAGMENTS += ["${X}", "%H", "/0", "!!bool ", "!!int ", *"\n\u2028\xa0\x1c '\"\\%
 
 
 @pytest.mark.parametrize("name", SAMPLES)
+@pytest.mark.slow
 def test_mutated_input_never_crashes(tmp_path, name):
     assert imported(tmp_path, SAMPLES[name]).schedules
     random, errors = Random(name), []
