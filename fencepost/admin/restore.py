@@ -31,7 +31,6 @@ from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries, schema
-from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.ids import instant_text
 
 MAX_SKEW_MS: Final = 3_600_000
@@ -284,8 +283,7 @@ def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -
         head = queries.head(db)
         proves_generation = head.restored_ms is not None and head.generation > origin.generation
         if newest is not None and not proves_generation:
-            after = EventCursor(newest.revision, newest.ordinal + 1)
-            proves_generation = queries.events(db, run_id=None, limit=1, before=after) == [newest]
+            proves_generation = queries.has_event(db, newest)
         return head.now_ms, proves_generation
     return 0, False
 
@@ -297,7 +295,7 @@ def next_steps(restored: Restored) -> str:
         f"restored the backup of {instant_text(restored.taken_ms)} as generation {restored.generation}",
         f"  schedules: {restored.schedules}; newest change: {instant_text(restored.changed_ms)}",
         f"  unfinished runs: {runs}",
-        f"  commands due between the backup and {instant_text(restored.restored_ms)} are skipped",
+        f"  commands due between the backup and {instant_text(restored.restored_ms)} may have run, and are skipped",
         *(f"  moved aside: {old}" for old in restored.aside),
         "next (do not restore on another host: voters from separate restores cannot elect a leader):",
         *(f"  move {restored.data_dirs[name]} to the host of {name}" for name in restored.elsewhere),

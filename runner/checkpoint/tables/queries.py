@@ -475,6 +475,12 @@ def events(
     return found
 
 
+def has_event(db: sqlite3.Connection, event: Event) -> bool:
+    """Return whether the audit log holds this exact event. Works on older files, which lack the last columns."""
+    rows = db.execute("SELECT * FROM events WHERE revision = ? AND ordinal = ?", (event.revision, event.ordinal))
+    return [Event(*row) for row in rows] == [event]
+
+
 def stored_result(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | None:
     """Return the request digest and result stored under an idempotency key, or None."""
     row = db.execute("SELECT digest, result FROM operations WHERE key = ?", (key,)).fetchone()
