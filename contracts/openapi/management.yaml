@@ -4663,17 +4663,11 @@ components:
           default: text
         routing_key:
           description: the secret that holds the PagerDuty integration key.
-          anyOf:
-          - $ref: '#/components/schemas/SecretName'
-          - type: 'null'
-          default: null
+          $ref: '#/components/schemas/SecretName'
         run_in:
           description: namespace in which `command` runs, if `namespace` is `*`.
-          type:
-          - string
-          - 'null'
+          type: string
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
-          default: null
         pool:
           description: worker pool that sends the notifications.
           type: string

@@ -8,7 +8,7 @@ lies in a range, and which keys go together.
 
 from typing import Annotated, Final, Literal, TypeAlias
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.common import (
     DEFAULT_RETENTION_S,
@@ -193,15 +193,15 @@ class NotifyBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):
     endpoint: Annotated[str, Meta(pattern=rf"^({NAME_PATTERN}/)?{NAME_PATTERN}\Z")] | None = None
     command: CommandTarget | None = None
     body: Literal["text", "events", "discord", "teams", "pagerduty"] = "text"
-    routing_key: SecretName | None = None
-    run_in: Name | None = None
+    routing_key: SecretName | UnsetType = UNSET  # not sent unless set: older voters reject unknown fields
+    run_in: Name | UnsetType = UNSET
     pool: Name = "default"
 
     @property
     def home(self) -> str:
         """The namespace that the rule is stored in: its own, `run_in`, or that of its endpoint."""
         own = self.run_in if self.namespace == "*" else self.namespace
-        return own or (self.endpoint or "").partition("/")[0]
+        return own if isinstance(own, str) else (self.endpoint or "").partition("/")[0]
 
 
 class CalendarBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -14,7 +14,7 @@ def rule_of(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
     _check_events(body)
     _check_destination(body)
     _check_format(body)
-    secret_fields = UNSET if body.routing_key is None else {"routing_key": body.routing_key}
+    secret_fields = UNSET if body.routing_key is UNSET else {"routing_key": body.routing_key}
     endpoint = (body.endpoint or "").rpartition("/")[2]
     return ScheduleSpec(
         namespace=body.home,
@@ -59,9 +59,9 @@ def _check_destination(body: NotifyBody) -> None:
     if body.endpoint is not None and (body.namespace in {None, "*"}) is not ("/" in body.endpoint):
         raise BadPolicy(("endpoint",), 'use NAMESPACE/NAME if the namespace is "*" or omitted, and NAME otherwise')
     needs_home = body.namespace == "*" and body.command is not None
-    if needs_home and body.run_in is None:
+    if needs_home and body.run_in is UNSET:
         raise BadPolicy(("command",), 'with namespace = "*", set run_in to the namespace in which the command runs')
-    if body.run_in is not None and not needs_home:
+    if body.run_in is not UNSET and not needs_home:
         raise BadPolicy(("run_in",), 'applies only to a command with namespace = "*"; remove it')
     if body.command is not None:
         check_command(body.command)
@@ -72,9 +72,9 @@ def _check_format(body: NotifyBody) -> None:
     if body.command is not None and body.body not in {"text", "events"}:
         raise BadPolicy(("body",), f"{body.body} requires an endpoint instead of a command")
     if body.body != "pagerduty":
-        if body.routing_key is not None:
+        if body.routing_key is not UNSET:
             raise BadPolicy(("routing_key",), 'requires body = "pagerduty"')
-    elif body.routing_key is None:
+    elif body.routing_key is UNSET:
         raise BadPolicy(("body",), 'pagerduty requires routing_key = { secret = "NAME" }')
     elif "succeeded" in body.on:
         raise BadPolicy(("on",), "remove succeeded; PagerDuty alerts are resolved on recovery without it")

@@ -1,5 +1,7 @@
 """Builds responses about notification rules."""
 
+from msgspec import UNSET
+
 from fencepost.models.deliveries import NotifyForm
 from fencepost.models.requests import NotifyBody
 from fencepost.runner.checkpoint.records import Endpoint, Schedule
@@ -23,8 +25,8 @@ def notify_body(spec: ScheduleSpec) -> NotifyBody:
         endpoint=f"{home}/{endpoint}" if endpoint and namespace != home else endpoint,
         command=spec.target if isinstance(spec.target, CommandTarget) else None,
         body=trigger.service or trigger.body,
-        routing_key=secret_fields.get("routing_key") if secret_fields else None,
-        run_in=home if trigger.all_namespaces and endpoint is None else None,
+        routing_key=secret_fields.get("routing_key", UNSET) if secret_fields else UNSET,
+        run_in=home if trigger.all_namespaces and endpoint is None else UNSET,
         pool=spec.pool,
     )
 
