@@ -286,7 +286,7 @@ def test_the_old_cli_works_against_a_new_cluster(tmp_path):
             (["logs", run["run_id"]], "hello world"),
             (["events"], "trigger"),
             (["next", "test/hello"], "02-29"),
-            (["why", "test/hello"], "no occurrences"),
+            (["why", "test/hello"], "nothing is planned"),
             (["unknown"], "test/lost"),
             (["show", unknown["run_id"]], "fencepost attest"),
             (["backup", "--into", "backups"], ".backup"),

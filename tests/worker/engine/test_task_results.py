@@ -7,6 +7,7 @@ import sys
 import threading
 from contextlib import asynccontextmanager, contextmanager, suppress
 from datetime import UTC, datetime
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -15,11 +16,19 @@ from hypothesis import strategies as st
 
 from fencepost import Run, around_task, task
 from fencepost.worker import task as registry
+from fencepost.worker.engine import task_result
 from fencepost.worker.engine.task_hooks import call_blocking
 from fencepost.worker.protocol import MAX_TAIL_BYTES
 from tests.rigs.tasks import outcome_of
 
 RUN = Run(id="r1", instant=datetime(2026, 1, 1, tzinfo=UTC), idempotency_key="k", fencing_token=1)
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _uncaptured_tracebacks():
+    """Keep logged surrogates out of pytest's reports, which pytest-xdist could not serialize."""
+    with patch.object(task_result._log, "disabled", new=True):
+        yield
 
 
 class Unruly(Exception):
