@@ -55,9 +55,9 @@ def test_the_page_leads_to_a_cluster_that_survives_a_host(package: Path, network
         restore(first)
         wait_for("an election", lambda: "3/3. Voter failures tolerated: 1" in first.says("fencepost status"))
         assert json.loads(first.says("fencepost status --json"))["generation"] == 2
-        decides = first.says("fencepost status").partition(" ")[0]
+        owner = json.loads(first.says("fencepost status --json"))["owner"]
         before = succeeded(first)
         wait_for("a planned run", lambda: succeeded(first) > before)  # so that none is in the midst of it
-        hosts["node2" if decides == "node1" else decides].cut_power()
+        hosts["node2" if owner == "node1" else owner].cut_power()
         before = succeeded(first)
         wait_for("runs without it", lambda: succeeded(first) > before + 2, within_s=180)
