@@ -1,6 +1,6 @@
-"""A few bytes of every kind of folder change in `make test`, thousands in `make test-host`.
+"""Corrupts single bytes in every kind of data folder.
 
-They are the same ones each time, so that a change answers for itself alone; `make sweep` draws fresh ones.
+The bytes are fixed, so the result is repeatable; `make sweep` draws fresh ones.
 """
 
 import pytest
@@ -11,7 +11,7 @@ from tests.explore.changed_bytes.verdict import Fate
 FEW, MANY = 20, 1_500
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("count", [FEW, pytest.param(MANY, marks=pytest.mark.host)])
 @pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.slow

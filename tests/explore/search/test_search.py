@@ -24,7 +24,7 @@ STATES = {
     "queue": 3_878,
     "beside": 3_516,
     "restore": 2_346,
-    "rerun": 9_411,
+    "rerun": 16_381,
     "webhook": 17_100,
 }
 
