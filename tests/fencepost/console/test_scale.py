@@ -19,15 +19,15 @@ async def test_with_ten_thousand_schedules_a_page_is_drawn_within_50_ms_of_cpu()
     fill(voters[0])
     async with console(voters) as site:
         await site.sign_in()
-        (session,) = site.site.door.sessions._found.values()
+        (session,) = site.site.auth.sessions._by_digest.values()
         for page in PAGES:
             if "{" in page.path:
                 continue
-            facts = await site.site._facts(page, make_mocked_request("GET", f"/{page.path}"), session)
+            facts = await site.site._page_data(page, make_mocked_request("GET", f"/{page.path}"), session)
             took = []
             for _ in range(5):
                 began_s = time.process_time()
-                text = site.site.drawing.page(page.template, facts)
+                text = site.site.renderer.page(page.template, facts)
                 took.append(time.process_time() - began_s)
             assert min(took) < MOST_S, page.path
             assert len(text) < 500_000, f"{page.path} shows more than anybody reads"
