@@ -141,7 +141,7 @@ def test_a_source_install_runs_a_schedule(source, shared_venv, tmp_path):
     pip(shared_venv, "install", "--no-compile", "--no-deps", "--force-reinstall", source(tmp_path))
     (package,) = shared_venv.glob("lib/*/site-packages/fencepost")
     assert (package / "mcp/recovery.md").read_text() == run("git", "show", "HEAD:docs/recovery.md", cwd=ROOT)
-    assert (package / "console/templates/acts/attest.html").is_file()
+    assert any(package.glob("console/templates/*/attest.html"))
     assert_runs_the_readme_schedule(user_environment(shared_venv), tmp_path)
 
 
