@@ -3,8 +3,12 @@
 import sqlite3
 from pathlib import Path
 
+import pytest
+
 from tests.explore.raft_faults.world import Process, World, cluster, others
 from tests.rigs.state_machine import appended
+
+pytestmark = pytest.mark.slow
 
 
 def alter(world: World, name: str, table: str, column: str, op: str, *, unseen: bool = False) -> None:

@@ -7,6 +7,8 @@ import pytest
 from tests.explore.raft_faults.world import Process, World, cluster, heal, others
 from tests.rigs.state_machine import appended
 
+pytestmark = pytest.mark.slow
+
 # At power loss nobody refuses: two voters time out, perhaps a second time if the first one asked too soon.
 AT_ONCE_S, BY_TIMEOUT_S = 0.2, 1.3
 

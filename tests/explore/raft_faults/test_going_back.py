@@ -10,6 +10,8 @@ from tests.explore.raft_faults.going_back import keep, lose_newest, put_back
 from tests.explore.raft_faults.world import Process, World, cluster, heal, others
 from tests.rigs.state_machine import appended
 
+pytestmark = pytest.mark.slow
+
 
 def acknowledged(world: World, leader: Process, count: int) -> list[str]:
     ops = [world.propose(leader.name) for _ in range(count)]
@@ -199,7 +201,6 @@ def test_the_loss_is_remembered_over_starts(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("place", range(1, 22, 2))
-@pytest.mark.slow
 def test_a_voter_that_went_back_may_die_at_any_place_on_its_way_up(tmp_path: Path, place: int) -> None:
     world, leader = cluster(tmp_path)
     back, third = others(world, leader)
@@ -221,7 +222,6 @@ def test_a_voter_that_went_back_may_die_at_any_place_on_its_way_up(tmp_path: Pat
 
 
 @pytest.mark.parametrize("seed", range(6))
-@pytest.mark.slow
 def test_a_power_loss_that_takes_the_newest_marks_is_no_alarm(tmp_path: Path, seed: int) -> None:
     world, leader = cluster(tmp_path, seed=seed)
     ops = acknowledged(world, leader, 10)

@@ -14,6 +14,8 @@ from tests.explore.raft_faults.order import Order
 from tests.explore.raft_faults.recording import Event, FileSynced, FolderSynced, LogView, LogWritten, Renamed, Sent
 from tests.explore.raft_faults.world import Killed, Process, World
 
+pytestmark = pytest.mark.slow
+
 BOUNDS = Bounds(every_entries=12, keep_entries=4, piece_bytes=4096)
 
 

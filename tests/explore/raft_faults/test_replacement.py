@@ -11,6 +11,8 @@ from fencepost.cluster.snapshot.compaction import DEFAULT_BOUNDS, Bounds
 from tests.explore.raft_faults.world import Process, World
 from tests.rigs.state_machine import appended
 
+pytestmark = pytest.mark.slow
+
 TIGHT = Bounds(every_entries=200, keep_entries=50, piece_bytes=512, window_pieces=4)
 
 
@@ -378,7 +380,6 @@ def test_a_replacement_that_another_leader_never_saw_is_undone_and_the_old_disk_
 
 
 @pytest.mark.parametrize("place", range(1, 40, 2))
-@pytest.mark.slow
 def test_a_leader_may_die_at_any_place_of_a_replacement(tmp_path: Path, place: int) -> None:
     world, leader, (lost, _) = cluster(tmp_path)
     kept = work(world)

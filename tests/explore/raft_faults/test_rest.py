@@ -10,6 +10,8 @@ from fencepost.cluster.raft.voter import Voter
 from tests.explore.raft_faults.world import World, cluster, heal, others
 from tests.rigs.state_machine import appended
 
+pytestmark = pytest.mark.slow
+
 IDLE_S = 20
 
 
@@ -32,7 +34,6 @@ def _run_finely(world: World, seconds: float) -> None:
         world.step(0.001)
 
 
-@pytest.mark.slow
 def test_an_idle_cluster_ticks_for_its_heartbeats_and_for_little_else(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -68,7 +69,6 @@ def test_a_voter_that_is_cut_off_from_everybody_soon_knows_of_no_leader(tmp_path
     assert world.live[alone].replica.leader is None
 
 
-@pytest.mark.slow
 def test_a_full_voter_is_not_kept_awake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Its own deadline passes, and nothing may come of that."""
     world, leader = cluster(tmp_path)

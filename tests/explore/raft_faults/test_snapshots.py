@@ -15,6 +15,8 @@ from tests.explore.raft_faults.network import End
 from tests.explore.raft_faults.world import Process, World
 from tests.rigs.state_machine import appended
 
+pytestmark = pytest.mark.slow
+
 BOUNDS = Bounds(every_entries=200, keep_entries=50, piece_bytes=512, window_pieces=4)
 
 
@@ -57,7 +59,6 @@ def sound_at_end(world: World) -> None:
     assert world.violations == []
 
 
-@pytest.mark.slow
 def test_the_log_is_bounded_on_every_voter_and_a_restart_needs_no_more_of_it(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     for _ in range(20):
@@ -72,7 +73,6 @@ def test_the_log_is_bounded_on_every_voter_and_a_restart_needs_no_more_of_it(tmp
     sound_at_end(world)
 
 
-@pytest.mark.slow
 def test_a_voter_that_missed_thousands_is_sent_a_snapshot_under_load_and_no_commit_waits(tmp_path: Path) -> None:
     world, leader, late = cluster(tmp_path)
     world.kill(late)
@@ -310,7 +310,6 @@ def test_a_leader_that_loses_its_office_sends_no_more_and_its_successor_begins_a
     assert world.installed == 1
 
 
-@pytest.mark.slow
 def test_the_log_behind_the_copy_stays_until_the_voter_has_caught_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -353,7 +352,6 @@ def test_pieces_move_neither_commit_index_nor_term_nor_log(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("place", range(1, 25, 4))
 @pytest.mark.parametrize("power", [False, True])
-@pytest.mark.slow
 def test_the_receiver_may_die_at_any_place_of_an_installation(tmp_path: Path, place: int, *, power: bool) -> None:
     world, leader, late = cluster(tmp_path, Bounds(every_entries=20, keep_entries=5, piece_bytes=1 << 16))
     world.kill(late)

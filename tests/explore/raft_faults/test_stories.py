@@ -14,6 +14,8 @@ from tests.explore.raft_faults.recording import Event, StateWritten
 from tests.explore.raft_faults.world import Process, World, cluster, heal, others
 from tests.rigs.state_machine import appended
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.mark.parametrize("voters", [1, 3, 5])
 def test_a_cluster_of_any_size_elects_and_replicates(tmp_path: Path, voters: int) -> None:
@@ -79,7 +81,6 @@ def test_all_die_at_once_and_everything_acknowledged_is_there(tmp_path: Path) ->
 
 
 @pytest.mark.parametrize("place", range(1, 30))
-@pytest.mark.slow
 def test_a_leader_may_die_at_any_place_of_its_tick(tmp_path: Path, place: int) -> None:
     world, leader = cluster(tmp_path)
     first = world.propose(leader.name)
@@ -303,7 +304,6 @@ def expect_stopped(world: World, name: str) -> None:
 
 @pytest.mark.parametrize("who", ["leader", "follower"])
 @pytest.mark.parametrize("commands", [1, 600])
-@pytest.mark.slow
 def test_a_voter_whose_state_differs_stops_and_the_majority_goes_on(tmp_path: Path, who: str, commands: int) -> None:
     world, leader = cluster(tmp_path)
     odd = leader if who == "leader" else world.live[others(world, leader)[0]]

@@ -25,6 +25,8 @@ from tests.rigs.cut_off import killed_at_each_name
 from tests.rigs.management import put_schedule, spec
 from tests.rigs.processes import ENVIRON, FENCEPOST, free_base_port
 
+pytestmark = pytest.mark.slow
+
 HOSTS = ["--host=node1=10.0.0.1", "--host=node2=10.0.0.2", "--host=node3=10.0.0.3"]
 NAMES = {"node1", "node2", "node3"}
 
@@ -153,7 +155,6 @@ def memory() -> Iterator[Path]:
         yield Path(name)
 
 
-@pytest.mark.slow
 def test_killed_at_any_step_it_can_be_repeated_and_never_do_old_and_new_run_both(memory: Path) -> None:
     (memory / "before").mkdir()
     lone(memory / "before" / "c")
@@ -186,7 +187,6 @@ def small_files() -> Iterator[None]:
     signal.signal(signal.SIGXFSZ, handler)
 
 
-@pytest.mark.slow
 def test_where_the_disk_takes_no_more_the_old_voter_still_starts(
     tmp_path: Path, request: pytest.FixtureRequest
 ) -> None:
@@ -199,7 +199,6 @@ def test_where_the_disk_takes_no_more_the_old_voter_still_starts(
     assert may_start(folder) == {"node1": 1}
 
 
-@pytest.mark.slow
 def test_a_fault_after_the_decision_says_to_repeat_it(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     (folder / ".worker.toml.new").mkdir()  # in the way of what it writes there
@@ -244,7 +243,6 @@ def test_each_refusal_is_one_line_and_changes_nothing(tmp_path: Path, capsys: py
     assert may_start(folder) == {"node1": 1}
 
 
-@pytest.mark.slow
 def test_the_old_voter_says_that_it_has_grown(tmp_path: Path) -> None:
     folder = lone(tmp_path / "c", base=free_base_port(3))
     before = (folder / "node1.toml").read_text()

@@ -24,6 +24,8 @@ from fencepost.errors import Failure
 from fencepost.worker.ledger.file import legacy_lineage, open_file
 from tests.upgrades.record_052dd86 import ARCHIVE
 
+pytestmark = pytest.mark.slow
+
 VOTERS = ("node1", "node2", "node3")
 TABLES = ("head", "pools", "schedules", "runs", "attempts", "skips", "retired", "events", "tallies")
 
@@ -235,7 +237,6 @@ REFUSALS = {
 
 
 @pytest.mark.parametrize("message", REFUSALS)
-@pytest.mark.slow
 def test_unusable_folders_are_refused_and_left_unchanged(data, message):
     REFUSALS[message](data)
     before = files(data)
@@ -293,7 +294,6 @@ def test_a_repeat_after_the_commit_point_leaves_new_folders_alone(data, monkeypa
     assert read_identity(data / "node3").members == read_identity(data / "node1").members
 
 
-@pytest.mark.slow
 def test_a_crash_before_any_file_operation_is_repaired_by_a_repeat(data, old, tmp_path, monkeypatch):
     """A copy taken before a call is what SIGKILL would leave there: no cleanup has run."""
     execute(data, "raft.db", "SELECT * FROM log")  # folds the WAL in, which makes the copies small

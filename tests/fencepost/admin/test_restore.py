@@ -22,6 +22,8 @@ from fencepost.main import main
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.tables import queries
 
+pytestmark = pytest.mark.slow
+
 NAMES = ("node1", "node2", "node3")
 STATED = ["--attester", "Rita Meyer", "--statement", "No old voter runs", "--evidence", "their disks are here"]
 
@@ -107,7 +109,6 @@ def test_the_same_backup_restored_again_begins_a_later_generation_still(cluster:
 
 
 @pytest.mark.parametrize("lost", ["removed", "spoilt"])
-@pytest.mark.slow
 def test_what_was_moved_aside_alone_never_begins_a_generation_that_was_there(
     cluster: Path, backup: Path, lost: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -124,7 +125,6 @@ def test_what_was_moved_aside_alone_never_begins_a_generation_that_was_there(
 
 
 @pytest.mark.parametrize("begun", ["init", "init, and work", "voter prepare"])
-@pytest.mark.slow
 def test_a_voter_that_was_made_after_the_loss_tells_nothing_of_earlier_generations(
     cluster: Path, backup: Path, tmp_path: Path, begun: str, capsys: pytest.CaptureFixture[str]
 ) -> None:

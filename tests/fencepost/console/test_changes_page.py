@@ -16,6 +16,8 @@ from tests.rigs.management import OPERATOR, VIEWER
 from tests.rigs.responses import build
 from tests.rigs.rows import endpoint
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def told() -> payouts.Payouts:
@@ -27,7 +29,6 @@ def rows(text: str) -> list[str]:
     return [" ".join(re.sub(r"<[^>]+>", " ", row).split()) for row in body.split("</tr>")[:-1]]
 
 
-@pytest.mark.slow
 async def test_each_change_is_one_line_with_who_when_and_why(told: payouts.Payouts) -> None:
     async with console(payouts.voters(bad=True, told=told)) as site:
         await site.sign_in()
@@ -48,7 +49,6 @@ def test_endpoints_are_no_schedules() -> None:
     assert [each.what for each in changes(rows[2:])] == ["endpoint a/z"]
 
 
-@pytest.mark.slow
 async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: payouts.Payouts) -> None:
     pools, sent_to = (PoolSpec("gpu", 2), PoolSpec("web", 8)), (endpoint("pager", namespace="ops"),)
     jobs = [told.named(f"ops/new-{n}", Every(600)) for n in range(3)]
@@ -64,7 +64,6 @@ async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: pa
     assert [each.partition(" “")[0] for each in operator] == viewer
 
 
-@pytest.mark.slow
 async def test_those_of_one_schedule_are_what_changed_its_definition(told: payouts.Payouts) -> None:
     async with console(payouts.voters(bad=True, told=told)) as site:
         await site.sign_in()
@@ -72,7 +71,6 @@ async def test_those_of_one_schedule_are_what_changed_its_definition(told: payou
         assert "No changes recorded." in await site.get("changes?schedule=search/nothing")
 
 
-@pytest.mark.slow
 async def test_the_voters_page_the_list(told: payouts.Payouts, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules["fencepost.console.pages.changes"], "ROWS", "1")
     async with console(payouts.voters(bad=True, told=told)) as site:
@@ -84,7 +82,6 @@ async def test_the_voters_page_the_list(told: payouts.Payouts, monkeypatch: pyte
         assert [each.split()[each.startswith("Tue") + 1] for each in found + rows(text)] == ["jonas", "alice", "node1"]
 
 
-@pytest.mark.slow
 async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told: payouts.Payouts) -> None:
     async with console(payouts.voters(bad=True, told=told)) as site:
         await site.sign_in()
@@ -99,7 +96,6 @@ async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told:
         assert rows(await site.get("changes"))[0].endswith("froze the cluster")
 
 
-@pytest.mark.slow
 async def test_nobody_reads_none_where_nobody_could_be_asked(told: payouts.Payouts) -> None:
     async with console(payouts.voters(bad=True, told=told)) as site:
         await site.sign_in()

@@ -18,6 +18,8 @@ from tests.rigs.management import RECOVERY, TENANT, VIEWER, Voter, cluster
 from tests.rigs.night import NOW_MS, screen, set_peers
 from tests.rigs.responses import build
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def voters() -> tuple[Voter, Voter]:
@@ -100,7 +102,6 @@ def test_workers_that_take_nothing_come_first() -> None:
     ]
 
 
-@pytest.mark.slow
 async def test_the_page_says_what_a_voter_and_the_owner_know(voters: tuple[Voter, Voter]) -> None:
     for each in voters:
         each.node.clocks = lambda: (PeerClock("node1", NOW_MS + 90_000, 0.0), PeerClock("node3", NOW_MS, 0.0))  # type: ignore[method-assign]
@@ -126,7 +127,6 @@ async def test_the_page_says_what_a_voter_and_the_owner_know(voters: tuple[Voter
         assert "node1 Owner" in shown(await site.get("cluster"), "voters"), "the last answer stays"
 
 
-@pytest.mark.slow
 async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(voters: tuple[Voter, Voter]) -> None:
     for each in voters:
         each.owner.owned_by = each.node.leader = None
@@ -138,7 +138,6 @@ async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(vo
         assert "Clocks unavailable" in shown(text, "state")
 
 
-@pytest.mark.slow
 async def test_a_backup_is_old_after_two_days() -> None:
     night = payouts.a_night(bad=False)
     at_ms = night.now_ms
@@ -154,7 +153,6 @@ async def test_a_backup_is_old_after_two_days() -> None:
         assert "docs/how-to/backup.md" in shown(await site.get("cluster"), "state")
 
 
-@pytest.mark.slow
 async def test_a_freeze_has_a_question_of_its_own_and_ends_by_another(voters: tuple[Voter, Voter]) -> None:
     async with console(voters) as site:
         await site.sign_in()
@@ -172,7 +170,6 @@ async def test_a_freeze_has_a_question_of_its_own_and_ends_by_another(voters: tu
 
 
 @pytest.mark.parametrize("who", [VIEWER, RECOVERY, TENANT])
-@pytest.mark.slow
 async def test_who_may_not_stop_everything_sees_no_button_for_it(voters: tuple[Voter, Voter], who: Any) -> None:
     async with console(voters) as site:
         await site.sign_in(who)
@@ -182,7 +179,6 @@ async def test_who_may_not_stop_everything_sees_no_button_for_it(voters: tuple[V
         assert "The cluster has a quorum" in text
 
 
-@pytest.mark.slow
 async def test_many_workers_are_shown_to_who_asks_for_them(voters: tuple[Voter, Voter]) -> None:
     voters[0].owner.workers = lambda: [WorkerContact(f"w1/{n:03}", "a4", 0.1) for n in range(250)]  # type: ignore[method-assign]
     async with console(voters) as site:

@@ -14,6 +14,8 @@ from tests.rigs.console import console
 from tests.rigs.management import Voter
 from tests.rigs.responses import build
 
+pytestmark = pytest.mark.slow
+
 
 def frozen_for(minutes: int) -> tuple[Voter, Voter]:
     """Return the voters of a good night that was frozen at 03:12:40, that many minutes later."""
@@ -30,7 +32,6 @@ def text(page: str, part: str = "") -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", inner).split())
 
 
-@pytest.mark.slow
 async def test_what_waits_for_the_unfreeze_is_not_said_to_be_skipped() -> None:
     async with console(frozen_for(21)) as site:
         await site.sign_in()
@@ -44,7 +45,6 @@ async def test_what_waits_for_the_unfreeze_is_not_said_to_be_skipped() -> None:
         assert "Will be skipped" not in page
 
 
-@pytest.mark.slow
 async def test_the_question_before_an_unfreeze_lists_what_it_starts() -> None:
     async with console(frozen_for(21)) as site:
         await site.sign_in()
@@ -60,7 +60,6 @@ async def test_the_question_before_an_unfreeze_lists_what_it_starts() -> None:
 
 
 @pytest.mark.parametrize(("act", "more"), [("trigger", ""), ("backfill", "&from=2026-12-16T00:00&to=2026-12-17T00:00")])
-@pytest.mark.slow
 async def test_no_question_promises_a_run_that_the_freeze_refuses(act: str, more: str) -> None:
     async with console(frozen_for(1)) as site:
         await site.sign_in()
@@ -69,7 +68,6 @@ async def test_no_question_promises_a_run_that_the_freeze_refuses(act: str, more
         assert 'class="btn first"' not in question
 
 
-@pytest.mark.slow
 async def test_a_refusal_is_shown_without_cli_advice():
     voters = frozen_for(0)
     voters[0].owner.answer = OpResult("rejected", "frozen")

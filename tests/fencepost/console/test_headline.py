@@ -13,6 +13,8 @@ from fencepost.worker.protocol.slots import Places
 from tests.rigs import payouts
 from tests.rigs.console import Console, console
 
+pytestmark = pytest.mark.slow
+
 
 def words(text: str) -> str:
     return " ".join(re.sub(r"<[^>]+>", " ", text).split())
@@ -36,7 +38,6 @@ def fails(told: payouts.Payouts, name: str, at: str) -> None:
         told.now_ms += 10_000
 
 
-@pytest.mark.slow
 async def test_a_backup_that_failed_for_good_is_not_hidden_by_a_heartbeat_that_runs_well() -> None:
     told = payouts.a_night(bad=False)
     async with console(payouts.voters(bad=False, told=told), now_ms=lambda: told.now_ms) as site:
@@ -51,7 +52,6 @@ async def test_a_backup_that_failed_for_good_is_not_hidden_by_a_heartbeat_that_r
         assert " and 1 more schedule is unhealthy" in (await verdict(site))[1]
 
 
-@pytest.mark.slow
 async def test_a_worker_that_fell_silent_takes_no_work() -> None:
     voters = payouts.voters(bad=True)
     async with console(voters) as site:
@@ -66,7 +66,6 @@ async def test_a_worker_that_fell_silent_takes_no_work() -> None:
         assert "0 of 5 ready" in words(await site.get())
 
 
-@pytest.mark.slow
 async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_them() -> None:
     told = payouts.a_night(bad=False)
     fails(told, "billing/invoice-mail", "17T03:20:00")
@@ -92,7 +91,6 @@ async def test_runs_that_no_worker_serves_are_named_wherever_somebody_looks_for_
         assert "Waiting for a worker: no worker serves pool gpu" in run
 
 
-@pytest.mark.slow
 async def test_a_frozen_cluster_is_not_well() -> None:
     told = payouts.a_night(bad=False)
     async with console(payouts.voters(bad=False, told=told)) as site:
@@ -104,7 +102,6 @@ async def test_a_frozen_cluster_is_not_well() -> None:
 
 
 @pytest.mark.parametrize("path", ["", "cluster", "unknown"])
-@pytest.mark.slow
 async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
     now = [payouts.night.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
@@ -120,7 +117,6 @@ async def test_nothing_is_well_that_no_voter_says_any_more(path: str) -> None:
         assert "Starts new runs yes" not in text
 
 
-@pytest.mark.slow
 async def test_voters_and_workers_have_no_tick_of_long_ago() -> None:
     now = [payouts.night.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
@@ -142,7 +138,6 @@ def hurry(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sys.modules["fencepost.console.pages.runs"], "PAGE_WAIT_S", 1.0)
 
 
-@pytest.mark.slow
 async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkeypatch: pytest.MonkeyPatch) -> None:
     now = [payouts.night.NOW_MS]
     async with console(payouts.voters(bad=False), now_ms=lambda: now[0]) as site:
@@ -156,7 +151,6 @@ async def test_while_all_voters_hang_pages_open_and_say_whose_fault_it_is(monkey
             assert "the voter may be hung" in await site.get("runs")
 
 
-@pytest.mark.slow
 async def test_one_voter_that_hangs_keeps_no_page_from_the_others(monkeypatch: pytest.MonkeyPatch) -> None:
     async with console(payouts.voters(bad=False)) as site:
         site.voters.hanging.add("node2")
