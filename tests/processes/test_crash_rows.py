@@ -23,7 +23,9 @@ from tests.processes.crash_rows.crash_cluster import CrashCluster, crash_cluster
 from tests.processes.crash_rows.crash_worker import CrashWorker
 from tests.rigs.cgroups import CAN_BE_MADE
 
-pytestmark = [pytest.mark.processes, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.processes, pytest.mark.timeout(400)]
+
+CONCURRENT_ROWS = 8  # starting every worker at once stalls two cores for longer than the timeouts under test
 
 
 @dataclass(frozen=True)
@@ -115,10 +117,10 @@ ALONE = (
 
 @pytest.mark.host
 def test_every_crash_of_a_worker_leaves_what_the_design_says(tmp_path: Path) -> None:
-    """All rows at once: each has a worker, a pool and a schedule of its own."""
+    """Rows run concurrently, each with its own worker, pool and schedule."""
     rows = (*WORKERS, *DELIVERIES, *JOBS)
     names = [row.name for row in rows]
-    with crash_cluster(tmp_path, names, voters=1) as harness, ThreadPoolExecutor(len(names)) as pool:
+    with crash_cluster(tmp_path, names, voters=1) as harness, ThreadPoolExecutor(CONCURRENT_ROWS) as pool:
         told = [(row, pool.submit(shown, row, harness.workers[row.name])) for row in rows]
         wrong = [f"{row.crash} -> {row.left}: {fault!r}" for row, story in told if (fault := story.exception())]
         assert not wrong, "\n".join(wrong)

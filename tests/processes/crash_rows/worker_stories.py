@@ -10,6 +10,7 @@ from tests.rigs.cgroups import delegated
 from tests.rigs.processes import wait_for
 
 SUCCEEDED = ("Succeeded", None)
+PERMIT_EXPIRY_S = 4.0  # shorter than the contact timeout
 
 
 def left_unknown(worker: CrashWorker, run_id: str, *evidence: str) -> None:
@@ -75,7 +76,7 @@ def restarts_before_consuming(worker: CrashWorker) -> None:
 
 
 def grant_expires(worker: CrashWorker) -> None:
-    worker.drops_grants_after(2.0)
+    worker.drops_grants_after(PERMIT_EXPIRY_S)
     reply = worker.proxy.gate("permits", "reply", grants)
     worker.start()
     run_id = worker.trigger()
@@ -87,13 +88,15 @@ def grant_expires(worker: CrashWorker) -> None:
 
 def sleeps_on_its_grant(worker: CrashWorker) -> None:
     """The permit arrives while the worker is suspended and expires before it resumes."""
-    worker.drops_grants_after(2.0)
+    worker.drops_grants_after(PERMIT_EXPIRY_S)
     reply = worker.proxy.gate("permits", "reply", grants)
+    forfeit = worker.proxy.gate("reports", "request")  # on a busy machine, the permit expires before the SIGSTOP
     worker.start()
     run_id = worker.trigger()
     reply.wait()
     worker.signal(signal.SIGSTOP)
     worker.until(run_id, "Unknown")
+    forfeit.let_through()
     reply.let_through()
     worker.signal(signal.SIGCONT)
     _tried_again(worker, run_id)
