@@ -47,8 +47,7 @@ $(VENV)/host: $(READY) tests/host.txt
 	@touch $@
 
 test-host: $(VENV)/host
-	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -n 3 --dist load --maxschedchunk 1 -m "host or slow" --ignore tests/deploy
-	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -m "host or slow" tests/deploy
+	PYTHONDONTWRITEBYTECODE= PYTHONPATH=$(VENV)/host $(VENV)/bin/python -m pytest -q -n 3 --dist loadgroup -m "host or slow"
 
 check: $(READY)
 	$(VENV)/bin/ruff check .
