@@ -16,6 +16,7 @@ from bench.scenarios import (
     failover,
     idle,
     next_run,
+    overload,
     path,
     restart,
     retained,
@@ -32,9 +33,12 @@ from bench.support.jobs import Size
 from bench.support.processes import Failed
 from bench.support.table import print_line
 
+SLOTS = 200
+TASK_SLOTS = 1_000
 DEFAULT_SCENARIOS = ("throughput", "failover", "restart", "calendar")
 OPTIONAL_SCENARIOS = (
     "path",
+    "overload",
     "tls",
     "consoles",
     "commands",
@@ -73,7 +77,11 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--many", type=int, default=10_000, help="path: jobs due at once against APScheduler")
     parser.add_argument("--late", type=int, default=10, help="path, webhooks: seconds per latency measurement")
     parser.add_argument("--load", type=int, default=800, help="consoles, each-second: jobs per second")
-    parser.add_argument("--slots", type=int, default=200, help="worker slots")
+    parser.add_argument("--loads", type=int, nargs="+", default=[500, 1_000, 3_000], help="overload: schedule counts")
+    parser.add_argument("--duration", type=int, default=40, help="overload: seconds measured per load")
+    parser.add_argument(
+        "--slots", type=int, help=f"worker slots; if unset, {TASK_SLOTS} for overload, otherwise {SLOTS}"
+    )
     parser.add_argument("--tasks", action="store_true", help="path: run Python tasks instead of a stub engine")
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
@@ -118,11 +126,14 @@ def _measure_path(wanted: Namespace, folder: Path) -> None:
     parts = wanted.parts
     if "path" in parts:
         print_line("\n## End to end: median (min-max) of alternating rounds")
-        size = Size(burst=wanted.burst, many=wanted.many, late_s=wanted.late, slots=wanted.slots)
+        size = Size(burst=wanted.burst, many=wanted.many, late_s=wanted.late, slots=wanted.slots or SLOTS)
         path.run(folder, wanted.rounds, size, with_peers=not wanted.no_peers, with_tasks=wanted.tasks)
+    if "overload" in parts:
+        print_line(f"\n## Overload: {wanted.duration} s per load\n")
+        overload.run(folder, wanted.loads, wanted.duration, wanted.slots or TASK_SLOTS)
     if "tls" in parts:
         print_line("\n## TLS overhead: median (min-max) of alternating rounds")
-        size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots)
+        size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots or SLOTS)
         tls.run(folder, wanted.rounds, size)
     if "consoles" in parts:
         print_line("\n## Console overhead: median (min-max) of alternating rounds")
@@ -134,10 +145,10 @@ def _measure_long(wanted: Namespace, folder: Path) -> None:
     parts = wanted.parts
     if "commands" in parts:
         print_line(f"\n## Commands: median (min-max) of {wanted.rounds} rounds, alternating\n")
-        commands.run(folder, wanted.rounds, wanted.commands, wanted.slots)
+        commands.run(folder, wanted.rounds, wanted.commands, wanted.slots or SLOTS)
     if "webhooks" in parts:
         print_line(f"\n## Webhooks: median (min-max) of {wanted.rounds} rounds, alternating\n")
-        webhooks.run(folder, wanted.rounds, wanted.deliveries, wanted.slots, wanted.late)
+        webhooks.run(folder, wanted.rounds, wanted.deliveries, wanted.slots or SLOTS, wanted.late)
     if "idle" in parts:
         print_line("\n## Idle cluster")
         idle.run(folder, wanted.idle)

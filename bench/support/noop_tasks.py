@@ -1,13 +1,23 @@
-"""The no-op task for `path --tasks`."""
+"""The tasks of the end-to-end scenarios."""
 
+import time
+from pathlib import Path
 from typing import Final
 
 from fencepost import Run, task
 
 WORKER: Final = ("-m", "fencepost", "worker", "--tasks", __name__, "--config")
 TARGET: Final = 'call = { task = "bench.noop" }'
+CANARY_LOG: Final = "canary-starts.txt"
 
 
 @task("bench.noop")
 async def noop(_: Run) -> None:
     """Return at once."""
+
+
+@task("bench.canary")
+async def canary(run: Run) -> None:
+    """Append the scheduled and the current Unix time to `CANARY_LOG` in the working directory."""
+    with Path(CANARY_LOG).open("a", encoding="ascii") as log:  # noqa: ASYNC230 - a thread would add to the delay
+        print(run.instant.timestamp(), time.time(), file=log)

@@ -71,9 +71,10 @@ class Processes:
                 process.wait()
         self._running.clear()
 
-    def rss_mib(self, name: str) -> float:
+    def rss_mib(self, name: str, *, peak: bool = False) -> float:
+        """Return a process's resident memory, now or at its peak."""
         status = Path(f"/proc/{self._running[name].pid}/status").read_text(encoding="ascii")
-        return int(status.partition("VmRSS:")[2].split()[0]) / 1024
+        return int(status.partition("VmHWM:" if peak else "VmRSS:")[2].split()[0]) / 1024
 
     def cpu_s(self, name: str) -> float:
         """Return the cumulative CPU time of a process and its descendants."""

@@ -4,6 +4,7 @@ import math
 import re
 import sys
 import time
+import tomllib
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
@@ -45,32 +46,36 @@ class Product:
             target: each schedule's target, as TOML.
         """
         self._voters = voters
-        self._target = target
+        self._target = tomllib.loads(target)
         self._names = (f"s{n}" for n in count())
-        self._apply_s = 0.002  # per schedule; an estimate until measured
+        self._apply_s = 0.0006  # per schedule; an estimate until measured
         self._offered = 0
         config = voters.cluster / "worker.toml"
         config.write_text(re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{more}", config.read_text(encoding="utf-8")))
         voters.processes.start("worker", [sys.executable, *worker, str(config)])
-        self.apply([f'[[pool]]\nname = "default"\nlimit = {slots}\n'])
+        voters.post("/v1/apply", {"pools": [{"name": "default", "limit": slots}]})
         self._owner = leader_of(voters)
         self._epoch = self._status()["epoch"]
         voters.processes.wait_for("the worker to connect", lambda: self._status()["workers"])
 
     def late_ms(self, at_once: int, seconds: int) -> list[float]:
         """See `jobs.System`: each job is an occurrence of a schedule of one second."""
-        first_s = self._soon_s(at_once)
-        span = f'start = "{_timestamp(first_s)}"\nend = "{_timestamp(first_s + seconds - 1)}"'
-        names = self._schedules(at_once, f'every = "1s"\n{span}')
-        time.sleep(max(0.0, first_s + seconds - time.time()))
+        names, due = self.schedule_each_second(at_once, seconds)
+        sleep_until(due.stop)
         self._wait_until(lambda runs: not runs["Pending"] + runs["Active"])
         found = [self._get_from_owner(f"/v1/runs?schedule=bench/{name}&limit=1000") for name in names]
         return [late for runs in found for run in runs for late in late_ms(run)]
 
+    def schedule_each_second(self, schedules: int, seconds: int) -> tuple[list[str], range]:
+        """Apply one-second schedules that start soon and last `seconds`; return their names and due Unix seconds."""
+        first_s = self._soon_s(schedules)
+        due = range(first_s, first_s + seconds)
+        return self.add_schedules(schedules, every_s=1, start=timestamp(due[0]), end=timestamp(due[-1])), due
+
     def burst_s(self, jobs: int) -> float:
         """See `jobs.System`: each job is a one-off schedule."""
         due_s, goal = self._soon_s(jobs), self._succeeded_count() + jobs
-        self._schedules(jobs, f'at = "{_timestamp(due_s)}"')
+        self.add_schedules(jobs, at=timestamp(due_s))
         early_s = due_s - time.time()
         time.sleep(max(0.0, early_s))
         self._wait_until(lambda runs: runs["Succeeded"] >= goal)
@@ -80,28 +85,28 @@ class Product:
 
     def burst(self, jobs: int) -> Steady:
         """Return a burst's throughput and CPU cost, including the cost of applying its schedules."""
-        before = self._reading()
+        before = self.reading()
         took_s = self.burst_s(jobs)
-        return replace(before.until(self._reading()), jobs_per_s=jobs / took_s)
+        return replace(before.until(self.reading()), jobs_per_s=jobs / took_s)
 
     def steady(self, each_second: int, counted_s: float) -> Steady:
         """See `jobs.System`: schedules of one second, which are added to those of the last load."""
-        self._schedules(each_second - self._offered, 'every = "1s"')
+        self.add_schedules(each_second - self._offered, every_s=1)
         self._offered = each_second
         time.sleep(SETTLE_S)
-        before = self._reading()
+        before = self.reading()
         time.sleep(counted_s)
-        return before.until(self._reading())
+        return before.until(self.reading())
 
     def idle_ms(self, schedules: int, seconds: float) -> dict[str, float]:
         """Apply hourly schedules due in half an hour, then return each process's CPU ms per second."""
-        self._schedules(
-            schedules, f'cron = "{datetime.fromtimestamp(time.time() + HALF_AN_HOUR_S, UTC).minute} * * * *"'
+        self.add_schedules(
+            schedules, cron=f"{datetime.fromtimestamp(time.time() + HALF_AN_HOUR_S, UTC).minute} * * * *"
         )
         time.sleep(CALM_S)
-        before = self._reading()
+        before = self.reading()
         time.sleep(seconds)
-        after = self._reading()
+        after = self.reading()
         length_s = after.at_s - before.at_s
         return {name: MS * (used - before.cpu_s[name]) / length_s for name, used in after.cpu_s.items()}
 
@@ -109,7 +114,7 @@ class Product:
         """Return whether ownership has changed since it began."""
         return bool(self._status()["epoch"] != self._epoch)
 
-    def _reading(self) -> Reading:
+    def reading(self) -> Reading:
         """Sample the finished job count and CPU times."""
         processes = self._voters.processes
         followers = [name for name in self._voters.ports if name != self._owner]
@@ -118,8 +123,12 @@ class Product:
             time.time(), self._succeeded_count(), {role: processes.cpu_s(name) for role, name in roles.items()}
         )
 
+    def run_counts(self) -> dict[str, int]:
+        """Return the number of occurrences in each state."""
+        return dict(self._status()["runs"])
+
     def _succeeded_count(self) -> int:
-        return int(self._status()["runs"]["Succeeded"])
+        return self.run_counts()["Succeeded"]
 
     def _status(self) -> Any:  # noqa: ANN401 - JSON
         return self._get_from_owner("/v1/status")
@@ -129,18 +138,20 @@ class Product:
 
     def _wait_until(self, wanted: Callable[[Mapping[str, int]], bool]) -> None:
         """Wait until the run counts by state satisfy `wanted`."""
-        self._voters.processes.wait_for("the runs to end", lambda: wanted(self._status()["runs"]), LONGEST_S, POLL_S)
+        self._voters.processes.wait_for("the runs to end", lambda: wanted(self.run_counts()), LONGEST_S, POLL_S)
 
     def _soon_s(self, schedules: int) -> int:
         """Estimate the Unix second by which this many schedules can be applied."""
         return math.ceil(time.time() + 2 + 1.5 * self._apply_s * schedules)
 
-    def _schedules(self, number: int, when: str) -> list[str]:
-        """Apply `number` identical schedules and return their names."""
+    def add_schedules(self, number: int, **when: object) -> list[str]:
+        """Apply `number` schedules with the API fields `when`, and return their names."""
         names = [next(self._names) for _ in range(number)]
         began_s = time.time()
-        self.apply([schedule(name, when, self._target) for name in names])
-        if number >= TABLES_PER_APPLY:  # otherwise CLI startup dominates
+        schedules = [{"namespace": "bench", "name": name, **when, **self._target} for name in names]
+        for first in range(0, number, TABLES_PER_APPLY):
+            self._voters.post("/v1/apply", {"schedules": schedules[first : first + TABLES_PER_APPLY]})
+        if number >= TABLES_PER_APPLY:  # otherwise the round trip dominates
             self._apply_s = (time.time() - began_s) / number
         return names
 
@@ -189,5 +200,11 @@ def running(
         yield Product(voters, slots, worker, more, target)
 
 
-def _timestamp(second: int) -> str:
+def sleep_until(unix_s: float) -> None:
+    """Sleep until a Unix time, unless it has passed."""
+    time.sleep(max(0.0, unix_s - time.time()))
+
+
+def timestamp(second: int) -> str:
+    """Format a Unix second as RFC 3339."""
     return datetime.fromtimestamp(second, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -1,12 +1,14 @@
 """Starts three real `fencepost runner` processes configured by `fencepost init`."""
 
+import asyncio
 import json
 import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
-from itertools import count, cycle
+from contextlib import contextmanager, suppress
+from http import HTTPStatus
+from itertools import count, cycle, islice
 from pathlib import Path
 from typing import Any, Final
 from uuid import UUID
@@ -17,8 +19,12 @@ from bench.support.processes import ENVIRON, Failed, Processes, free_base_port
 from fencepost.config.layout import ADMISSION_OFFSET, CONSOLE_OFFSET, MANAGEMENT_OFFSET
 
 VOTERS: Final = 3
+CANARY_POOL: Final = "canary"
+POST_TRIES: Final = 200
+RETRY_S: Final = 0.1
 PORTS: Final = (0, ADMISSION_OFFSET, MANAGEMENT_OFFSET, CONSOLE_OFFSET)
 OFFSETS: Final = [offset + i for offset in PORTS for i in range(1, VOTERS + 1)]
+_RETRIED: Final = (HTTPStatus.MISDIRECTED_REQUEST, HTTPStatus.TOO_MANY_REQUESTS)
 
 
 class Runners:
@@ -30,12 +36,17 @@ class Runners:
 
     title = "fencepost"
 
-    def __init__(self, folder: Path, *, tls: bool = False) -> None:
-        """Run `fencepost init` in an empty directory, optionally with TLS."""
+    def __init__(self, folder: Path, *, tls: bool = False, with_canary: bool = False) -> None:
+        """Run `fencepost init` in an empty directory, optionally with TLS or a second worker for `CANARY_POOL`."""
         base = free_base_port(OFFSETS)
         self.cluster = folder / "cluster"
         hosts = [f"--host=node{i}=127.0.0.1" for i in range(1, VOTERS + 1)] if tls else []
-        call("init", str(self.cluster), "--voters", str(VOTERS), "--base-port", str(base), *hosts)
+        sizes = ("--voters", str(VOTERS), "--workers", "2" if with_canary else "1")
+        call("init", str(self.cluster), *sizes, "--base-port", str(base), *hosts)
+        if with_canary:
+            for config in (*self.cluster.glob("node*.toml"), self.cluster / "worker2.toml"):
+                before, _, after = config.read_text(encoding="utf-8").rpartition('pools = ["default"]')  # worker2's
+                config.write_text(f'{before}pools = ["{CANARY_POOL}"]{after}', encoding="utf-8")
         token = (self.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
         self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
         self._limits = cycle(range(10, 1000))
@@ -58,6 +69,24 @@ class Runners:
     def get_json(self, name: str, path: str) -> Any:  # noqa: ANN401 - JSON
         """GET JSON from a voter; None on any failure."""
         return request_json(self.ports[name], wire.request(path, b"", self._headers, method="GET"))
+
+    def post(self, path: str, body: object) -> None:
+        """Commit a change, retrying on each voter in turn under one idempotency key. Raises `Failed` if refused."""
+        headers = {**self._headers, "Idempotency-Key": operation_key(time.time_ns())}
+        request = wire.request(path, json.dumps(body).encode(), headers)
+        for port in islice(cycle(self.ports.values()), POST_TRIES):
+            with suppress(OSError, wire.Truncated):
+                answer = asyncio.run(wire.ask(port, request))
+                if self.accepted(answer):
+                    return
+                if answer.status < HTTPStatus.INTERNAL_SERVER_ERROR and answer.status not in _RETRIED:
+                    raise Failed(f"{path}: HTTP {answer.status}: {answer.body.decode()}")
+            time.sleep(RETRY_S)
+        raise Failed(f"{path}: no voter accepted the change in {POST_TRIES} tries")
+
+    def peak_rss_mib(self) -> float:
+        """Return the highest resident memory that any voter has reached since it started."""
+        return max(self.processes.rss_mib(name, peak=True) for name in self.ports)
 
     def change(self) -> bytes:
         """Return a request for a new write, with a unique idempotency key."""
@@ -87,10 +116,10 @@ def operation_key(stamp_ns: int) -> str:
 
 
 @contextmanager
-def running(folder: Path, *, tls: bool = False) -> Iterator[Runners]:
+def running(folder: Path, *, tls: bool = False, with_canary: bool = False) -> Iterator[Runners]:
     """Start three voters, and always stop them on exit."""
     folder.mkdir()
-    runners = Runners(folder, tls=tls)
+    runners = Runners(folder, tls=tls, with_canary=with_canary)
     try:
         for name in runners.ports:
             runners.start(name)
