@@ -15,6 +15,7 @@ from fencepost.client.calls import Change, Read
 from fencepost.models import changes, requests
 from fencepost.models.cluster import CredentialForm, StatusForm, WorkersForm
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm, RedeliveryForm
+from fencepost.models.jobs import JobBody, JobChanged, JobForm, JobName
 from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
 from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
 
@@ -101,6 +102,24 @@ def runs(
 def run(reference: str) -> Read[ShowForm]:
     """Get a run by its ID, by the ID's last digits, or as the latest run of a schedule."""
     return Read(f"/v1/runs/{quote(reference, safe='')}", ShowForm)
+
+
+def jobs(
+    *,
+    namespace: str | None = None,
+    prefix: str | None = None,
+    state: str | None = None,
+    after: str | None = None,
+    limit: int | None = None,
+) -> Read[list[JobForm]]:
+    """List one-off jobs whose ID starts with `prefix`. A filtered page may be empty and still have a next page."""
+    query = {"namespace": namespace, "prefix": prefix, "state": state, "after": after, "limit": limit}
+    return Read("/v1/jobs", list[JobForm], query)
+
+
+def job(namespace: str, job_id: str) -> Read[JobForm]:
+    """Get a one-off job by the ID that it was submitted with."""
+    return Read("/v1/job", JobForm, {"namespace": namespace, "id": job_id})
 
 
 def output(
@@ -199,6 +218,9 @@ enable: Final = Mutation("/v1/enable", requests.EnableBody, changes.ScheduleSwit
 disable: Final = Mutation("/v1/disable", requests.DisableBody, changes.ScheduleSwitched)
 trigger: Final = Mutation("/v1/trigger", requests.ManualBody, changes.Triggered)
 backfill: Final = Mutation("/v1/backfill", requests.BackfillBody, changes.Backfilled)
+
+submit_job: Final = Mutation("/v1/jobs", JobBody, JobChanged)
+cancel_job: Final = Mutation("/v1/jobs/cancel", JobName, JobChanged)
 
 cancel: Final = Mutation("/v1/cancel", requests.CancelBody, changes.RunMoved)
 rerun: Final = Mutation("/v1/rerun", requests.RerunBody, changes.RunMoved)

@@ -1,0 +1,90 @@
+"""Requests and responses for one-off jobs (docs/reference/jobs.md)."""
+
+from typing import Annotated, Final
+
+from msgspec import Meta, Struct
+
+from fencepost.models.requests import Name, RetryBody
+from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
+
+MAX_JOB_ID_CHARS: Final = 200
+DEFAULT_JOB_RETENTION_S: Final = 7 * 86_400
+SCHEDULED: Final = "Scheduled"
+"""The state of a job whose run does not exist yet."""
+
+
+class JobName(Struct, frozen=True, forbid_unknown_fields=True):
+    """Identifies a job. Body of POST /v1/jobs/cancel.
+
+    Attributes:
+        id: chosen by the caller; printable, case-sensitive and unique within the namespace.
+    """
+
+    namespace: Name
+    id: Annotated[str, Meta(min_length=1, max_length=MAX_JOB_ID_CHARS)]
+
+
+class JobBody(JobName, frozen=True, kw_only=True, omit_defaults=True):
+    """Body of POST /v1/jobs: one of `call` and `webhook`, and at most one of `at` and `delay_ms`.
+
+    The timestamp in the Idempotency-Key is the time of the first try, so retries must reuse the key.
+
+    Attributes:
+        at: due time in RFC 3339, UTC unless it has an offset.
+        delay_ms: time from the commit until the job is due.
+        deadline_s: how long after its due time a task may start or a webhook is retried; null for no limit.
+        retention_s: how long the finished job is kept and its `id` is deduplicated.
+    """
+
+    call: TaskTarget | None = None
+    webhook: WebhookTarget | None = None
+    at: str | None = None
+    delay_ms: Annotated[int, Meta(ge=0)] | None = None
+    deadline_s: Annotated[int, Meta(ge=1)] | None = None
+    pool: Name = "default"
+    retry: RetryBody = RetryBody()
+    retention_s: int = DEFAULT_JOB_RETENTION_S
+
+
+class JobForm(Struct, frozen=True, kw_only=True):
+    """A one-off job, without its arguments.
+
+    Attributes:
+        state: `Scheduled` until it is due, then the state of its run. `Skipped` means that it missed its deadline.
+        reason: reason code for the state.
+        run_id: null while it is Scheduled.
+        at: due time.
+        task: null for a webhook.
+        endpoint: null for a task.
+    """
+
+    namespace: str
+    id: str
+    state: str
+    reason: str | None
+    run_id: str | None
+    at: str
+    task: str | None
+    endpoint: str | None
+    pool: str
+    deadline_s: int | None
+    retention_s: int
+    submitted_at: str
+    ended_at: str | None
+
+
+class JobChanged(Struct, frozen=True, kw_only=True):
+    """A job as of the commit of a submission or cancellation; see `JobForm`.
+
+    Attributes:
+        created: this request created the job.
+        again: this is the stored response to an earlier request with the same Idempotency-Key.
+    """
+
+    namespace: str
+    id: str
+    state: str
+    run_id: str | None
+    at: str
+    created: bool
+    again: bool
