@@ -9,11 +9,13 @@ from fencepost.models.common import DEFAULT_RETENTION_S, NewsKind, Overlap
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Target, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.slots import Kind
+from fencepost.worker.protocol.targets import PodTarget
 
 DEFAULT_DEADLINE_S: Final = 86_400
 """How long a webhook delivery is retried."""
 
 REMOTE: Final = "@remote"  # no task can have this name
+POD: Final = "@pod"
 LATENESS_MS: Final = 60_000
 """An occurrence up to this late always runs, regardless of the catch-up policy."""
 
@@ -221,7 +223,7 @@ def is_global_rule(spec: ScheduleSpec) -> bool:
 
 
 def needs_of(target: Target) -> str | None:
-    """Return the worker capability that a target needs: a task name, `REMOTE`, or None for a command or webhook."""
+    """Return the worker capability that a target needs: a task name, `REMOTE`, `POD`, or None for other kinds."""
     match target:
         case CommandTarget():
             return None
@@ -229,6 +231,8 @@ def needs_of(target: Target) -> str | None:
             return target.task
         case RemoteTarget():
             return REMOTE
+        case PodTarget():
+            return POD
         case WebhookTarget():
             return None
 
@@ -239,6 +243,8 @@ def kind_needed(needs: str | None, endpoint: str | None) -> Kind:
         return "webhook"
     if needs is None:
         return "command"
+    if needs == POD:
+        return "pod"
     return "remote" if needs == REMOTE else "task"
 
 

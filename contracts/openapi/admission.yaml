@@ -627,6 +627,7 @@ components:
           - $ref: '#/components/schemas/WebhookTarget'
           - $ref: '#/components/schemas/TaskTarget'
           - $ref: '#/components/schemas/RemoteTarget'
+          - $ref: '#/components/schemas/PodTarget'
           discriminator:
             propertyName: kind
             mapping:
@@ -634,6 +635,7 @@ components:
               webhook: '#/components/schemas/WebhookTarget'
               task: '#/components/schemas/TaskTarget'
               remote: '#/components/schemas/RemoteTarget'
+              pod: '#/components/schemas/PodTarget'
         not_before_ms:
           description: earliest time of a permit.
           type: integer
@@ -1249,6 +1251,94 @@ components:
             maximum: 10000
           maxProperties: 100
           default: {}
+    PodTarget:
+      description: A Kubernetes pod, given as an image or as a full pod spec. Experimental; needs cluster version
+        2.
+      type: object
+      required:
+      - kind
+      additionalProperties: false
+      properties:
+        kind:
+          enum:
+          - pod
+        image:
+          description: the image of the pod's only container.
+          anyOf:
+          - type: string
+          - type: 'null'
+          default: null
+        command:
+          description: replaces the image's entrypoint; passed literally.
+          type: array
+          items:
+            type: string
+          default: []
+        args:
+          description: replaces the image's arguments; passed literally.
+          type: array
+          items:
+            type: string
+          default: []
+        env:
+          description: variables for every container; passed literally.
+          type: object
+          additionalProperties:
+            type: string
+          default: {}
+        resources:
+          description: the container's `requests` and `limits`.
+          type: object
+          propertyNames:
+            enum:
+            - limits
+            - requests
+          additionalProperties:
+            type: object
+            additionalProperties:
+              anyOf:
+              - type: string
+              - type: integer
+              - type: number
+          default: {}
+        spec:
+          description: a Kubernetes PodSpec, instead of `image`.
+          anyOf:
+          - type: object
+          - type: 'null'
+          default: null
+        namespace:
+          description: the Kubernetes namespace; by default the first that the worker allows.
+          anyOf:
+          - type: string
+          - type: 'null'
+          default: null
+        service_account:
+          description: the pod's service account; by default the first that the worker allows.
+          anyOf:
+          - type: string
+          - type: 'null'
+          default: null
+        labels:
+          description: the pod's labels.
+          type: object
+          additionalProperties:
+            type: string
+          default: {}
+        annotations:
+          description: the pod's annotations.
+          type: object
+          additionalProperties:
+            type: string
+          default: {}
+        timeout_ms:
+          description: time from its creation until the pod is deleted; None for no limit.
+          anyOf:
+          - type: integer
+            minimum: 1
+            maximum: 9007199254740991
+          - type: 'null'
+          default: null
     Poll:
       description: 'A worker''s heartbeat: its identity, held attempts and free capacity.'
       type: object

@@ -4803,6 +4803,93 @@ components:
           type:
           - string
           - 'null'
+    PodTarget:
+      description: A Kubernetes pod, given as an image or as a full pod spec. Experimental; needs cluster version
+        2.
+      type: object
+      required: []
+      additionalProperties: false
+      properties:
+        kind:
+          enum:
+          - pod
+        image:
+          description: the image of the pod's only container.
+          type:
+          - string
+          - 'null'
+          default: null
+        command:
+          description: replaces the image's entrypoint; passed literally.
+          type: array
+          items:
+            type: string
+          default: []
+        args:
+          description: replaces the image's arguments; passed literally.
+          type: array
+          items:
+            type: string
+          default: []
+        env:
+          description: variables for every container; passed literally.
+          type: object
+          additionalProperties:
+            type: string
+          default: {}
+        resources:
+          description: the container's `requests` and `limits`.
+          type: object
+          propertyNames:
+            enum:
+            - limits
+            - requests
+          additionalProperties:
+            type: object
+            additionalProperties:
+              anyOf:
+              - type: string
+              - type: integer
+              - type: number
+          default: {}
+        spec:
+          description: a Kubernetes PodSpec, instead of `image`.
+          type:
+          - object
+          - 'null'
+          default: null
+        namespace:
+          description: the Kubernetes namespace; by default the first that the worker allows.
+          type:
+          - string
+          - 'null'
+          default: null
+        service_account:
+          description: the pod's service account; by default the first that the worker allows.
+          type:
+          - string
+          - 'null'
+          default: null
+        labels:
+          description: the pod's labels.
+          type: object
+          additionalProperties:
+            type: string
+          default: {}
+        annotations:
+          description: the pod's annotations.
+          type: object
+          additionalProperties:
+            type: string
+          default: {}
+        timeout_ms:
+          description: time from its creation until the pod is deleted; null for no limit.
+          type:
+          - integer
+          - 'null'
+          minimum: 1
+          maximum: 9007199254740991
+          default: null
     PoolBody:
       description: A pool's name and concurrency limit.
       type: object
@@ -5314,7 +5401,7 @@ components:
           type: string
     ScheduleBody:
       description: 'One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`,
-        `call`, `remote`.'
+        `call`, `remote`, `pod`.'
       type: object
       required:
       - namespace
@@ -5497,6 +5584,11 @@ components:
         remote:
           anyOf:
           - $ref: '#/components/schemas/RemoteTarget'
+          - type: 'null'
+          default: null
+        pod:
+          anyOf:
+          - $ref: '#/components/schemas/PodTarget'
           - type: 'null'
           default: null
     ScheduleDeleted:

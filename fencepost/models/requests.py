@@ -27,6 +27,7 @@ from fencepost.worker.protocol.targets import (
     MAX_SECRETS,
     NAME_PATTERN,
     CommandTarget,
+    PodTarget,
     RemoteTarget,
     SecretName,
     TaskTarget,
@@ -143,12 +144,13 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):
-    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`, `call`, `remote`."""
+    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`, `call`, `remote`, `pod`."""
 
     command: CommandTarget | None = None
     webhook: WebhookTarget | None = None
     call: TaskTarget | None = None
     remote: RemoteTarget | None = None
+    pod: PodTarget | None = None
 
 
 class EndpointBody(Struct, frozen=True, forbid_unknown_fields=True, kw_only=True):

@@ -26,7 +26,8 @@ _SECTIONS: Final = {
     "calendar": CalendarForm,
 }
 _EXACTLY_ONE: Final[dict[str, list[tuple[str, ...]]]] = {
-    "ScheduleBody": [TRIGGER_KEYS, ("command", "webhook", "call", "remote")],
+    "ScheduleBody": [TRIGGER_KEYS, ("command", "webhook", "call", "remote", "pod")],
+    "PodTarget": [("image", "spec")],
     "TriggerBody": [("cron", "every", "at")],
     "NotifyBody": [("endpoint", "command")],
     "CommandTarget": [("argv", "shell")],
@@ -83,7 +84,10 @@ def _property(field: str, schema: Schema, description: str) -> Schema:
             schema["default"] = format_duration(default * MS_PER[field.rpartition("_")[2]])
         description = _UNIT.sub("", description)
     elif field in STRING_MAPS:
-        schema["additionalProperties"]["anyOf"] += [{"type": "number"}, {"type": "boolean"}]
+        value = schema["additionalProperties"]
+        schema["additionalProperties"] = {
+            "anyOf": [*value.get("anyOf", [value]), {"type": "number"}, {"type": "boolean"}]
+        }
     elif "$ref" in schema:
         schema = {"$ref": schema["$ref"]}  # its default is written with field names
     return schema | ({"description": re.sub(r"\b(None|null)\b", "unset", description)} if description else {})

@@ -28,7 +28,7 @@ class ClaimFilter:
 
 
 _DELIVERIES: Final[tuple[Kind, ...]] = ("webhook",)
-_RUNS: Final[tuple[Kind, ...]] = ("command", "task", "remote")
+_RUNS: Final[tuple[Kind, ...]] = ("command", "task", "remote", "pod")
 
 
 def delivery_filter(rooms: Sequence[WorkerCapacity], pools: Mapping[str, Pool]) -> ClaimFilter:

@@ -11,7 +11,7 @@ from typing import Final
 import msgspec
 
 from fencepost.cluster.errors import NotApplied, Why
-from fencepost.runner.schedule_spec import REMOTE
+from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.held_polls import HeldPolls
 from fencepost.worker.protocol import MAX_ITEMS, Held, Poll
 from fencepost.worker.protocol.slots import Group, Kind, Occupancy, Places, Taken
@@ -123,16 +123,18 @@ class Contact:
         """Return the `Run.needs` values of this kind that the worker satisfies; "" stands for commands."""
         if kind == "task":
             return self.tasks
-        return (REMOTE,) if kind == "remote" else ("",)
+        return ({"remote": REMOTE, "pod": POD}.get(kind, ""),)
 
     def does(self, kind: Kind) -> bool:
-        """Whether the worker accepts this target kind. One that reports no kinds accepts all."""
-        return self.serves is None or kind in self.serves
+        """Whether the worker accepts this target kind. One that reports no kinds accepts all but pods."""
+        return kind != "pod" if self.serves is None else kind in self.serves
 
     def has(self, needs: str | None) -> bool:
         """Whether the worker has the capability in a run's `Run.needs`."""
         if needs is None:
             return self.does("command")
+        if needs == POD:
+            return self.does("pod")
         return self.does("remote") if needs == REMOTE else needs in self.tasks
 
     def serves_scope(self, pool: str, namespace: str) -> bool:

@@ -17,6 +17,7 @@ from fencepost.worker.protocol.targets import CommandTarget as CommandTarget
 from fencepost.worker.protocol.targets import Endpoint as Endpoint
 from fencepost.worker.protocol.targets import Name as Name
 from fencepost.worker.protocol.targets import Ordinal as Ordinal
+from fencepost.worker.protocol.targets import PodTarget as PodTarget
 from fencepost.worker.protocol.targets import RemoteTarget as RemoteTarget
 from fencepost.worker.protocol.targets import SecretName as SecretName
 from fencepost.worker.protocol.targets import Target as Target

@@ -107,7 +107,37 @@ class RemoteTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="k
     timeout_ms: Ordinal | None = None
 
 
-Target = CommandTarget | WebhookTarget | TaskTarget | RemoteTarget
+class PodTarget(Struct, frozen=True, forbid_unknown_fields=True, tag_field="kind", tag="pod"):
+    """A Kubernetes pod, given as an image or as a full pod spec. Experimental; needs cluster version 2.
+
+    Attributes:
+        image: the image of the pod's only container.
+        command: replaces the image's entrypoint; passed literally.
+        args: replaces the image's arguments; passed literally.
+        env: variables for every container; passed literally.
+        resources: the container's `requests` and `limits`.
+        spec: a Kubernetes PodSpec, instead of `image`.
+        namespace: the Kubernetes namespace; by default the first that the worker allows.
+        service_account: the pod's service account; by default the first that the worker allows.
+        labels: the pod's labels.
+        annotations: the pod's annotations.
+        timeout_ms: time from its creation until the pod is deleted; None for no limit.
+    """
+
+    image: str | None = None
+    command: tuple[str, ...] = ()
+    args: tuple[str, ...] = ()
+    env: dict[str, str] = {}
+    resources: dict[Literal["requests", "limits"], dict[str, str | int | float]] = {}
+    spec: dict[str, Any] | None = None
+    namespace: str | None = None
+    service_account: str | None = None
+    labels: dict[str, str] = {}
+    annotations: dict[str, str] = {}
+    timeout_ms: Ordinal | None = None
+
+
+Target = CommandTarget | WebhookTarget | TaskTarget | RemoteTarget | PodTarget
 
 
 def kind_of(target: Target) -> Kind:

@@ -20,7 +20,7 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.schedule_spec import OnNews
-from fencepost.worker.protocol.targets import WebhookTarget
+from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
 FIRST: Final = 1
 OCCURRENCE_RULES: Final = 2
@@ -33,6 +33,7 @@ ENDPOINT_ALERTS: Final = 2
 SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     **{op: op.since for op in get_args(Op) if hasattr(op, "since")},
     SkipSlice: 2,
+    PodTarget: 2,
     (Apply, "force"): 2,
     (Backfill, "include_skipped"): 2,
     (Backfill, "force"): 2,

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.tables.schema import BESIDE, HOLDING, IN_LINE, NEXT_ATTEMPT
 from fencepost.runner.ids import NOTICE
-from fencepost.runner.schedule_spec import REMOTE, kind_needed
+from fencepost.runner.schedule_spec import POD, REMOTE, kind_needed
 from fencepost.worker.protocol.slots import Kind
 
 MAX_SCHEDULES: Final = 1_000
@@ -37,7 +37,7 @@ _NEXT_SCHEDULE: Final = (
 )
 _DONE_HERE: Final = "instr(:does, char(10) || IFNULL(runs.needs, '') || char(10)) > 0"
 _CALL: Final = (
-    f"CASE WHEN runs.needs IS NOT NULL AND runs.needs != '{REMOTE}'"
+    f"CASE WHEN runs.needs IS NOT NULL AND runs.needs NOT IN ('{REMOTE}', '{POD}')"
     " THEN (SELECT target FROM payloads WHERE payloads.digest = runs.digest) END"
 )
 _FIRST_IN_LINE: Final = (

@@ -18,7 +18,7 @@ from fencepost.runner.management.api.permissions import visible_run
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import json_reply, unavailable
 from fencepost.runner.management.forms.explain import has_keeper
-from fencepost.runner.schedule_spec import REMOTE
+from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.output_requests import NotRead
 from fencepost.worker.protocol import LARGEST, StreamName
 
@@ -95,7 +95,7 @@ def _attempt(db: sqlite3.Connection, wanted: ReadOutput, principal: Principal) -
         which = "Nothing of this run was" if wanted.attempt is None else f"Attempt {wanted.attempt} of this run was not"
         raise Problem(409, "Conflict", f"{which} launched, so it has no output.", "not_done")
     attempt = launched[-1]
-    if run.needs is not None and attempt.execution_id is not None and not has_keeper(attempt):
+    if run.needs not in {None, POD} and attempt.execution_id is not None and not has_keeper(attempt):
         detail = (
             f"Task {run.needs} writes to its application's log, and `fencepost show` has its result."
             ' Set isolation="process" on the task to capture its output.'

@@ -25,6 +25,8 @@ from fencepost.runner.management.definitions.policies import (
 from fencepost.runner.management.definitions.triggers import Calendars, excluded_of, span_of, trigger_of
 from fencepost.runner.schedule_spec import ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, Target, TaskTarget, Value, WebhookTarget
+from fencepost.worker.protocol.pod_rules import first_violation
+from fencepost.worker.protocol.targets import PodTarget
 
 MAX_ARGUMENT_DEPTH: Final = 32
 OURS: Final = "FENCEPOST_"
@@ -57,7 +59,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         overlap=overlap,
         pool=body.pool,
         on_unknown=body.on_unknown or "hold",
-        retry=retry_of(body.retry, delivers=delivers, has_exit_code=isinstance(target, CommandTarget)),
+        retry=retry_of(body.retry, delivers=delivers, has_exit_code=isinstance(target, CommandTarget | PodTarget)),
         target=target,
         retention_s=retention_of(body.retention_s),
         keep=keep_of(body.keep),
@@ -80,9 +82,9 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
 
 def _target_of(body: ScheduleBody) -> Target:
     """Return the schedule's single target; raises BadPolicy if a setting does not apply to its kind."""
-    written = [each for each in (body.command, body.webhook, body.call, body.remote) if each is not None]
+    written = [each for each in (body.command, body.webhook, body.call, body.remote, body.pod) if each is not None]
     if len(written) != 1:
-        raise BadPolicy((), "write exactly one of command, webhook, call and remote")
+        raise BadPolicy((), "write exactly one of command, webhook, call, remote and pod")
     (target,) = written
     if not isinstance(target, WebhookTarget):
         if body.deadline_s is not None:
@@ -95,7 +97,14 @@ def _target_of(body: ScheduleBody) -> Target:
             case RemoteTarget():
                 _check_limit("remote", target.timeout_ms)
                 _check_body("remote", target.body)
+            case PodTarget():
+                _check_pod(target)
         return target
+    return _checked_webhook(body, target)
+
+
+def _checked_webhook(body: ScheduleBody, target: WebhookTarget) -> WebhookTarget:
+    """Return a webhook in its stored form; raises BadPolicy if it or a setting of its schedule is invalid."""
     for key in _NOT_OF_A_WEBHOOK:
         if getattr(body, key) is not None:
             words = "does not apply to webhooks, which are delivered concurrently until their deadline"
@@ -136,14 +145,25 @@ def _check_call(call: TaskTarget) -> None:
         raise BadPolicy(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
 
 
-def _check_argument(value: object, depth_left: int) -> None:
+def _check_pod(pod: PodTarget) -> None:
+    """Raise `BadPolicy` if a pod cannot be stored or could start twice. Kubernetes validates the rest at launch."""
+    _check_limit("pod", pod.timeout_ms)
+    _check_argument(pod.spec or {}, MAX_ARGUMENT_DEPTH, ("pod", "spec"))
+    _check_argument(pod.resources, MAX_ARGUMENT_DEPTH, ("pod", "resources"))
+    if (violation := first_violation(pod)) is not None:
+        keys, problem = violation
+        raise BadPolicy(("pod", *keys), problem)
+    if len(msgspec.json.encode(pod)) > MAX_TARGET_BYTES:
+        raise BadPolicy(("pod",), f"it is longer than {MAX_TARGET_BYTES} bytes; move large values to a ConfigMap")
+
+
+def _check_argument(value: object, depth_left: int, keys: tuple[str, ...] = ("call", "args")) -> None:
     """Reject values that TOML, JSON and msgpack cannot all represent."""
-    keys = ("call", "args")
     if isinstance(value, dict | list):
         if depth_left == 0:
             raise BadPolicy(keys, f"nested deeper than {MAX_ARGUMENT_DEPTH} levels")
         for each in value.values() if isinstance(value, dict) else value:
-            _check_argument(each, depth_left - 1)
+            _check_argument(each, depth_left - 1, keys)
     elif value is None:
         raise BadPolicy(keys, "null cannot be written in a schedule file; omit that argument")
     elif isinstance(value, int) and not -(2**63) <= value < 2**64:

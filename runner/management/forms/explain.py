@@ -13,10 +13,11 @@ from fencepost.runner.checkpoint.states.new_attempt import RESTORED
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import loss_reason, report_sentence
-from fencepost.runner.schedule_spec import REMOTE
+from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.task_fit import CallTrouble
 
 FIRST_ELECTION: Final = "the first election of a new cluster needs all its voters, later ones a majority"
+_CAPABILITIES: Final = {REMOTE: "reaches remote engines", POD: "has a [kubernetes] table in its configuration"}
 
 
 def uncertainty(run: Run, attempts: Sequence[Attempt]) -> list[str]:
@@ -104,7 +105,7 @@ def _describe_needed_worker(run: Run, call: CallTrouble | None, *, shared: bool)
         return f"a worker that can take it: {call.words}"
     what = "has a free slot" if run.endpoint is None else "sends webhooks and has a free slot"
     if run.needs is not None:
-        has = "reaches remote engines" if run.needs == REMOTE else f"has the task {run.needs}"
+        has = _CAPABILITIES.get(run.needs, f"has the task {run.needs}")
         what = f"{has}, and has a free slot"
     last = " (the last free slot is reserved for a namespace that has none)" if shared else ""
     return f"a worker of pool {run.pool} that {what}{last}"
@@ -130,7 +131,8 @@ def _next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
         later = "Set `on_unknown` in the schedule to release future runs automatically."
         return f"{later} Verify that any external work started by the task has stopped."
-    sure = "verify on the worker's host that the job has stopped."
+    where = "the pod's node" if run.needs == POD else "the worker's host"
+    sure = f"verify on {where} that the job has stopped."
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {sure}"
     if all(_may_be_found_again(run, attempt) for attempt in uncertain):
@@ -143,13 +145,13 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
 
     Unlike that of a command or a remote job, its result can never be recovered.
     """
-    is_call = run.needs not in {None, REMOTE} and not has_keeper(attempt)
+    is_call = run.needs not in {None, REMOTE, POD} and not has_keeper(attempt)
     return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
 
 
 def _may_be_found_again(run: Run, attempt: Attempt) -> bool:
     """Return whether the job outlives its worker, so that a restarted worker may still recover its result."""
-    goes_on = run.needs == REMOTE or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
+    goes_on = run.needs in {REMOTE, POD} or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
     return goes_on and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
 
 

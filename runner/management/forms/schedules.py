@@ -14,6 +14,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.next_instants import occurrence_forms
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, Retry, ScheduleSpec, TriggerSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
+from fencepost.worker.protocol.targets import PodTarget
 
 _ALIKE: Final = frozenset(ScheduleBody.__struct_fields__) & frozenset(ScheduleSpec.__struct_fields__)
 
@@ -46,6 +47,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
         webhook=spec.target if isinstance(spec.target, WebhookTarget) else None,
         call=spec.target if isinstance(spec.target, TaskTarget) else None,
         remote=spec.target if isinstance(spec.target, RemoteTarget) else None,
+        pod=spec.target if isinstance(spec.target, PodTarget) else None,
         **alike,
     )
 

@@ -34,6 +34,7 @@ from fencepost.schedules.calendar_files import CalendarForm
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.engine.record import Limits
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
+from fencepost.worker.protocol.targets import PodTarget
 
 ROOT = Path(__file__).parents[3]
 PAGE = (ROOT / "docs" / "reference" / "schedule-file.md").read_text()
@@ -51,6 +52,7 @@ FORMS = {
     "### `[schedule.command]`": CommandTarget,
     "### `[schedule.call]`": TaskTarget,
     "### `[schedule.remote]`": RemoteTarget,
+    "### `[schedule.pod]`": PodTarget,
     "### `[schedule.webhook]`": WebhookTarget,
     "## `[[endpoint]]`": EndpointBody,
     "## `[[notify]]`": NotifyBody,
@@ -119,6 +121,10 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
             "[[schedule]]\nnamespace = 'a'\nname = 'b'\nevery = '1s'\n[schedule.remote]",
             {"endpoint": '"renderer"'},
         ),
+        "### `[schedule.pod]`": (
+            "[[schedule]]\nnamespace = 'a'\nname = 'b'\nevery = '1s'\n[schedule.pod]",
+            {"image": '"debian:13"'},
+        ),
         "### `[schedule.webhook]`": (
             "[[schedule]]\nnamespace = 'a'\nname = 'b'\nevery = '1s'\n[schedule.webhook]",
             {"endpoint": '"ledger"'},
@@ -146,9 +152,10 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
 
     for key, (default, example) in rows(heading).items():
         gone = {key, "every"} if key in {"cron", "at", "trigger", "after"} else {key}
-        gone |= {"command"} if key in {"webhook", "call", "remote", "deadline"} else set()
+        gone |= {"command"} if key in {"webhook", "call", "remote", "pod", "deadline"} else set()
         gone |= {"endpoint"} if heading == "## `[[notify]]`" and key in {"command", "run_in"} else set()
         gone |= {"argv"} if key == "shell" else set()
+        gone |= {"image"} if key == "spec" else set()
         without = {name: value for name, value in keys.items() if name not in gone}
         if default.startswith("`"):
             assert loaded(without) == loaded({**without, key: default.strip("`")})

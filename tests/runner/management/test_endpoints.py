@@ -109,8 +109,8 @@ async def test_an_endpoint_that_cannot_be_meant_is_refused(changes: dict[str, An
         ({"on_unknown": "hold"}, "on_unknown: does not apply to webhooks"),
         ({"retry": {"on_exit_codes": [1]}}, "only a command has an exit code"),
         ({"deadline_s": 59}, "deadline_s: 59 s is out of range"),
-        ({"command": {"argv": ["true"]}}, "exactly one of command, webhook, call and remote"),
-        ({"webhook": None}, "exactly one of command, webhook, call and remote"),
+        ({"command": {"argv": ["true"]}}, "exactly one of command, webhook, call, remote and pod"),
+        ({"webhook": None}, "exactly one of command, webhook, call, remote and pod"),
         ({"webhook": None, "command": {"argv": ["true"]}, "deadline_s": 60}, "deadline_s: applies only to webhooks"),
     ],
 )

@@ -87,6 +87,7 @@ def test_only_work_is_read_that_finds_a_place() -> None:
         "command": ({""}, 2),
         "task": ({"t"}, 2),
         "remote": (set(), 0),
+        "pod": (set(), 0),
     }
     assert delivery_filter(room, LIMITS).by_pool == {"default": 2, "big": 2, "gpu": 1}
     shared = worker_capacities([contact(slots=3)], {}, (), served_s=0.0, poll_s=5.0)
