@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final, TypeAlias
 
+import msgspec
+
 from fencepost.client.formatting import printable
 from fencepost.runner.checkpoint.records import RunState
 
@@ -63,12 +65,19 @@ class Table:
         headings: the free-text column comes last; empty for a list of names and values.
         spare: columns that a narrow terminal drops, in this order.
         empty: printed instead of the table if there are no rows.
+        continues: `widest_cells` of the rows already printed. A pipe then gets no headings, and no column narrows.
     """
 
     headings: tuple[str, ...]
     rows: Sequence[Sequence[object]]
     spare: tuple[str, ...] = ()
     empty: str = ""
+    continues: Sequence[str] = ()
+
+    def widest_cells(self) -> list[str]:
+        """Return the longest text in each column, including the rows that this table continues."""
+        rows = [self.continues or self.headings, *self.rows]
+        return [max(map(cell, dict.fromkeys(column)), key=len) for column in zip(*rows, strict=True)]
 
 
 Part: TypeAlias = str | Table
@@ -95,7 +104,10 @@ def state(text: str, *, stuck: bool = False) -> str:
 
 def as_json(value: object) -> str:
     """Return indented JSON, in ASCII so that any terminal encoding works."""
-    return json.dumps(value, indent=2)
+    try:  # several times as fast as `indent`, which bypasses the C encoder
+        return msgspec.json.format(json.dumps(value), indent=2)
+    except msgspec.DecodeError:  # NaN or a lone surrogate
+        return json.dumps(value, indent=2)
 
 
 def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- signature of `Render`
@@ -111,7 +123,9 @@ def _plain(part: Part, *, local: bool) -> str:
     if isinstance(part, Table):
         if not part.rows:
             return printable(part.empty)
-        rows = [[in_time(cell(each)) for each in row] for row in part.rows]
+        rows = [list(map(in_time, map(cell, row))) for row in part.rows]
+        if part.continues:
+            return "\n".join(aligned([list(map(in_time, part.continues)), *rows])[1:])
         return "\n".join(aligned([list(part.headings), *rows] if part.headings else rows))
     return in_time(printable(part))
 
@@ -134,7 +148,7 @@ def replace_timestamps(text: str, format_time: Callable[[datetime], str]) -> str
 def aligned(rows: Sequence[Sequence[str]]) -> list[str]:
     """Return rows as lines, each column but the last as wide as its widest cell."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    return ["  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True)).rstrip() for row in rows]
+    return ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
 
 
 def parse_time(text: str) -> datetime:
@@ -147,7 +161,7 @@ def cell(value: object) -> str:
     match value:
         case None | "":
             return "-"
-        case bool():
+        case True | False:
             return "yes" if value else "no"
         case _:
             return printable(str(value))

@@ -97,11 +97,11 @@ def _status(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _schedules(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, shell.client.read_all(api.schedules()), schedule_text.schedules)
+    return shell.show_all(arguments, api.schedules(), schedule_text.schedules)
 
 
 def _endpoints(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.show(arguments, shell.client.read_all(api.endpoints()), schedule_text.endpoints)
+    return shell.show_all(arguments, api.endpoints(), schedule_text.endpoints)
 
 
 def _runs(arguments: Namespace, shell: Shell) -> Exit:

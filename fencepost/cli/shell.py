@@ -1,7 +1,7 @@
 """The environment and common options of API commands, whether run from a shell, standard input or MCP."""
 
 from argparse import Namespace
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from pathlib import Path
@@ -42,6 +42,7 @@ class Shell:
         body: inline JSON for `apply`, instead of files.
         deprecated: reports the use of a deprecated alias; None where aliases are not accepted.
         pipes: returns binary writers for those of `stdout` and `stderr` that are redirected.
+        streams: `write` prints at once, so a long table can be written in pieces.
     """
 
     connect: Callable[[], Client]
@@ -56,6 +57,7 @@ class Shell:
     body: bytes | None = None
     deprecated: Callable[[str], None] | None = None
     pipes: Callable[[], Mapping[str, Callable[[bytes], None]]] = dict
+    streams: bool = False
 
     @property
     def client(self) -> Client:
@@ -75,6 +77,33 @@ class Shell:
             output.as_json(result.json) if arguments.json else self.render(format_page(result.value), arguments.local)
         )
         self.write(text, result.json)
+        return Exit.DONE
+
+    def show_all(
+        self, arguments: Namespace, call: Read[list[T]], format_page: Callable[[list[T]], output.Page]
+    ) -> Exit:
+        """Print a whole list that is paged with `after`. If the shell `streams`, table rows appear as they arrive.
+
+        `format_page` returns a table followed by notes. The distinct notes of all pages are printed last.
+        """
+        if arguments.json or not self.streams:
+            return self.show(arguments, self.client.read_all(call), format_page)
+        notes: list[output.Part] = []
+        widest: Sequence[str] = ()
+        was_stale = False
+        for page in self.client.read_pages(call):
+            if page.stale_index is not None and not was_stale:
+                self.warn_if_stale(page)
+                was_stale = True
+            table, *page_notes = format_page(page.value)
+            assert isinstance(table, output.Table)
+            notes += page_notes
+            if table.rows or not widest:
+                table = replace(table, continues=widest)
+                self.write(self.render([table], arguments.local), page.json)
+                widest = table.widest_cells()
+        if notes:
+            self.write(self.render(list(dict.fromkeys(notes)), arguments.local), None)
         return Exit.DONE
 
     def show_local(self, arguments: Namespace, value: object, page: output.Page) -> Exit:

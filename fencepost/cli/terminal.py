@@ -6,10 +6,12 @@ Only this module and `live` import `rich`.
 
 import re
 import textwrap
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Final
+from functools import cache, lru_cache
+from typing import Final, NamedTuple
 
 from rich.cells import cell_len
 from rich.console import Console
@@ -44,6 +46,18 @@ _COMMAND: Final = re.compile(r"`[^`]+`")
 GLUE: Final = "\N{NO-BREAK SPACE}"
 
 
+class Cell(NamedTuple):
+    """Printable text in one style, with its width in columns. Much cheaper than a `rich.Text`."""
+
+    text: str
+    style: str
+    width: int
+
+
+Line = list[tuple[str, str]]
+"""A table line as pairs of text and style."""
+
+
 @dataclass(frozen=True, slots=True)
 class Terminal:
     """A renderer. Ages are relative to `now`; `local` selects this host's time zone instead of UTC."""
@@ -56,8 +70,20 @@ class Terminal:
         """Return a page with ANSI color codes."""
         if isinstance(page, str):
             return page
+        styled = cache(lambda text, style: self._to_ansi([Text(text, style)]))
+        lines: list[str] = []
+        for part in page:
+            if isinstance(part, Table) and part.rows:
+                for line in self._table(part):
+                    lines.append("".join([styled(text, style) if style else text for text, style in line]))  # noqa: PERF401 - nested
+            else:
+                lines.append(self._to_ansi(self.lines([part])))
+        return "\n".join(lines)
+
+    def _to_ansi(self, lines: Iterable[Text]) -> str:
+        """Join lines, with the color codes that the console supports."""
         with self.console.capture() as written:
-            for line in self.lines(page):
+            for line in lines:
                 self.console.print(line, soft_wrap=True, highlight=False)
         return written.get().removesuffix("\n")
 
@@ -65,8 +91,10 @@ class Terminal:
         """Yield a page's lines, fitted to the terminal's width."""
         for part in page:
             match part:
+                case Table() if part.rows:
+                    yield from (Text.assemble(*line) for line in self._table(part))
                 case Table():
-                    yield from self._table(part)
+                    yield from self._prose(part.empty)
                 case Verbatim():
                     yield from map(Text, part.split("\n"))
                 case ShellCommand():
@@ -82,55 +110,38 @@ class Terminal:
         for n, each in enumerate(wrap_text(text[indent:], self.console.width - indent)):
             yield Text(f"{text[:indent] if n == 0 else ' ' * indent}{each}", style)
 
-    def _table(self, table: Table) -> Iterator[Text]:
+    def _table(self, table: Table) -> Iterator[Line]:
         """Fit a table by dropping spare columns, then moving long first cells above and long last cells below."""
-        if not table.rows:
-            yield from self._prose(table.empty)
-            return
-        kept = list(range(len(table.rows[0])))
-        rows = [[self._cell(each) for each in row] for row in table.rows]
-        rows = [[Text(each, HEADING) for each in table.headings], *rows] if table.headings else rows
+        cell_of = lru_cache(maxsize=None, typed=True)(self._cell)
+        rows = [[cell_of(each if isinstance(each, str) else cell(each)) for each in row] for row in table.rows]
+        rows = [[Cell(each, HEADING, cell_len(each)) for each in table.headings], *rows] if table.headings else rows
+        widest = {i: max(each.width for each in set(column)) for i, column in enumerate(zip(*rows, strict=True))}
         for heading in table.spare:
-            if _min_width(rows, kept) > self.console.width:
-                kept.remove(table.headings.index(heading))
-        rows = [[row[i] for i in kept] for row in rows]
-        between = [max(row[i].cell_len for row in rows) for i in range(1, len(kept) - 1)]
-        widths = [_first_width(rows, self.console.width - sum(between) - GAP * (len(between) + 1)), *between]
+            if _min_width(widest.values()) > self.console.width:
+                del widest[table.headings.index(heading)]
+        rows = [[row[i] for i in widest] for row in rows]
+        between, total = list(widest.values())[1:-1], self.console.width
+        widths = [_first_width(rows, total - sum(between) - GAP * (len(between) + 1)), *between]
         for row, following in zip(rows, [*rows[1:], None], strict=True):
-            yield from self._row(row, widths, shares=following is not None and following[-1] == row[-1])
+            yield from _row_lines(
+                row, widths, total, shares=following is not None and following[-1].text == row[-1].text
+            )
 
-    def _row(self, row: list[Text], widths: Sequence[int], *, shares: bool) -> Iterator[Text]:
-        """Yield a row's lines. If the next row `shares` its overflowing last cell, that cell is printed only there."""
-        if row[0].cell_len > widths[0]:
-            yield row[0]
-            row = [Text(), *row[1:]]
-        line = Text()
-        for each, width in zip(row, widths, strict=False):
-            line += each
-            line.append(" " * (width - each.cell_len + GAP))
-        rest = self.console.width - line.cell_len
-        if row[-1].cell_len > rest and rest < MIN_PROSE:
-            line.rstrip()
-            yield line
-            if shares or row[-1].style == HEADING:
-                return
-            line, rest = Text(" " * BELOW), self.console.width - BELOW
-        indent = line.cell_len
-        for n, part in enumerate(wrap_text(row[-1].plain, rest)):
-            yield (line if n == 0 else Text(" " * indent)) + Text(part, row[-1].style)
-
-    def _cell(self, value: object) -> Text:
+    def _cell(self, value: str) -> Cell:
         """Render a table cell as a relative time, verbatim text, or abbreviated and styled text."""
         match value:
             case RelativeTime():
-                return Text(self._relative_time(parse_time(value)))
+                text = self._relative_time(parse_time(value))
             case Verbatim():
-                return Text(cell(value))
+                text = cell(value)
             case _:
-                return Text(self._abbreviate(cell(value)), STYLES.get(type(value), ""))
+                text = self._abbreviate(cell(value))
+        return Cell(text, STYLES.get(type(value), ""), len(text) if text.isascii() else cell_len(text))
 
     def _abbreviate(self, text: str) -> str:
         """Shorten the timestamps and run IDs in a text."""
+        if "-" not in text:  # both contain one
+            return text
         return _RUN_ID.sub(r"\1", replace_timestamps(text, self._absolute_time))
 
     def _absolute_time(self, at: datetime) -> str:
@@ -159,25 +170,46 @@ def format_coarse_duration(seconds: float) -> str:
 
 def wrap_text(text: str, width: int) -> list[str]:
     """Wrap between words, keeping a command in backticks on one line if it fits."""
+    if len(text) <= width and text.isprintable():
+        return [text.rstrip()]
     glued = _COMMAND.sub(lambda found: found[0].replace(" ", GLUE) if len(found[0]) <= width else found[0], text)
     lines = textwrap.wrap(glued, width, break_long_words=False, break_on_hyphens=False)
     return [line.replace(GLUE, " ") for line in lines] or [""]
 
 
-def _first_width(rows: Sequence[Sequence[Text]], available: int) -> int:
+def _row_lines(row: list[Cell], widths: Sequence[int], total: int, *, shares: bool) -> Iterator[Line]:
+    """Yield a row's lines, `total` columns wide. If the next row `shares` its overflowing last cell, omit that here."""
+    first, last = row[0], row[-1]
+    if first.width > widths[0]:
+        yield [(first.text, first.style)]
+        row = [Cell("", "", 0), *row[1:]]
+    line: Line = []
+    for (text, style, used), width in zip(row, widths, strict=False):
+        line += (text, style), (" " * (width - used + GAP), "")
+    indent = sum(widths) + GAP * len(widths)
+    if total - indent < min(last.width, MIN_PROSE):
+        yield line[:-1]
+        if shares or last.style == HEADING:
+            return
+        line, indent = [(" " * BELOW, "")], BELOW
+    for part in wrap_text(last.text, total - indent):
+        yield [*line, (part, last.style)]
+        line = [(" " * indent, "")]
+
+
+def _first_width(rows: Sequence[Sequence[Cell]], available: int) -> int:
     """Return the first column's width that wraps the fewest rows; it shares `available` with the last column."""
+    shapes = Counter((row[0].width, row[-1].width) for row in rows)
 
-    def broken(width: int) -> int:
-        return sum(row[0].cell_len > width or row[-1].cell_len > available - width for row in rows)
+    def count_wrapped(width: int) -> int:
+        return sum(count for (first, last), count in shapes.items() if first > width or last > available - width)
 
-    return min(
-        sorted({row[0].cell_len for row in rows if row[0].cell_len <= available}, reverse=True), key=broken, default=0
-    )
+    return min(sorted({first for first, _ in shapes if first <= available}, reverse=True), key=count_wrapped, default=0)
 
 
-def _min_width(rows: Sequence[Sequence[Text]], kept: Sequence[int]) -> int:
-    """Return the width that the `kept` columns need, counting at most `MIN_PROSE` for the last."""
-    *widths, last = (max(row[i].cell_len for row in rows) for i in kept)
+def _min_width(columns: Iterable[int]) -> int:
+    """Return the total width that columns of these widths need, counting at most `MIN_PROSE` for the last."""
+    *widths, last = columns
     return sum(widths) + GAP * len(widths) + min(last, MIN_PROSE)
 
 

@@ -22,6 +22,8 @@ def format_duration(seconds: float) -> str:
 
 def printable(text: str) -> str:
     """Replace line breaks and control characters, so that untrusted text cannot forge lines or control a terminal."""
+    if text.isprintable():
+        return str(text)  # drops a subclass, as the join does
     return "".join(char if char.isprintable() else "\N{REPLACEMENT CHARACTER}" for char in text)
 
 

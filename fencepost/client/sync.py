@@ -101,14 +101,23 @@ class Client:
     def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
         """Fetch every page of a list that is paged with `after`. The result is stale if any page is."""
         if self.page:
-            return self.read(call.with_query(**self.page))
-        page = self.read(call)
-        rows, stale_index = page.json, page.stale_index
-        while page.next_page is not None and isinstance(rows, list):
-            page = self.read(call.with_query(after=page.next_page))
-            rows = [*rows, *page.json] if isinstance(page.json, list) else page.json
+            return next(self.read_pages(call))
+        rows: list[object] = []
+        stale_index = None
+        for page in self.read_pages(call):
             stale_index = stale_index or page.stale_index
+            if not isinstance(page.json, list):
+                return Result(page.json, call.model, stale_index)
+            rows += page.json
         return Result(rows, call.model, stale_index)
+
+    def read_pages(self, call: Read[list[T]]) -> Iterator[Result[list[T]]]:
+        """Fetch the pages of a list that is paged with `after`, each on demand; only `self.page` if that is set."""
+        page = self.read(call.with_query(**(self.page or {})))
+        yield page
+        while page.next_page is not None and not self.page:
+            page = self.read(call.with_query(after=page.next_page))
+            yield page
 
     def full_status(self) -> Result[StatusForm]:
         """Return a voter's status, adding the worker fields from the owner if it is reachable."""

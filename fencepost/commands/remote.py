@@ -34,6 +34,7 @@ def run_api_command(arguments: Namespace, environ: Mapping[str, str]) -> Exit:
         render=render_page,
         confirm=ask if is_terminal() else None,
         sleep=time.sleep,
+        streams=True,
         pipes=redirected_streams,
         recovery=lambda: recovery_beside(find_config(arguments, environ)),
     )

@@ -18,7 +18,6 @@ from fencepost.runner.checkpoint.records import (
     Head,
     Pool,
     Run,
-    RunEnd,
     RunState,
     Schedule,
     SkipRange,
@@ -51,15 +50,6 @@ _SCHEDULES: Final = f"SELECT {SCHEDULE_COLUMNS} FROM schedules"
 _ENDPOINTS: Final = (
     f"SELECT {ENDPOINT_COLUMNS}, (SELECT COUNT(*) FROM runs WHERE runs.namespace = endpoints.namespace"
     f" AND runs.endpoint = endpoints.name AND {SENDING}) FROM endpoints"
-)
-
-_NEWEST: Final = (
-    "SELECT * FROM (SELECT run_id, state, COALESCE(ended_ms, created_ms) FROM runs"
-    " WHERE schedule_id = ?1 AND state = '{}' ORDER BY run_id DESC LIMIT 1)"
-)
-_ENDS: Final = " UNION ALL ".join(
-    _NEWEST.format(state.value)
-    for state in (RunState.SUCCEEDED, RunState.FAILED, RunState.UNKNOWN, RunState.CANCELLED, RunState.QUIESCED)
 )
 
 MAX_CHAIN: Final = 16
@@ -182,15 +172,6 @@ def schedules_of(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[str, 
     """Return namespace and name of the schedule of each of these runs that is kept, by run."""
     among = "SELECT run_id, namespace, schedule FROM runs WHERE run_id IN (SELECT value FROM json_each(?))"
     return {run_id: (namespace, name) for run_id, namespace, name in db.execute(among, (json.dumps(list(run_ids)),))}
-
-
-def newest_ends(db: sqlite3.Connection, schedule_id: str) -> list[RunEnd]:
-    """Return the newest run of a schedule in each state in which a run may end, and the newest Unknown one; newest first.
-
-    That is one seek for each state, however many runs are kept.
-    """
-    rows = db.execute(_ENDS, (schedule_id,)).fetchall()
-    return [RunEnd(run_id, RunState(state), at_ms) for run_id, state, at_ms in sorted(rows, reverse=True)]
 
 
 def latest_run(db: sqlite3.Connection, schedule_id: str) -> str | None:

@@ -2,11 +2,12 @@
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
+import json
 import sqlite3
 from collections.abc import Collection, Iterator
 from typing import Final, Literal, get_args
 
-from fencepost.runner.checkpoint.records import RunState, Schedule
+from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.checkpoint.tables.history import DELIBERATE_SKIPS
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
 
@@ -20,6 +21,11 @@ _MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
 _SKIPS: Final = (
     "SELECT last_ms, count FROM skips WHERE schedule_id = ?"
     f" AND reason NOT IN ({', '.join(repr(reason) for reason in DELIBERATE_SKIPS)}) ORDER BY last_ms DESC LIMIT ?"
+)
+_RESULTS: Final = (RunState.SUCCEEDED, RunState.FAILED, RunState.UNKNOWN, RunState.CANCELLED, RunState.QUIESCED)
+_NEWEST_RESULTS: Final = (
+    "SELECT wanted.value, run_id, COALESCE(ended_ms, created_ms) FROM json_each(?1) wanted CROSS JOIN runs WHERE run_id ="
+    " (SELECT run_id FROM runs WHERE schedule_id = wanted.value AND state = ?2 ORDER BY run_id DESC LIMIT 1)"
 )
 
 
@@ -71,6 +77,19 @@ def troubled(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: 
     return db.execute(
         f"SELECT namespace, name, troubled_by FROM schedules {where}", (*sorted(namespaces or ()), limit)
     ).fetchall()
+
+
+def newest_results(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[RunEnd]]:
+    """Return each schedule's newest Unknown run and its newest in each final state except Skipped, in no order.
+
+    That is one seek per schedule and state, however many runs are kept.
+    """
+    found: dict[str, list[RunEnd]] = {schedule_id: [] for schedule_id in schedule_ids}
+    wanted = json.dumps(sorted(found))
+    for state in _RESULTS:
+        for schedule_id, run_id, at_ms in db.execute(_NEWEST_RESULTS, (wanted, state.value)):
+            found[schedule_id].append(RunEnd(run_id, state, at_ms))
+    return found
 
 
 def recent(db: sqlite3.Connection, schedule_id: str, most: int) -> list[str]:

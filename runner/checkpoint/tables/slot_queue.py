@@ -2,7 +2,9 @@
 
 # ruff: noqa: S608 -- every statement is put together from constants of this package; values are always bound
 
+import json
 import sqlite3
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
@@ -19,7 +21,8 @@ _NEWEST: Final = "SELECT IFNULL(MAX(scheduled_for_ms), -1) FROM runs WHERE sched
 # Unconfirmed runs without the slot, left by a restore, may be running and so come before Pending ones.
 _NEXT: Final = f"SELECT run_id FROM runs WHERE schedule_id = ? AND {IN_LINE} ORDER BY state = 'Pending', run_id LIMIT 1"
 _UNCERTAIN: Final = (
-    "SELECT run_id FROM runs WHERE schedule_id = ? AND state IN ('Unknown', 'Cancelling') AND apart = 0 AND ended_ms IS NULL"
+    "SELECT schedule_id, run_id FROM json_each(?) wanted CROSS JOIN runs WHERE schedule_id = wanted.value"
+    " AND state IN ('Unknown', 'Cancelling') AND apart = 0 AND ended_ms IS NULL"
     f" AND (state = 'Unknown' OR reason = '{UNRESOLVED}') ORDER BY run_id"
 )
 
@@ -116,6 +119,9 @@ def has_later(db: sqlite3.Connection, schedule_id: str, at_ms: int) -> bool:
     return db.execute(later, (schedule_id, at_ms)).fetchone() is not None
 
 
-def uncertain(db: sqlite3.Connection, schedule_id: str) -> list[str]:
-    """Return the Unknown and unresolved runs that count toward overlap limits, oldest first."""
-    return [row[0] for row in db.execute(_UNCERTAIN, (schedule_id,))]
+def uncertain(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, list[str]]:
+    """Return each schedule's Unknown and unresolved runs that count toward overlap limits, oldest first."""
+    found: dict[str, list[str]] = {schedule_id: [] for schedule_id in schedule_ids}
+    for schedule_id, run_id in db.execute(_UNCERTAIN, (json.dumps(sorted(found)),)):
+        found[schedule_id].append(run_id)
+    return found

@@ -1,8 +1,9 @@
 """Resolves dependency chains and the conditions that block them."""
 
 import sqlite3
-from collections.abc import Iterable
+from collections.abc import Collection
 
+import msgspec
 from msgspec.structs import replace
 
 from fencepost.models.schedules import (
@@ -16,7 +17,8 @@ from fencepost.runner.management.api.request_kinds import (
     Calls,
 )
 from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker, name_of
-from fencepost.runner.schedule_spec import After
+from fencepost.runner.schedule_spec import After, ScheduleSpec
+from fencepost.runner.workers.task_fit import CallTrouble
 
 Chain = tuple[Schedule, ...]
 """A schedule followed by its upstream schedules. The last one has the calendar."""
@@ -25,11 +27,13 @@ Chain = tuple[Schedule, ...]
 class Chains:
     """Caches dependency chains and their blockers for one snapshot of the checkpoint."""
 
-    def __init__(self, db: sqlite3.Connection, calls: Calls, rows: Iterable[Schedule] = ()) -> None:
+    def __init__(self, db: sqlite3.Connection, calls: Calls, rows: Collection[Schedule] = ()) -> None:
         """Start with the rows that the caller has already read."""
         self._db, self._calls, self._freeze = db, calls, freeze_of(db)
         self._rows: dict[tuple[str, str], Schedule | None] = {(row.spec.namespace, row.spec.name): row for row in rows}
         self._held: dict[str, BlockedForm | None] = {}
+        self._uncertain = slot_queue.uncertain(db, [row.schedule_id for row in rows])
+        self._worker_problems: dict[bytes, CallTrouble | None] = {}
 
     def of(self, row: Schedule) -> Chain:
         """Return a schedule's dependency chain. A deleted schedule's chain stops at a pruned tombstone."""
@@ -58,12 +62,21 @@ class Chains:
     def _blocked(self, row: Schedule) -> BlockedForm | None:
         """Return why this schedule itself is blocked, or None. The result is cached per schedule."""
         if row.schedule_id not in self._held:
-            uncertain = slot_queue.uncertain(self._db, row.schedule_id)
+            if row.schedule_id not in self._uncertain:
+                self._uncertain |= slot_queue.uncertain(self._db, [row.schedule_id])
+            uncertain = self._uncertain[row.schedule_id]
             is_full = len(uncertain) >= concurrency_limit(row.spec)
             run = queries.run(self._db, uncertain[0]) if is_full else None
-            call = self._calls(row.spec.target, row.spec.pool, row.spec.namespace)
-            self._held[row.schedule_id] = blocked_form(row, self._freeze, run, call)
+            self._held[row.schedule_id] = blocked_form(row, self._freeze, run, self._worker_problem(row.spec))
         return self._held[row.schedule_id]
+
+    def _worker_problem(self, spec: ScheduleSpec) -> CallTrouble | None:
+        """Return why workers cannot run a schedule's target, or None. Cached, because the check visits every worker."""
+        call = (spec.target, spec.pool, spec.namespace)
+        key = msgspec.json.encode(call)  # targets are not hashable
+        if key not in self._worker_problems:
+            self._worker_problems[key] = self._calls(*call)
+        return self._worker_problems[key]
 
 
 def describe_slot_holder(db: sqlite3.Connection, row: Schedule) -> str | None:

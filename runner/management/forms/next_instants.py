@@ -1,24 +1,29 @@
 """Lists a schedule's next occurrences, with local times and explanations."""
 
 from collections.abc import Callable, Iterator
-from functools import partial
+from datetime import tzinfo
+from functools import lru_cache, partial
 from itertools import islice, takewhile
 from typing import Final
 
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from fencepost.models.common import Fold, Gap
 from fencepost.models.schedules import BlockedForm, ExplainedForm, PlannedForm
 from fencepost.runner.calendar import Occurrence, Timing, describe_rule, next_run, occurrences, starts_ms, timing_of
+from fencepost.runner.calendar.dst import DstPolicy
 from fencepost.runner.calendar.local_clock import local_text
+from fencepost.runner.calendar.pinned_zone import decode_pin
 from fencepost.runner.calendar.zones import zone
 from fencepost.runner.checkpoint.records import Head, Run, RunState, Schedule
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.blocked import after_freeze, describe_run, name_of
-from fencepost.runner.schedule_spec import window_ms
+from fencepost.runner.schedule_spec import Cron, window_ms
 
 MOST_COUNTED: Final = 1_000
 """How many runs are counted to project the remaining `max_runs`."""
+MINUTE_MS: Final = 60_000
 
 StartMs = Callable[[int], int]
 
@@ -70,6 +75,36 @@ def occurrence_forms(
             elif meets is not None and after_ms <= planned_ms:
                 form, meets = replace(form, because="; ".join(filter(None, (form.because, meets)))), None
         yield found.at_ms, form
+
+
+def next_form(row: Schedule, planned_ms: int) -> PlannedForm | None:
+    """Return the first of `occurrence_forms` after `planned_ms`, or None. Raises `BadExpression` like it.
+
+    Plain cron schedules with the same expression and time zone share one calendar search per minute.
+    """
+    spec = row.spec
+    is_unbounded = spec.start_ms is None and spec.end_ms is None and spec.max_runs is None
+    if isinstance(spec.trigger, Cron) and is_unbounded and not spec.exclude and not spec.jitter_ms:
+        rules = (spec.timezone, row.zone_offsets, zone(spec.timezone))
+        shared = _next_cron_run(spec.trigger, rules, spec.dst_gap, spec.dst_fold, planned_ms - planned_ms % MINUTE_MS)
+        if shared is not None and shared[0] > planned_ms:
+            return shared[1]
+    return next((form for _, form in occurrence_forms(row, planned_ms, planned_ms)), None)
+
+
+@lru_cache(maxsize=8_192)
+def _next_cron_run(
+    cron: Cron, rules: tuple[str, str | None, tzinfo], gap: Gap, fold: Fold, after_ms: int
+) -> tuple[int, PlannedForm] | None:
+    """Return the time and response of an expression's first run after `after_ms`, or None.
+
+    Args:
+        rules: the time zone's name, pinned offsets and installed data, on all of which the result depends.
+    """
+    timezone, offsets, _ = rules
+    when = Timing(cron, timezone, policy=DstPolicy(gap, fold), pin=decode_pin(timezone, offsets))
+    found = next_run(when, after_ms)
+    return None if found is None else (found.at_ms, _planned(when, found, None))
 
 
 def once_succeeded(

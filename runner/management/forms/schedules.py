@@ -1,17 +1,20 @@
 """Converts stored schedules to apply bodies and list entries."""
 
 from collections.abc import Sequence
-from typing import Final, cast
+from functools import lru_cache
+from operator import attrgetter
+from typing import Any, Final, cast
 
 import msgspec
 from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
 
 from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody, ScheduleSettings, TriggerBody
 from fencepost.models.schedules import BlockedForm, CalendarSize, PlannedForm, RunEndForm, ScheduleForm, ScheduleProblem
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.forms.next_instants import occurrence_forms
+from fencepost.runner.management.forms.next_instants import next_form
 from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, Retry, ScheduleSpec, TriggerSpec
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.targets import PodTarget
@@ -19,6 +22,12 @@ from fencepost.worker.protocol.targets import PodTarget
 _ALIKE: Final = frozenset(ScheduleBody.__struct_fields__) & frozenset(ScheduleSpec.__struct_fields__)
 
 _DEFAULT: Final = {field.name: field.default for field in msgspec.structs.fields(ScheduleForm)}
+_REQUIRED: Final = [field.name for field in msgspec.structs.fields(ScheduleForm) if field.required]
+_ANY_TRIGGER: Final = Every(1)
+_ANY_WEBHOOK: Final = WebhookTarget("any")
+_ANY_TASK: Final = TaskTarget("any")
+
+_timestamp: Final = lru_cache(maxsize=1_024)(instant_text)  # schedules are applied and planned in batches
 
 
 def body_of(spec: ScheduleSpec) -> ScheduleBody:
@@ -71,34 +80,60 @@ def schedule_form(
     Args:
         planner: the schedule whose trigger applies: `row` itself, unless it runs after another schedule.
     """
-    spec, body = row.spec, body_of(row.spec)
-    # msgspec omits a default only if it is the identical object, so equal values must not be passed.
-    settings = {
-        name: value for name in ScheduleSettings.__struct_fields__ if (value := getattr(body, name)) != _DEFAULT[name]
-    }
-    parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
-    return ScheduleForm(
-        **settings,
-        calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] or UNSET,
+    spec, trigger = row.spec, row.spec.trigger
+    parts = trigger.triggers if isinstance(trigger, AnyOf) else ()
+    simple = TriggerBody() if parts or isinstance(trigger, After) else _trigger(trigger)
+    has_interval = simple.every_s is not None or Every in map(type, parts)
+    last = max(ends, key=attrgetter("run_id")) if ends else None
+    succeeded = [end.at_ms for end in ends if end.state is RunState.SUCCEEDED]
+    return replace(
+        _form_template(_shared_settings(spec)),
+        namespace=spec.namespace,
+        name=spec.name,
+        cron=simple.cron,
+        every_s=simple.every_s,
+        at=simple.at,
+        triggers=tuple(map(_trigger, parts)) if parts else None,
+        after=trigger.schedule if isinstance(trigger, After) else None,
+        calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
         endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget | RemoteTarget) else UNSET,
         task=spec.target.task if isinstance(spec.target, TaskTarget) else UNSET,
         schedule_id=row.schedule_id,
         enabled=row.enabled,
         disabled_until=UNSET if row.resume_ms is None else instant_text(row.resume_ms),
-        anchor=instant_text(row.anchor_ms) if any(isinstance(part, Every) for part in parts) else None,
+        anchor=_timestamp(row.anchor_ms) if has_interval else None,
         attempts=spec.retry.attempts,
         next=_next(planner, now_ms) if blocked is None else None,
         blocked=blocked,
-        last=None if not ends else RunEndForm(ends[0].run_id, ends[0].state.value, instant_text(ends[0].at_ms)),
-        last_success=next((instant_text(end.at_ms) for end in ends if end.state is RunState.SUCCEEDED), None),
+        last=None if last is None else RunEndForm(last.run_id, last.state.value, _timestamp(last.at_ms)),
+        last_success=_timestamp(succeeded[0]) if succeeded else None,
         troubled_by=cast("ScheduleProblem | None", row.troubled_by),
-        planned_until=instant_text(row.watermark_ms),
+        planned_until=_timestamp(row.watermark_ms),
         pruned_until=None if row.pruned_before_ms is None else instant_text(row.pruned_before_ms),
         slot_run_id=row.slot_run_id,
         row_revision=row.revision,
         recent=recent,
     )
+
+
+def _shared_settings(spec: ScheduleSpec) -> bytes:
+    """Encode a definition with placeholders for its identity, trigger, target and calendars, so that many are equal."""
+    target = _ANY_WEBHOOK if isinstance(spec.target, WebhookTarget) else _ANY_TASK
+    return msgspec.json.encode(
+        replace(spec, namespace="any", name="any", schedule_id="", trigger=_ANY_TRIGGER, target=target, calendars=())
+    )
+
+
+@lru_cache(maxsize=1_024)
+def _form_template(shared_settings: bytes) -> ScheduleForm:
+    """Return a list entry with only the `_shared_settings` filled in. The caller must replace all other fields."""
+    body = body_of(msgspec.json.decode(shared_settings, type=ScheduleSpec))
+    # msgspec omits a default only if it is the identical object, so equal values must not be passed.
+    settings: dict[str, Any] = {
+        name: value for name in ScheduleSettings.__struct_fields__ if (value := getattr(body, name)) != _DEFAULT[name]
+    }
+    return ScheduleForm(**{**dict.fromkeys(_REQUIRED), **settings})
 
 
 def _trigger(trigger: TriggerSpec) -> TriggerBody:
@@ -117,8 +152,7 @@ def _trigger(trigger: TriggerSpec) -> TriggerBody:
 
 def _next(row: Schedule, now_ms: int) -> PlannedForm | None:
     """Return the next occurrence that runs; None if there is none or this voter cannot compute it."""
-    planned_ms = max(row.watermark_ms, now_ms)
     try:
-        return next((form for _, form in occurrence_forms(row, planned_ms, planned_ms)), None)
+        return next_form(row, max(row.watermark_ms, now_ms))
     except BadExpression:
         return None  # accepted under time zone data that this voter does not have; the owner's decides

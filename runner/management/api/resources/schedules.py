@@ -168,8 +168,9 @@ def schedules(
             schedule_lists.page(db, namespaces=of, after=after, limit=limit, match=wanted.match, only=wanted.only)
         )
     lines = Chains(db, calls, found)
+    results = schedule_lists.newest_results(db, [row.schedule_id for row in found])
     rows = [
-        (line, lines.blocked(line), queries.newest_ends(db, line[0].schedule_id), _recent(db, line[0], wanted.recent))
+        (line, lines.blocked(line), results[line[0].schedule_id], _recent(db, line[0], wanted.recent))
         for line in map(lines.of, found)
     ]
     last = found[-1].spec if len(found) == limit and wanted.named is None else None
