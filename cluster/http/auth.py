@@ -32,12 +32,16 @@ class Principal:
         role: checked against each route's `access.Access`.
         namespaces: the namespaces that it may access; None for all.
         pools: the pools whose jobs it may run; None for all.
+        targets: the target kinds and names that it may schedule; None for all.
+        rate_limit: sustained changes per second; None for the default.
     """
 
     name: str
     role: str
     namespaces: frozenset[str] | None = None
     pools: frozenset[str] | None = None
+    targets: tuple[str, ...] | None = None
+    rate_limit: int | None = None
 
     @property
     def account(self) -> str:

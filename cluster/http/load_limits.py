@@ -68,18 +68,19 @@ class RateLimiter:
     """A token bucket per credential."""
 
     def __init__(self, at_once: int) -> None:
-        """`at_once` is the burst size. Buckets start full."""
+        """`at_once` is the burst size, unless one second's refill is larger. Buckets start full."""
         self._at_once = at_once
         self._left: dict[str, tuple[float, float]] = {}
 
     def take(self, name: str, per_s: float, mono_s: float) -> None:
         """Consume one token from a credential's bucket, which refills at `per_s`; raise a 429 `Problem` if it is empty."""
-        left, since_s = self._left.get(name, (float(self._at_once), mono_s))
-        left = min(float(self._at_once), left + (mono_s - since_s) * per_s)
+        burst = max(self._at_once, per_s)
+        left, since_s = self._left.get(name, (burst, mono_s))
+        left = min(burst, left + (mono_s - since_s) * per_s)
         self._left[name] = (left - 1 if left >= 1 else left), mono_s
         if left < 1:
             wait_s = ceil((1 - left) / per_s)
-            detail = f"Rate limit: {name!r} requested more than {self._at_once} changes in a short time; retry in {wait_s} s."
+            detail = f"Rate limit: {name!r} requested more than {burst:.0f} changes in a short time; retry in {wait_s} s."
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=wait_s)
 
 

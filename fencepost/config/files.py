@@ -35,6 +35,7 @@ from fencepost.config.tls import (
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
 from fencepost.config.worker_slots import SlotsForm, parse_slots
+from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.forms.log_url import check_log_url
 from fencepost.runner.settings import Timing as RunnerTiming
@@ -163,6 +164,7 @@ class _PrincipalForm(Struct, forbid_unknown_fields=True):
     file: str
     namespaces: list[str] | None = None
     pools: list[str] | None = None
+    rate_limit: RateLimit | None = None
 
 
 class _NodeForm(Struct, forbid_unknown_fields=True):
@@ -434,6 +436,7 @@ def _load_principal(file: TomlFile, index: int, form: _PrincipalForm) -> tuple[P
         role=form.role,
         namespaces=None if form.namespaces is None else frozenset(form.namespaces),
         pools=None if form.pools is None else frozenset(form.pools),
+        rate_limit=form.rate_limit,
     )
     return principal, load_tokens(resolve_path(file, (*at, "file"), form.file))
 

@@ -54,7 +54,7 @@ BARRIER_S: Final = 3.0
 UNAVAILABLE: Final = 503
 CHANGES_AT_ONCE: Final = 500
 CHANGES_PER_S: Final = 10.0
-"""Sustained rate limit per credential, after its burst."""
+"""Default sustained rate limit per credential, after its burst."""
 SCARCE_CHANGES_PER_S: Final = 0.1
 """The rate for namespace-scoped credentials while disks are nearly full; a few MiB per day."""
 
@@ -233,7 +233,7 @@ class Management:
         """Charge one change to the credential's rate limit, or raise a 429. Standard input is exempt."""
         if principal is not LOCAL:
             is_scarce = principal.namespaces is not None and not has_disk_space(self.node.status())
-            per_s = SCARCE_CHANGES_PER_S if is_scarce else CHANGES_PER_S
+            per_s = SCARCE_CHANGES_PER_S if is_scarce else principal.rate_limit or CHANGES_PER_S
             self.changes.take(principal.account, per_s, self.clock.mono_s())
 
     async def _build_op(
