@@ -1,6 +1,7 @@
 """The permissions of every route, on all listeners and on a runner's standard input.
 
-Listeners serve only these routes. `docs/reference/authentication.md` is generated from these tables.
+Listeners serve only these routes, and the console forwards only those marked `remote`.
+`docs/reference/authentication.md` is generated from these tables.
 """
 
 from collections.abc import Mapping
@@ -24,11 +25,11 @@ _RECOVERY: Final = frozenset({"recovery"})
 
 _WORKERS: Final = Access(frozenset({"worker"}), Reach.GIVEN)
 _NUMBERS: Final = Access(_READERS, Reach.ALIKE, stdin=True)
-_READ: Final = Access(_READERS, Reach.OWN, stdin=True)
+_READ: Final = Access(_READERS, Reach.OWN, stdin=True, remote=True)
 _INVITED: Final = Access(frozenset({INVITED}), Reach.ALIKE)
 _HAND_OUT: Final = Access(frozenset(HANDS_OUT), Reach.NOTHING)
-_CHANGE_NAMED: Final = Access(_OPERATOR, Reach.NAMED, stdin=True)
-_CHANGE_FOUND: Final = Access(_OPERATOR, Reach.OWN, stdin=True)
+_CHANGE_NAMED: Final = Access(_OPERATOR, Reach.NAMED, stdin=True, remote=True)
+_CHANGE_FOUND: Final = Access(_OPERATOR, Reach.OWN, stdin=True, remote=True)
 _CHANGE_ALL: Final = Access(_OPERATOR, Reach.NOTHING, stdin=True)
 
 Paths = Mapping[tuple[str, str], Access]
@@ -60,9 +61,9 @@ MANAGEMENT: Final[Paths] = MappingProxyType(
     {
         ("GET", "/healthz"): _NUMBERS,
         ("GET", "/readyz"): _NUMBERS,
-        ("GET", "/metrics"): _READ,
+        ("GET", "/metrics"): Access(_READERS, Reach.OWN, stdin=True),
         ("GET", "/v1/status"): _READ,
-        ("GET", "/v1/workers"): _NUMBERS,
+        ("GET", "/v1/workers"): Access(_READERS, Reach.ALIKE, stdin=True, remote=True),
         ("GET", "/v1/schedules"): _READ,
         ("GET", "/v1/schedules/count"): _READ,
         ("GET", "/v1/endpoints"): _READ,
@@ -77,7 +78,7 @@ MANAGEMENT: Final[Paths] = MappingProxyType(
         ("GET", "/v1/events"): _READ,
         ("GET", "/v1/unknown"): _READ,
         # A command's output and arguments may contain secrets.
-        ("GET", "/v1/runs/{id}/output"): Access(_READERS - {VIEWER}, Reach.OWN, stdin=True),
+        ("GET", "/v1/runs/{id}/output"): Access(_READERS - {VIEWER}, Reach.OWN, stdin=True, remote=True),
         ("GET", "/v1/schedules/{namespace}/{name}"): _CHANGE_FOUND,
         ("POST", "/v1/apply"): _CHANGE_NAMED,
         ("POST", "/v1/delete"): _CHANGE_NAMED,

@@ -33,12 +33,14 @@ class Access:
     Attributes:
         stdin: also available on a runner's standard input, without a credential.
         anyone: needs no authentication; the request body is ignored.
+        remote: the console may forward it from other hosts.
     """
 
     roles: frozenset[str]
     reach: Reach
     stdin: bool = False
     anyone: bool = False
+    remote: bool = False
 
     def demand(self, principal: Principal) -> None:
         """Raise a 403 `Problem` unless the principal may use the route. Handlers check individual resources."""

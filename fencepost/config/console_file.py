@@ -30,6 +30,7 @@ class ConsoleConfig:
         public: the reverse proxy's host and port, in lower case; None without a proxy.
         encrypted: a proxy terminates TLS.
         tls: set if the console terminates TLS itself.
+        api: forward `/v1` requests to the voters.
     """
 
     management_urls: tuple[str, ...]
@@ -40,6 +41,7 @@ class ConsoleConfig:
     public: str | None
     encrypted: bool
     tls: ssl.SSLContext | None
+    api: bool = False
 
 
 class _TlsForm(Struct, forbid_unknown_fields=True):
@@ -55,6 +57,7 @@ class _ConsoleForm(Struct, forbid_unknown_fields=True):
     colour: Colour = "violet"
     url: str | None = None
     tls: _TlsForm | None = None
+    api: bool = False
 
 
 def load_console(path: Path) -> ConsoleConfig:
@@ -88,6 +91,7 @@ def load_console(path: Path) -> ConsoleConfig:
         public=public,
         encrypted=public is not None,
         tls=None if form.tls is None else _load_tls_context(file, form.tls),
+        api=form.api,
     )
 
 

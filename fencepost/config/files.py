@@ -5,6 +5,7 @@ Paths are relative to the file that contains them. Credentials are read here, an
 
 import hashlib
 import shlex
+import ssl
 import uuid
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -136,10 +137,11 @@ class WorkerConfig:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientConfig:
-    """The management URLs and bearer token of a client."""
+    """The management URLs and bearer token of a client. Without `tls`, HTTPS uses the system's CAs."""
 
     management_urls: tuple[str, ...]
     token: bytes = field(repr=False)
+    tls: ssl.SSLContext | None = None
 
 
 class _ListenForm(Struct, forbid_unknown_fields=True):
@@ -200,9 +202,14 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     tls: WorkerTlsForm | None = None
 
 
+class _ClientTlsForm(Struct, forbid_unknown_fields=True):
+    ca: str
+
+
 class _ClientForm(Struct, forbid_unknown_fields=True):
     management_urls: list[str]
     credential: str
+    tls: _ClientTlsForm | None = None
 
 
 def load_node(path: Path) -> NodeConfig:
@@ -305,7 +312,18 @@ def load_client(path: Path) -> ClientConfig:
     return ClientConfig(
         management_urls=parse_urls(file, ("management_urls",), form.management_urls),
         token=load_token(resolve_path(file, ("credential",), form.credential)),
+        tls=None if form.tls is None else client_context(resolve_path(file, ("tls", "ca"), form.tls.ca)),
     )
+
+
+def client_context(ca: Path) -> ssl.SSLContext:
+    """Return a TLS context that trusts only the CAs in a PEM file; raise `Unfit` if it has none."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    try:
+        context.load_verify_locations(cadata=read_pem(ca).decode("ascii", "ignore"))
+    except (ssl.SSLError, ValueError):
+        raise Unfit(f"{ca} contains no valid PEM certificate; use the CA that signed the console's") from None
+    return context
 
 
 def recovery_beside(path: Path) -> str | None:

@@ -10,18 +10,20 @@ MAX_LINKS: Final = 100
 
 @dataclass(slots=True, eq=False)
 class SignInLinks:
-    """The unused codes; the oldest are evicted beyond `MAX_LINKS`."""
+    """The unused codes; each token has at most `MAX_LINKS`, and cannot evict those of another."""
 
     mono_s: Callable[[], float]
     token_hex: Callable[[int], str]
     _open: dict[str, tuple[str, float]] = field(default_factory=dict, repr=False)
 
     def make(self, token: str) -> str:
-        """Create a code that can be exchanged for `token` once."""
+        """Create a code that can be exchanged for a verified `token` once. Drops expired and surplus codes."""
+        now_s = self.mono_s()
+        self._open = {code: link for code, link in self._open.items() if now_s - link[1] <= LIFETIME_S}
         code = self.token_hex(16)
-        self._open[code] = token, self.mono_s()
-        while len(self._open) > MAX_LINKS:
-            del self._open[next(iter(self._open))]
+        self._open[code] = token, now_s
+        for oldest in [each for each, (holder, _) in self._open.items() if holder == token][:-MAX_LINKS]:
+            del self._open[oldest]
         return code
 
     def take(self, code: str) -> str | None:

@@ -11,6 +11,7 @@ from aiohttp import web
 from fencepost.client.aio import async_client
 from fencepost.cluster.http.listener import bound
 from fencepost.config.console_file import ConsoleConfig
+from fencepost.console.api_proxy import api_proxy
 from fencepost.console.links import SignInLinks
 from fencepost.console.rendering import Renderer
 from fencepost.console.sessions import Sessions
@@ -43,7 +44,10 @@ async def _serve(config: ConsoleConfig) -> None:
     clock, randomness, stopping = SystemClock(), SystemRandom(), asyncio.Event()
     with bound("console", config.listen.host, config.listen.port) as socket:
         port = socket.getsockname()[1]
-        async with async_client(config.management_urls, clock.mono_s) as voters:
+        async with (
+            async_client(config.management_urls, clock.mono_s) as voters,
+            api_proxy(config.management_urls) as proxy,
+        ):
             encrypted = config.encrypted or config.tls is not None
             known = Sessions(clock.mono_s, secrets.token_hex), SignInLinks(clock.mono_s, secrets.token_hex)
             site = Site(
@@ -52,6 +56,7 @@ async def _serve(config: ConsoleConfig) -> None:
                 renderer=Renderer({"cluster": config.cluster, "stage": config.stage, "colour": config.colour}),
                 wall_ms=clock.wall_ms,
                 fresh_key=lambda: uuid7(clock.wall_ms(), randomness),
+                proxy=proxy if config.api else None,
             )
             runner = web.AppRunner(site.app(), access_log=None, shutdown_timeout=SHUTDOWN_S)
             await runner.setup()

@@ -27,11 +27,17 @@ UNRECOGNIZED: Final = "This credential is unknown, expired or revoked."
 
 @dataclass(frozen=True, slots=True)
 class SignInResult:
-    """A Set-Cookie `header` or an `error`. If an invitation was pasted, `invited` is its credential's name."""
+    """A Set-Cookie `header` or an `error`.
+
+    Attributes:
+        invited: the credential's name, if an invitation was pasted.
+        retryable: no voter could check the token.
+    """
 
     header: str = ""
     error: str | None = None
     invited: str | None = None
+    retryable: bool = False
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -70,7 +76,15 @@ class Authenticator:
         return Account(self.voters, token.encode(), self.wall_ms)
 
     async def sign_in(self, token: str, zone: str) -> SignInResult:
-        """Verify a token with the voters and create a session. A pasted invitation is never sent to them."""
+        """Verify a token with the voters and create a session."""
+        session = await self.verify(token)
+        if isinstance(session, SignInResult):
+            return session
+        session.set_browser_zone(zone)
+        return SignInResult(self._cookie(self.sessions.create(session)))
+
+    async def verify(self, token: str) -> Session | SignInResult:
+        """Check a token with the voters; return an unsaved session or the error. An invitation is never sent."""
         if token.strip().startswith(BEGINS):
             return _reject_invitation(token)
         account = self.account(token)
@@ -83,11 +97,9 @@ class Authenticator:
         if status.forbidden:
             return SignInResult(error=MACHINE_CREDENTIAL)
         if status.value is None:
-            return SignInResult(error=f"Cannot verify the credential: {status.error}")
+            return SignInResult(error=f"Cannot verify the credential: {status.error}", retryable=True)
         caller = status.value.caller
-        session = Session(account, caller.name, caller.role, caller.namespaces is not None)
-        session.set_browser_zone(zone)
-        return SignInResult(self._cookie(self.sessions.create(session)))
+        return Session(account, caller.name, caller.role, caller.namespaces is not None)
 
     def sign_out(self, request: web.Request) -> str:
         """Delete the session and return the Set-Cookie header that clears its cookie."""

@@ -17,6 +17,7 @@ from aiohttp import web
 from fencepost.client import api
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.actions import ACTIONS, Action
+from fencepost.console.api_proxy import ApiProxy, api_disabled
 from fencepost.console.context import PageContext
 from fencepost.console.frame import build_frame
 from fencepost.console.guard import rejection_reason
@@ -25,7 +26,7 @@ from fencepost.console.pages import FILES, PAGES
 from fencepost.console.pages.page import File, Page
 from fencepost.console.rendering import STATIC, Renderer, changed_regions, sse_message
 from fencepost.console.sessions import Session
-from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator
+from fencepost.console.sign_in import MALFORMED, UNRECOGNIZED, Authenticator, SignInResult
 from fencepost.errors import Failure, Unrecognised
 
 UPDATE_INTERVAL_S: Final = 1.0
@@ -54,19 +55,21 @@ _SessionHandler = Callable[[web.Request, Session], Awaitable[web.StreamResponse]
 
 @dataclass(frozen=True, slots=True, eq=False)
 class Site:
-    """The web application. `fresh_key` generates idempotency keys."""
+    """The web application. `fresh_key` generates idempotency keys; `proxy`, if set, serves `/v1`."""
 
     config: ConsoleConfig
     auth: Authenticator
     renderer: Renderer
     wall_ms: Callable[[], int]
     fresh_key: Callable[[], str]
+    proxy: ApiProxy | None = None
 
     def app(self) -> web.Application:
         """Build the aiohttp application."""
         app = web.Application()
         app.on_response_prepare.append(_add_security_headers)
         add = app.router.add_route
+        add("*", "/v1/{route:.*}", api_disabled if self.proxy is None else self.proxy.handle)
         add("GET", "/static/{name}", self._guarded(_static))
         add("POST", "/sign-in", self._guarded(self._sign_in))
         add("POST", "/sign-out", self._guarded(self._sign_out))
@@ -232,14 +235,17 @@ class Site:
         return await self._start_session(request, form.get("token", ""), form.get("zone", ""), form.get("back", ""))
 
     async def _link(self, request: web.Request) -> web.StreamResponse:
-        """Exchange a bearer token for a single-use sign-in link.
+        """Exchange a bearer token that the voters accept for a single-use sign-in link.
 
         A cross-site request with this header needs a CORS preflight, which the console never grants.
         """
         scheme, _, token = request.headers.get("Authorization", "").partition(" ")
         if scheme != "Bearer" or rejection_reason("GET", request.headers, self.config.public) is not None:
             return web.Response(status=403)
-        return web.Response(text=f"enter?code={self.auth.links.make(token)}")
+        verified = await self.auth.verify(token)
+        if isinstance(verified, SignInResult):
+            return web.Response(status=503 if verified.retryable else 401, text=verified.error)
+        return web.Response(text=f"enter?code={self.auth.links.make(token.strip())}")
 
     async def _enter(self, request: web.Request) -> web.StreamResponse:
         """Consume a single-use sign-in link and start a session, or show the sign-in page with an error."""

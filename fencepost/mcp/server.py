@@ -68,7 +68,8 @@ def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # a thread waits for input, and Python would wait for that thread
 
     def client(named: Path | None) -> Client:
-        return http_client(load_client(named or config), RetryPolicy(mono_s=time.monotonic, pause=time.sleep))
+        settings = load_client(named or config)
+        return http_client(settings, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), settings.tls)
 
     tools = available_tools(allow_changes=allow_changes, attests=recovery is not None)
     lines = LineCommands(client, lambda: time.time_ns() // 1_000_000)

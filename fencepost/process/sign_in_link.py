@@ -15,14 +15,16 @@ TIMEOUT_S: Final = 5.0
 def fetch_sign_in_link(console: str, config: ClientConfig, pause: Callable[[float], None]) -> str | None:
     """Return a single-use URL that signs in with the client's credential; None if the console provides none.
 
-    Waits about 10 s for the console to start.
+    Waits about 10 s for the console and a voter to start.
     """
     for _ in range(TRIES):
         connection = http.client.HTTPConnection(urlsplit(console).netloc, timeout=TIMEOUT_S)
         try:
             connection.request("POST", "/link", headers={"Authorization": f"Bearer {config.token.decode('ascii')}"})
             answer = connection.getresponse()
-            return console + answer.read().decode() if answer.status == http.client.OK else None
+            if answer.status != http.client.SERVICE_UNAVAILABLE:
+                return console + answer.read().decode() if answer.status == http.client.OK else None
+            pause(RETRY_DELAY_S)
         except (OSError, http.client.HTTPException):
             pause(RETRY_DELAY_S)
         finally:

@@ -51,11 +51,11 @@ def runs() -> str:
 
 def access() -> str:
     """Return who may ask for what."""
-    heads = ("listener", "request", *ROLES, "standard input", "anyone", "for some namespaces")
+    heads = ("listener", "request", *ROLES, "standard input", "anyone", "remote", "for some namespaces")
     rows = []
     for listener, paths in LISTENERS.items():
         for (method, path), who in paths.items():
-            may = (*(role in who.roles or who.anyone for role in ROLES), who.stdin, who.anyone)
+            may = (*(role in who.roles or who.anyone for role in ROLES), who.stdin, who.anyone, who.remote)
             marks = ("yes" if each else "" for each in may)
             rows.append((listener, f"`{method.replace('*', 'any')} {path}`", *marks, who.reach.value))
     return _printed(heads, rows)

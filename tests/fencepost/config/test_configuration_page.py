@@ -30,6 +30,7 @@ FORMS = {
     "### Worker `tls`": files.WorkerTlsForm,
     "### Worker `[proxy]`": files.ProxyForm,
     "## `operator.toml`, `recovery.toml`": files._ClientForm,
+    "### Client `tls`": files._ClientTlsForm,
     "## `console.toml`": console_file._ConsoleForm,
     "### Console `tls`": console_file._TlsForm,
 }

@@ -1,0 +1,149 @@
+"""Serves the `/v1` API to other hosts by forwarding each request to a voter with the caller's own token.
+
+The proxy has no credential and ignores console sessions. It forwards only routes that `authorization.MANAGEMENT` marks
+as `remote`, and never resends a change that a voter may have applied.
+"""
+
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from dataclasses import dataclass, field
+from http import HTTPStatus
+from typing import Final
+
+import aiohttp
+from aiohttp import web
+from yarl import URL
+
+from fencepost.client.failover import NEXT, STALE, Response, ResponseLost
+from fencepost.cluster.http.listener import body_of, headers_of
+from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized, unreadable
+from fencepost.cluster.http.routing import RouteTable
+from fencepost.models.requests import MAX_BODY_BYTES
+from fencepost.runner.authorization import MANAGEMENT
+
+CONNECT_TIMEOUT_S: Final = 3.0
+READ_TIMEOUT_S: Final = 15.0
+"""Shorter than a client's timeout, so that a read can still fail over from a hung voter."""
+MAX_CONNECTIONS: Final = 512
+"""Far below a voter's limit, so that remote callers cannot lock out local ones."""
+
+_ROUTES: Final = RouteTable((method, path, access) for (method, path), access in MANAGEMENT.items())
+_REQUEST_HEADERS: Final = ("authorization", "content-type", "idempotency-key")
+_RESPONSE_HEADERS: Final = ("content-type", "retry-after", "www-authenticate", STALE, NEXT)
+
+
+@dataclass(frozen=True, slots=True)
+class ApiProxy:
+    """Forwards API requests to the first voter that can answer them.
+
+    Attributes:
+        http: must open a connection per request, so that a failure to connect proves that nothing was sent.
+        unresponsive: voters that left their last request unanswered; they are tried last.
+    """
+
+    urls: Sequence[str]
+    http: aiohttp.ClientSession
+    unresponsive: set[str] = field(default_factory=set)
+
+    async def handle(self, request: web.Request) -> web.Response:
+        """Return a voter's response unchanged, or an error that states whether the request may have taken effect."""
+        method = "GET" if request.method == "HEAD" else request.method
+        try:
+            headers = _forwarded_headers(headers_of(request))
+            _require_remote_route(method, request.rel_url)
+            body = await body_of(request, MAX_BODY_BYTES)
+            response = await self._forward(method, request.rel_url.raw_path_qs, headers, body)
+        except Problem as problem:
+            return _error_response(problem)
+        return web.Response(status=response.status, headers=response.headers, body=response.body)
+
+    async def _forward(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> Response:
+        """Try each voter at most once, updating `unresponsive`; raise a 503 `Problem` if no response is usable."""
+        declined: Response | None = None
+        for url in sorted(self.urls, key=self.unresponsive.__contains__):
+            try:
+                response = await self._exchange(method, url + target, headers, body)
+            except ResponseLost as lost:
+                self.unresponsive.add(url)
+                if method == "GET":
+                    continue
+                detail = "The voter's response was lost; repeat the request with the same Idempotency-Key."
+                raise Problem(503, "Outcome Unknown", detail, "unknown", retry_after_s=1) from lost
+            if response is None:
+                continue
+            self.unresponsive.discard(url)
+            if not _another_voter_may_accept(response):
+                return response
+            if declined is None or response.status != HTTPStatus.UNAUTHORIZED:  # a lagging voter's 401 is not final
+                declined = response
+        if declined is None:
+            detail = "The console cannot reach any voter; retry, or use another address."
+            raise Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=1)
+        return declined
+
+    async def _exchange(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> Response | None:
+        """Send one request. Return None if nothing was sent; raise `ResponseLost` after any later failure."""
+        exact = URL(url, encoded=True)  # normalization could turn the checked path into another route
+        try:
+            async with self.http.request(
+                method, exact, headers=headers, data=body or None, allow_redirects=False
+            ) as response:
+                kept = {name: response.headers[name] for name in _RESPONSE_HEADERS if name in response.headers}
+                return Response(response.status, kept, await response.read())
+        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
+            return None
+        except (aiohttp.ClientError, OSError) as error:
+            raise ResponseLost(type(error).__name__) from error
+
+
+@asynccontextmanager
+async def api_proxy(urls: Sequence[str]) -> AsyncIterator[ApiProxy]:
+    """Yield a proxy to the management listeners at `urls`, and close its HTTP session afterwards."""
+    async with aiohttp.ClientSession(
+        connector=aiohttp.TCPConnector(force_close=True, limit=MAX_CONNECTIONS),
+        timeout=aiohttp.ClientTimeout(total=2 * READ_TIMEOUT_S, connect=CONNECT_TIMEOUT_S, sock_read=READ_TIMEOUT_S),
+        cookie_jar=aiohttp.DummyCookieJar(),
+        skip_auto_headers=("Content-Type",),
+    ) as http:
+        yield ApiProxy(urls, http)
+
+
+async def api_disabled(_: web.Request) -> web.Response:
+    """Reject an API request to a console that does not serve the API."""
+    detail = "This console does not serve the API; set api = true in its console.toml and restart it."
+    return _error_response(Problem(403, "Forbidden", detail, "not_done", code="api_disabled"))
+
+
+def _forwarded_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """Select the headers for the voter; raise `Problem` for a missing token, a browser request or invalid bytes."""
+    if "authorization" not in headers:
+        raise unauthorized()
+    if "origin" in headers:
+        raise Problem(403, "Forbidden", "The API does not accept requests from web pages.", "not_done")
+    selected = {name: headers[name] for name in _REQUEST_HEADERS if name in headers}
+    if not all(value.isascii() and value.isprintable() for value in selected.values()):
+        raise unreadable()
+    return selected
+
+
+def _require_remote_route(method: str, target: URL) -> None:
+    """Raise `Problem` unless the target unambiguously names a route that may be forwarded."""
+    access, params = _ROUTES.find(method, target.raw_path)
+    if not access.remote:
+        detail = "This route is not available remotely; run the command on a voter's host."
+        raise Problem(403, "Forbidden", detail, "not_done", code="local_only")
+    # A reverse proxy in front of a voter might decode these and resolve them to another route.
+    has_dot_segments = any({".", ".."} & set(value.split("/")) for value in params.values())
+    if has_dot_segments or not target.raw_path_qs.isascii():
+        raise unreadable()
+
+
+def _another_voter_may_accept(response: Response) -> bool:
+    """Return whether the voter definitely did nothing because it lags behind or cannot reach the owner."""
+    is_stale_miss = response.status == HTTPStatus.NOT_FOUND and STALE in response.headers
+    is_local_fault = is_stale_miss or response.status in {HTTPStatus.UNAUTHORIZED, HTTPStatus.SERVICE_UNAVAILABLE}
+    return is_local_fault and response.problem.certainty == "not_done"
+
+
+def _error_response(problem: Problem) -> web.Response:
+    return web.Response(status=problem.status, body=problem.body(), headers=problem.headers, content_type=CONTENT_TYPE)
