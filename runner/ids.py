@@ -6,6 +6,7 @@ from collections.abc import Container
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Final
+from urllib.parse import quote, unquote
 from uuid import UUID
 
 from fencepost.cluster.ports import Randomness
@@ -22,6 +23,8 @@ EARLIEST_INSTANT_MS: Final = -62_135_596_800_000
 
 NOTICE: Final = "notice/"
 """The prefix reserved for occurrences of notifications."""
+JOB: Final = "job:"
+"""The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
 
 _MINTED: Final = 7  # the UUID version that embeds its creation time
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
@@ -62,6 +65,21 @@ def uuid7_ms(text: str) -> int | None:
 def is_named(worker: str, names: Container[str]) -> bool:
     """Whether `names` contains the worker or its credential."""
     return worker in names or worker.partition("/")[0] in names
+
+
+def job_name(caller_id: str) -> str:
+    """Return the schedule name of a job. Percent-encoding makes the caller's ID safe in logs, shells and headers."""
+    return JOB + quote(caller_id, safe=":", errors="surrogatepass")
+
+
+def job_id(name: str) -> str:
+    """Return the caller's ID from a job's schedule name."""
+    return unquote(name.removeprefix(JOB))
+
+
+def is_job(name: str) -> bool:
+    """Whether a schedule name is that of a one-off job."""
+    return name.startswith(JOB)
 
 
 def manual_occurrence(trigger_id: str) -> str:

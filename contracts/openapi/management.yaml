@@ -1419,6 +1419,208 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/jobs:
+    get:
+      operationId: list_jobs
+      summary: List one-off jobs by namespace and ID
+      description: With `state`, a page shorter than `limit` is not necessarily the last.
+      security:
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      parameters:
+      - $ref: '#/components/parameters/jobs_namespace'
+      - $ref: '#/components/parameters/job_prefix'
+      - $ref: '#/components/parameters/job_state'
+      - $ref: '#/components/parameters/after'
+      - $ref: '#/components/parameters/limit'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+            Fencepost-Next:
+              $ref: '#/components/headers/Fencepost-Next'
+          content:
+            application/json:
+              schema:
+                type: array
+                items:
+                  $ref: '#/components/schemas/JobForm'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+    post:
+      operationId: submit_job
+      summary: Submit a one-off job, or return the one with its ID
+      description: The 409 `job_outcome_unknown` has the outcome `unknown` and is final. See docs/reference/jobs.md.
+        Returns 403 for a namespace outside the credential's scope.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/JobBody'
+      responses:
+        '200':
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/JobChanged'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/job:
+    get:
+      operationId: get_job
+      summary: Get a one-off job
+      security:
+      - bearer:
+        - operator
+      - bearer:
+        - recovery
+      - bearer:
+        - viewer
+      parameters:
+      - $ref: '#/components/parameters/job_namespace'
+      - $ref: '#/components/parameters/job_id'
+      responses:
+        '200':
+          description: Success.
+          headers:
+            Fencepost-Stale:
+              $ref: '#/components/headers/Fencepost-Stale'
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/JobForm'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/jobs/cancel:
+    post:
+      operationId: cancel_job
+      summary: Cancel a one-off job
+      description: Returns 403 for a namespace outside the credential's scope.
+      security:
+      - bearer:
+        - operator
+      parameters:
+      - $ref: '#/components/parameters/because'
+      - $ref: '#/components/parameters/key'
+      requestBody:
+        description: At most 1048576 bytes.
+        required: true
+        content:
+          application/json:
+            schema:
+              $ref: '#/components/schemas/JobName'
+      responses:
+        '200':
+          description: Success.
+          content:
+            application/json:
+              schema:
+                $ref: '#/components/schemas/JobChanged'
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '404':
+          $ref: '#/components/responses/NotFound'
+        '408':
+          $ref: '#/components/responses/Timeout'
+        '409':
+          $ref: '#/components/responses/Conflict'
+        '413':
+          $ref: '#/components/responses/TooLarge'
+        '415':
+          $ref: '#/components/responses/UnsupportedMediaType'
+        '421':
+          $ref: '#/components/responses/Misdirected'
+        '422':
+          $ref: '#/components/responses/Unprocessable'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '431':
+          $ref: '#/components/responses/HeadersTooLarge'
+        '500':
+          $ref: '#/components/responses/Failed'
+        '503':
+          $ref: '#/components/responses/Unavailable'
   /v1/cancel:
     post:
       operationId: cancel
@@ -2545,6 +2747,53 @@ components:
         minimum: 1
         maximum: 200
         default: 72
+    job_id:
+      name: id
+      in: query
+      required: true
+      description: The ID that the job was submitted with.
+      schema:
+        type: string
+        minLength: 1
+    job_namespace:
+      name: namespace
+      in: query
+      required: true
+      description: The job's namespace.
+      schema:
+        type: string
+        minLength: 1
+    job_prefix:
+      name: prefix
+      in: query
+      required: false
+      description: Only jobs whose ID starts with this.
+      schema:
+        type: string
+    job_state:
+      name: state
+      in: query
+      required: false
+      description: Filter by state.
+      schema:
+        enum:
+        - Scheduled
+        - Pending
+        - Active
+        - Cancelling
+        - Unknown
+        - Succeeded
+        - Failed
+        - Cancelled
+        - Quiesced
+        - Skipped
+    jobs_namespace:
+      name: namespace
+      in: query
+      required: false
+      description: Filter by namespace.
+      schema:
+        type: string
     match:
       name: match
       in: query
@@ -4426,6 +4675,165 @@ components:
           type:
           - string
           - 'null'
+    JobBody:
+      description: 'Body of POST /v1/jobs: one of `call` and `webhook`, and at most one of `at` and `delay_ms`.
+        The timestamp in the Idempotency-Key is the time of the first try, so retries must reuse the key.'
+      type: object
+      required:
+      - namespace
+      - id
+      additionalProperties: false
+      properties:
+        namespace:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        id:
+          description: chosen by the caller; printable, case-sensitive and unique within the namespace.
+          type: string
+          maxLength: 200
+          minLength: 1
+        call:
+          anyOf:
+          - $ref: '#/components/schemas/TaskTarget'
+          - type: 'null'
+        webhook:
+          anyOf:
+          - $ref: '#/components/schemas/WebhookTarget'
+          - type: 'null'
+        at:
+          description: due time in RFC 3339, UTC unless it has an offset.
+          type:
+          - string
+          - 'null'
+        delay_ms:
+          description: time from the commit until the job is due.
+          type:
+          - integer
+          - 'null'
+          minimum: 0
+        deadline_s:
+          description: how long after its due time a task may start or a webhook is retried; null for no limit.
+          type:
+          - integer
+          - 'null'
+          minimum: 1
+        pool:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        retry:
+          $ref: '#/components/schemas/RetryBody'
+        retention_s:
+          description: how long the finished job is kept and its `id` is deduplicated.
+          type: integer
+    JobChanged:
+      description: A job as of the commit of a submission or cancellation; see `JobForm`.
+      type: object
+      required:
+      - namespace
+      - id
+      - state
+      - run_id
+      - at
+      - created
+      - again
+      properties:
+        namespace:
+          type: string
+        id:
+          type: string
+        state:
+          type: string
+        run_id:
+          type:
+          - string
+          - 'null'
+        at:
+          type: string
+        created:
+          description: this request created the job.
+          type: boolean
+        again:
+          description: this is the stored response to an earlier request with the same Idempotency-Key.
+          type: boolean
+    JobForm:
+      description: A one-off job, without its arguments.
+      type: object
+      required:
+      - namespace
+      - id
+      - state
+      - reason
+      - run_id
+      - at
+      - task
+      - endpoint
+      - pool
+      - deadline_s
+      - retention_s
+      - submitted_at
+      - ended_at
+      properties:
+        namespace:
+          type: string
+        id:
+          type: string
+        state:
+          description: '`Scheduled` until it is due, then the state of its run. `Skipped` means that it missed its
+            deadline.'
+          type: string
+        reason:
+          description: reason code for the state.
+          type:
+          - string
+          - 'null'
+        run_id:
+          description: null while it is Scheduled, and if it was cancelled then.
+          type:
+          - string
+          - 'null'
+        at:
+          description: due time.
+          type: string
+        task:
+          description: null for a webhook.
+          type:
+          - string
+          - 'null'
+        endpoint:
+          description: null for a task.
+          type:
+          - string
+          - 'null'
+        pool:
+          type: string
+        deadline_s:
+          type:
+          - integer
+          - 'null'
+        retention_s:
+          type: integer
+        submitted_at:
+          type: string
+        ended_at:
+          type:
+          - string
+          - 'null'
+    JobName:
+      description: Identifies a job. Body of POST /v1/jobs/cancel.
+      type: object
+      required:
+      - namespace
+      - id
+      additionalProperties: false
+      properties:
+        namespace:
+          type: string
+          pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
+        id:
+          description: chosen by the caller; printable, case-sensitive and unique within the namespace.
+          type: string
+          maxLength: 200
+          minLength: 1
     JoinBody:
       description: Body of POST /v1/join, sent with the invitation secret as the bearer token.
       type: object

@@ -214,7 +214,9 @@ def _load_backup(
                 origin.cluster_version,
             )
             changed_ms = queries.head(db).now_ms
-            (schedules,) = db.execute("SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL").fetchone()
+            (schedules,) = db.execute(
+                "SELECT COUNT(*) FROM schedules WHERE deleted_ms IS NULL AND listens >= 0"
+            ).fetchone()
             loaded = LoadedBackup(origin, declared, changed_ms, schedules, restore(db, declared))
             db.execute("COMMIT")
     except InvalidCopy as fault:

@@ -52,7 +52,7 @@ class JobForm(Struct, frozen=True, kw_only=True):
     Attributes:
         state: `Scheduled` until it is due, then the state of its run. `Skipped` means that it missed its deadline.
         reason: reason code for the state.
-        run_id: null while it is Scheduled.
+        run_id: null while it is Scheduled, and if it was cancelled then.
         at: due time.
         task: null for a webhook.
         endpoint: null for a task.

@@ -13,6 +13,7 @@ import structlog
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.ports import Clock, Status
 from fencepost.runner.checkpoint.ops import Apply, Backfill, Note, Op, Redeliver, Rerun, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import News, OpResult
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, outcomes
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
@@ -25,7 +26,7 @@ from fencepost.runner.settings import Timing
 
 # These terminate the epoch. After other errors, such as a full queue or disk, the next turn retries.
 _ENDS_EPOCH: Final = frozenset({Why.NOT_LEADER, Why.CLOSED})
-_ADDING: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note})
+_ADDING: Final[frozenset[type[Op]]] = frozenset({Apply, Trigger, Backfill, Rerun, Redeliver, Note, SubmitJob})
 """Rejected while disk space is low. Includes `Note`, which unauthenticated callers can cause at will."""
 
 _log = structlog.get_logger("runner.loop")

@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.ops import (
     SetEnabled,
     Trigger,
 )
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 
 MAX_WAITING: Final = 10_000
@@ -28,7 +29,7 @@ MAX_WAITING_BYTES: Final = 16 << 20
 MAX_OP_BYTES: Final = 2 << 20  # half the command limit, leaving space for the owner's own operations
 
 # Sets of types, because a failing `isinstance` on a Struct is slow.
-_ORDINARY: Final[frozenset[type[Op]]] = frozenset({Apply, SetEnabled, Delete, Trigger, Backfill})
+_ORDINARY: Final[frozenset[type[Op]]] = frozenset({Apply, SetEnabled, Delete, Trigger, Backfill, SubmitJob})
 WORKER_OPS: Final[frozenset[type[Op]]] = frozenset({AdmitOp, FenceOp, ReportOp, ResumeOp})
 """Frequent requests from workers. Each concerns one attempt and is proposed unchanged."""
 _encoder = msgspec.msgpack.Encoder()

@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.ops import (
     RevokeCredential,
     SetEnabled,
 )
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
@@ -41,6 +42,8 @@ WATCH_EVERY_S: Final = 0.2
 MAX_CHECKS_PER_S: Final = 5_000
 """Maximum deadline checks per second, so that thousands of idle attempts do not keep the owner busy."""
 FORGET_EVERY_S: Final = 3_600.0
+FORGET_MORE_S: Final = 2.0
+"""Delay after a full batch of idempotency keys was pruned, so that pruning keeps up with job submissions."""
 
 _SCHEDULE: Final = "schedule:"  # prefix of schedule rows in a result's `changed` list
 
@@ -76,6 +79,7 @@ class OwnedEpoch:
         last_claims: the sequence number of each namespace's latest claim.
         watch_at_mono_s: when to check attempt deadlines next.
         forget_at_s: served time at which to prune old idempotency keys.
+        next_job_ms: the earliest due time of a one-off job that has no run.
         winding_down: this voter is shutting down and starts no new work.
         waited_for: during shutdown, the open attempts that can still finish; None until counted.
         moves: leadership should be transferred, because this voter may be cut off from the workers.
@@ -102,6 +106,7 @@ class OwnedEpoch:
     last_claims: dict[str, int] = field(default_factory=dict)
     watch_at_mono_s: float = 0.0
     forget_at_s: float = 60.0
+    next_job_ms: int | None = None
     winding_down: bool = False
     waited_for: int | None = None
     moves: bool = False
@@ -123,10 +128,10 @@ class OwnedEpoch:
         Overdue occurrences and pruning that cannot commit wait for the pulse too.
         """
         waits_s = [self.retention.wait_s(self.served.served_s) if self.may_prune and could_commit else None]
-        next_look_ms = self.fire_times.earliest_ms
-        if self.reckoning is not None and not self.reckoning.stepped and next_look_ms is not None:
-            ahead_ms = next_look_ms - self.reckoning.now_ms
-            waits_s.append(ahead_ms / 1000 if ahead_ms > 0 else None)
+        for next_look_ms in (self.fire_times.earliest_ms, self.next_job_ms):
+            if self.reckoning is not None and not self.reckoning.stepped and next_look_ms is not None:
+                ahead_ms = next_look_ms - self.reckoning.now_ms
+                waits_s.append(ahead_ms / 1000 if ahead_ms > 0 else None)
         return min((wait_s for wait_s in waits_s if wait_s is not None), default=None)
 
     def deadline_check_due(self, mono_s: float, *, drained: bool) -> bool:
@@ -156,7 +161,7 @@ class OwnedEpoch:
                 self.workers.polls.wake(op.worker)
             case RevokeCredential() if answer.kind == "done":
                 self.workers.bar(op.name)
-            case CancelOp() | AttestOp() | AttestIncarnationOp():
+            case CancelOp() | CancelJob() | AttestOp() | AttestIncarnationOp():
                 self.workers.polls.wake_all()
             case Materialise() if answer.kind == "done" and op.schedule_id in fire_times:
                 self.fire_times.reach(op.schedule_id, fire_times[op.schedule_id])
@@ -167,7 +172,8 @@ class OwnedEpoch:
                 self.reckoning = accepted(self.reckoning)
                 _log.warning("clock accepted", by=op.operation.principal, median_ms=self.reckoning.median_ms)
             case ForgetOperations():
-                self.forget_at_s = self.served.served_s + FORGET_EVERY_S
+                has_more = answer.detail.get("forgotten") == op.limit
+                self.forget_at_s = self.served.served_s + (FORGET_MORE_S if has_more else FORGET_EVERY_S)
             case _:
                 pass
 

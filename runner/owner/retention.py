@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.apply.expired import expired_history, is_tombstone_expired
-from fencepost.runner.checkpoint.ops import Materialise, Op, Prune
+from fencepost.runner.checkpoint.ops import VERSION, Materialise, Op, Prune
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 
@@ -115,10 +115,10 @@ class RetentionScan:
             self.turns[schedule_id] = None
 
 
-def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int) -> ScanResult:
+def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int, version: int = VERSION) -> ScanResult:
     """Scan the next schedules after a cursor, including deleted ones, for rows past their retention."""
     rows = list(queries.schedules_after(db, after, MAX_SCANNED))
-    pasts = ((row, expired_history(db, row, before_ms, now_ms, 1)) for row in rows)
+    pasts = ((row, expired_history(db, row, before_ms, now_ms, 1, version=version)) for row in rows)
     found = tuple(
         row.schedule_id
         for row, past in pasts

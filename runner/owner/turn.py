@@ -13,18 +13,15 @@ from typing import Final
 from msgspec import structs
 
 from fencepost.runner.checkpoint.ops import (
-    Apply,
     AttestIncarnationOp,
     AttestOp,
     CloseOp,
-    Delete,
     EndPause,
     ForgetOperations,
     Materialise,
     Op,
     Overdue,
     Rerun,
-    SetEnabled,
     SetFrozen,
 )
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
@@ -34,6 +31,8 @@ from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, delivera
 from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
 from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
+from fencepost.runner.owner.due_jobs import DueJobs, find_due_jobs
+from fencepost.runner.owner.edits import edited_by, is_noop_edit
 from fencepost.runner.owner.health_watch import HealthProblem, find_problems
 from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
@@ -101,6 +100,7 @@ class TurnQuery:
     retention_after: str | None = None
     ended_ms: int = 0
     stated: frozenset[str] = frozenset()
+    cluster_version: int = 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +139,7 @@ class View:
     trouble: ClusterView | None
     expired: ScanResult | None
     resuming: tuple[str, ...] = ()
+    jobs: DueJobs = field(default_factory=DueJobs)
     drafts: Mapping[str, Draft] = field(default_factory=dict)
 
 
@@ -194,6 +195,7 @@ def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
         ),
         resuming=tuple(coverage.expired_pauses(db, wants.now_ms, MAX_CLOSING)),
         drafts=drafts(db, [each.run_id for each in (*found, *deliveries)]),
+        jobs=find_due_jobs(db, wants.now_ms, wants.ended_ms),
         expired=_scan_retention(db, wants),
     )
 
@@ -206,7 +208,7 @@ def _worker_capacity(db: sqlite3.Connection, wants: TurnQuery, attempts: ByWorke
 
 def _scan_retention(db: sqlite3.Connection, wants: TurnQuery) -> ScanResult | None:
     after = wants.retention_after
-    return None if after is None else scan_expired(db, after, wants.ended_ms, wants.now_ms)
+    return None if after is None else scan_expired(db, after, wants.ended_ms, wants.now_ms, wants.cluster_version)
 
 
 def _load_schedules(db: sqlite3.Connection, schedule_ids: tuple[str, ...], memory: Memory) -> tuple[Schedule, ...]:
@@ -230,6 +232,7 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         walks=owned.walks,
         sent_after=owned.sent_after,
         looks=served_s >= owned.troubles.look_at_s,
+        cluster_version=owned.cluster_version,
         retention_after=owned.retention_after,
         ended_ms=now_ms - round(timing.linger_s * 1000),
     )
@@ -244,6 +247,7 @@ def update_epoch(owned: OwnedEpoch, view: View, timing: Timing, *, watching: boo
         owned.workers.prune_permit_requests(owned.watches)
         owned.workers.evict_gone({attempt.worker for attempt in view.attempts}, owned.served.served_s)
     owned.walks, owned.sent_after = view.walks, view.sent_after
+    owned.next_job_ms = view.jobs.next_ms
     if view.expired is not None:
         owned.retention.take(view.expired, owned.served.served_s)
     if owned.winding_down:
@@ -322,17 +326,6 @@ class TurnContext:
     away: tuple[str, ...] = ()
 
 
-def edited_by(op: Op) -> frozenset[tuple[str, str]]:
-    """Return (namespace, name) of each schedule that an operation applies, enables, disables or deletes."""
-    match op:
-        case Apply(schedules=specs):
-            return frozenset((spec.namespace, spec.name) for spec in specs)
-        case SetEnabled(namespace=namespace, name=name) | Delete(namespace=namespace, name=name):
-            return frozenset({(namespace, name)})
-        case _:
-            return frozenset()
-
-
 def _attested_runs(op: Op) -> Iterable[str]:
     """Return the IDs of the runs that an operation attests or reruns."""
     match op:
@@ -400,7 +393,7 @@ def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, 
     """Add the due occurrences of the schedules that an operation edits; return False if the edit must wait."""
     for name in sorted(edited_by(entry.op)):
         row = view.edited.get(name)
-        if row is None or row.schedule_id in caught or _is_noop_edit(entry.op, row):
+        if row is None or row.schedule_id in caught or is_noop_edit(entry.op, row):
             continue
         if row.enabled and not owned.fire_times.knows(row):
             return False
@@ -450,7 +443,9 @@ def _owner_ops(
         yield from _health_ops(view.trouble, owned, now, timing)
     planned: list[Materialise] = []
     begins = now.has_room and not owned.winding_down
-    if begins and not now.stepped and not view.head.frozen:
+    plans = begins and not now.stepped and not view.head.frozen
+    yield from view.jobs.ops(may_start=plans, may_prune=owned.may_prune)
+    if plans:
         most = min(owned.most, MAX_OWN)
         # Leave space to claim new runs in the same command, so that workers need not wait for another.
         places = sum(max(pool.limit - pool.held, 0) for pool in view.pools.values())
@@ -485,16 +480,3 @@ def _health_ops(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: 
         now.away, view.waiting, tuple(owned.workers), view.drained, served_s=served_s, contact_s=timing.contact_s
     )
     return owned.troubles.take(found, view.on_record, served_s)
-
-
-def _is_noop_edit(op: Op, row: Schedule) -> bool:
-    """Whether an edit leaves a schedule unchanged, so that it needs no catch-up first."""
-    match op:
-        case Apply(schedules=specs):
-            name = (row.spec.namespace, row.spec.name)
-            named = [spec for spec in specs if (spec.namespace, spec.name) == name]
-            return all(structs.replace(spec, schedule_id=row.schedule_id) == row.spec for spec in named)
-        case SetEnabled(enabled=enabled):
-            return enabled is row.enabled
-        case _:
-            return False

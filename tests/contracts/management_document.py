@@ -8,7 +8,7 @@ import msgspec
 from msgspec import UNSET
 
 from fencepost.cluster.http.access import Reach
-from fencepost.models import changes, cluster, deliveries, requests, runs, schedules
+from fencepost.models import changes, cluster, deliveries, jobs, requests, runs, schedules
 from fencepost.models.requests import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.worker.protocol import targets
@@ -114,7 +114,7 @@ REFUSED: Final = {
     },
 }
 
-_MODULES: Final = (changes, cluster, deliveries, requests, runs, schedules, targets)
+_MODULES: Final = (changes, cluster, deliveries, jobs, requests, runs, schedules, targets)
 
 
 def document() -> dict[str, Any]:

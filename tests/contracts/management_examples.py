@@ -80,6 +80,8 @@ BODIES: Final[dict[str, dict[str, Any]]] = {
     "/v1/backfill": PING | {"from": "2026-12-16T10:00:00Z", "to": "2026-12-16T10:01:00Z"},
     "/v1/endpoints/delete": CDN,
     "/v1/endpoints/enable": CDN,
+    "/v1/jobs": {"namespace": "ops", "id": "Order-42", "call": {"task": "charge"}, "delay_ms": 60_000},
+    "/v1/jobs/cancel": {"namespace": "ops", "id": "Order-42"},
     "/v1/cancel": {"run_id": "r1"},
     "/v1/rerun": {"run_id": "r1", "succeeded": True, "despite_evidence": "seen"},
     "/v1/redeliver": {"run_id": "r1", "delivered": True},

@@ -202,6 +202,20 @@ OPERATIONS: Final = {
         "Resume deliveries to an endpoint",
         refusals="404 422",
     ),
+    ("GET", "/v1/jobs"): _list(
+        "list_jobs",
+        "List one-off jobs by namespace and ID",
+        description="With `state`, a page shorter than `limit` is not necessarily the last.",
+        takes=("jobs_namespace", "job_prefix", "job_state", "after", "limit"),
+    ),
+    ("GET", "/v1/job"): _read("get_job", "Get a one-off job", takes=("job_namespace", "job_id"), refusals=(404,)),
+    ("POST", "/v1/jobs"): _change(
+        "submit_job",
+        "Submit a one-off job, or return the one with its ID",
+        "409 422",
+        description="The 409 `job_outcome_unknown` has the outcome `unknown` and is final. See docs/reference/jobs.md.",
+    ),
+    ("POST", "/v1/jobs/cancel"): _change("cancel_job", "Cancel a one-off job"),
     ("POST", "/v1/cancel"): _change(
         "cancel",
         "Cancel a run",

@@ -61,6 +61,11 @@ PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
     "limit_of_names": ("limit", "Maximum number of rows per page.", _number(MOST_ROWS, MOST_ROWS)),
     "limit_of_upcoming": ("limit", "Maximum number of rows.", _number(MOST_UPCOMING, DEFAULT_ROWS)),
     "limit_of_spans": ("limit", "Number of time buckets.", _number(MOST_SPANS, SPANS)),
+    "job_id": ("id", "The ID that the job was submitted with.", {"type": "string", "minLength": 1}),
+    "job_namespace": ("namespace", "The job's namespace.", {"type": "string", "minLength": 1}),
+    "job_prefix": ("prefix", "Only jobs whose ID starts with this.", _TEXT),
+    "job_state": ("state", "Filter by state.", {"enum": ["Scheduled", *(each.value for each in RunState)]}),
+    "jobs_namespace": ("namespace", "Filter by namespace.", _TEXT),
     "match": ("match", "Substring of NAMESPACE/NAME.", _TEXT),
     "n": ("n", "Number of occurrences.", _number(MOST_ROWS, DEFAULT_INSTANTS)),
     "name": ("name", "Identifies the schedule.", {"type": "string", "minLength": 1}),
@@ -99,7 +104,7 @@ PARAMETERS: Final[dict[str, tuple[str, str, dict[str, Any]]]] = {
     "worker": ("worker", "Filter by worker.", _TEXT),
 }
 """By the name of the component: the parameter's own name, what it says, and its schema."""
-REQUIRED: Final = frozenset({"name", "namespace", "to"})
+REQUIRED: Final = frozenset({"job_id", "job_namespace", "name", "namespace", "to"})
 IN_PATHS: Final = {
     "id": (
         "id",
@@ -135,7 +140,7 @@ def parameters() -> dict[str, dict[str, Any]]:
         component: {
             "name": name,
             "in": place,
-            "required": place == "path" or component == "key" or name in REQUIRED,
+            "required": place == "path" or component == "key" or component in REQUIRED,
             "description": said,
             "schema": schema,
         }

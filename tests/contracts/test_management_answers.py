@@ -306,6 +306,26 @@ async def endings(at: Rig, night: Night) -> None:
     await at.ask(200, "POST /v1/drain", {"worker": "worker1"})
     night.do(SetDrained(night.operation(), "worker1/0123abcd", drained=True))
     await at.ask(409, "POST /v1/undrain", {"worker": "worker1/0123abcd"})
+    await one_off_jobs(at, night)
+
+
+async def one_off_jobs(at: Rig, night: Night) -> None:
+    """Submit, read and cancel jobs, with each refusal."""
+    name = {"namespace": "ops", "id": "Order-43"}
+    await at.ask(404, "GET /v1/job?namespace=ops&id=Order-43")
+    await at.ask(404, "POST /v1/jobs/cancel", name)
+    await at.ask(422, "POST /v1/jobs", name)
+    await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}})
+    await at.ask(409, "POST /v1/jobs", name | {"call": {"task": "refund"}})
+    await at.ask(200, "POST /v1/jobs/cancel", name)
+    await at.ask(200, "GET /v1/job?namespace=ops&id=Order-43")
+    await at.ask(200, "GET /v1/jobs?limit=1")
+    name["id"] = "Order-44"
+    run_id = (await at.ask(200, "POST /v1/jobs", name | {"call": {"task": "charge"}}))["run_id"]
+    night.claim(run_id)
+    night.admit(run_id)
+    night.finish(run_id)
+    await at.ask(409, "POST /v1/jobs/cancel", name)
 
 
 async def attestations(at: Rig, night: Night) -> None:

@@ -27,7 +27,8 @@ _PUT: Final = (
     " DO UPDATE SET spec = excluded.spec, places = excluded.places, revision = excluded.revision"
 )
 _SCHEDULES: Final = (
-    f"SELECT name FROM schedules WHERE namespace = ? AND deleted_ms IS NULL AND {SENDS_TO} = ? ORDER BY name LIMIT 1"  # noqa: S608 -- a constant
+    f"SELECT name FROM schedules WHERE namespace = ? AND deleted_ms IS NULL AND {SENDS_TO} = ?"  # noqa: S608 -- a constant
+    " AND (listens >= 0 OR job_due_ms IS NOT NULL) ORDER BY name LIMIT 1"
 )
 _RUNS: Final = "SELECT run_id FROM runs WHERE namespace = ?1 AND endpoint = ?2 AND state IN ('Pending', 'Active', 'Cancelling') LIMIT 1"
 
@@ -81,7 +82,7 @@ def put(commit: Commit, op: Apply) -> list[str]:
 
 
 def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
-    """Delete an endpoint, unless a schedule or an unfinished delivery uses it."""
+    """Delete an endpoint, unless a schedule, a Scheduled job or an unfinished delivery uses it."""
     name = (op.namespace, op.name)
     if queries.endpoint(commit.tables, *name) is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)

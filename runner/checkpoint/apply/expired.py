@@ -15,11 +15,18 @@ from msgspec import Struct
 
 from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS, key_time_ms
 from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
-from fencepost.runner.checkpoint.records import Schedule
+from fencepost.runner.checkpoint.ops import VERSION
+from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.states.attempt import TERMINAL
+from fencepost.runner.checkpoint.states.run import TERMINAL as FINISHED
+from fencepost.runner.checkpoint.tables.cursors import RunCursor
+from fencepost.runner.ids import NOTICE
+from fencepost.runner.schedule_spec import OnNews
 
 MAX_PASSED_OVER: Final = 1_000
 """How many unexpired runs one scan passes over. More than this, as after a backfill, delays pruning."""
+NOTIFICATIONS_EXPIRE: Final = 2
+"""The cluster version from which notification runs are pruned."""
 
 _SETTLED: Final = ", ".join(f"'{state.value}'" for state in TERMINAL)
 _ATTEMPTS: Final = (
@@ -36,6 +43,12 @@ _PLANNED: Final = (
 _MANUAL: Final = (
     f"SELECT run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}), trigger_id FROM runs"
     " WHERE schedule_id = ? AND trigger_id < ? AND ended_ms IS NOT NULL ORDER BY trigger_id LIMIT ?"
+)
+# Notification ids do not sort by time, but run ids do.
+_NOTIFICATIONS: Final = (
+    f"SELECT run_id, state, digest, triggered_ms, ended_ms, ({_ATTEMPTS}) FROM runs"
+    f" WHERE schedule_id = ? AND state = ? AND run_id < ? AND ended_ms IS NOT NULL AND occurrence GLOB '{NOTICE}*'"
+    " ORDER BY run_id LIMIT ?"
 )
 # Without the index hint, SQLite scans every retained run of the schedule.
 _OPEN: Final = (
@@ -72,7 +85,7 @@ class ExpiredHistory(Struct, frozen=True, gc=False):
     Attributes:
         until_ms: inclusive upper bound.
         planned: scheduled runs, oldest first.
-        manual: triggered runs, oldest first.
+        manual: triggered runs and notifications.
         skips: start times of skip ranges, oldest first.
         more: the limit was reached.
     """
@@ -85,17 +98,21 @@ class ExpiredHistory(Struct, frozen=True, gc=False):
 
 
 def expired_history(
-    db: sqlite3.Connection, schedule: Schedule, before_ms: int, now_ms: int, limit: int
+    db: sqlite3.Connection, schedule: Schedule, before_ms: int, now_ms: int, limit: int, *, version: int = VERSION
 ) -> ExpiredHistory:
     """Return a schedule's history that exceeds `retention` or `keep`.
 
     Args:
         before_ms: runs scheduled, triggered or finished later are kept.
         limit: maximum number of run, attempt and skip rows; the first run may exceed it.
+        version: the cluster version whose rules apply.
     """
     aged_ms = min(before_ms, now_ms - schedule.spec.retention_s * 1_000)
     planned, room = _take_within_budget(_expired_scheduled(db, schedule, before_ms, aged_ms), max(limit, 0))
     manual, room = _take_within_budget(_expired_manual(db, schedule, aged_ms, now_ms), room)
+    if version >= NOTIFICATIONS_EXPIRE and isinstance(schedule.spec.trigger, OnNews):
+        notifications, room = _take_within_budget(_expired_notifications(db, schedule, aged_ms), room)
+        manual += notifications
     until_ms = max(aged_ms, planned[-1].at_ms) if planned else aged_ms
     skips = tuple(first_ms for (first_ms,) in db.execute(_SKIPS, (schedule.schedule_id, until_ms, room)))
     return ExpiredHistory(until_ms, planned, manual, skips, more=room == len(skips))
@@ -157,3 +174,13 @@ def _expired_manual(
         old = ended_ms <= aged_ms and key_time_ms(key, otherwise_ms=now_ms) < too_old_ms
         if attempts is not None and old:
             yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)
+
+
+def _expired_notifications(db: sqlite3.Connection, rule: Schedule, aged_ms: int) -> Generator[ExpiredRun, None, None]:
+    """Yield a rule's notification runs that finished or were released by `aged_ms`."""
+    before = RunCursor(max(aged_ms + 1, 0), 0, "").first_run_id
+    for wanted in sorted(state.value for state in (*FINISHED, RunState.UNKNOWN)):
+        found = db.execute(_NOTIFICATIONS, (rule.schedule_id, wanted, before, MAX_PASSED_OVER))
+        for run_id, state, digest, at_ms, ended_ms, attempts in found:
+            if attempts is not None and ended_ms <= aged_ms:
+                yield ExpiredRun(run_id, state, digest, at_ms, 1 + attempts)

@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.apply import (
     endpoints,
     freeze,
     idempotency,
+    jobs,
     notices,
     pause,
     pin_zone,
@@ -30,6 +31,7 @@ from fencepost.runner.checkpoint.apply import (
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, materialise, redeliver
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import schema
@@ -163,6 +165,8 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         commit.asked = op.operation  # type: ignore[union-attr]  # each has one
         result = idempotency.apply_once(commit, op.operation, lambda: change(commit, op))  # type: ignore[union-attr]
         commit.asked = None
+        if type(op) is SubmitJob and result.reason in {"key_before_restore", "key_too_old"}:
+            result = jobs.answer_stale_submission(commit, op)
     if commit.ended and (cancelled := dependants.trigger_dependants(commit)):  # tells the owner to wake workers
         result = replace(
             result, detail={**result.detail, "cancelled": [*result.detail.get("cancelled", ()), *cancelled]}
@@ -200,6 +204,7 @@ _ORDINARY: Final[Handlers] = {
     ops.Acquire: _acquire,
     ops.Materialise: materialise.materialise,
     ops.Prune: prune.prune,
+    **jobs.OWNER_OPS,
     ops.EndPause: pause.end_pause,
     ops.Overdue: notices.overdue,
     ops.PinZone: pin_zone.pin_zone,
@@ -224,6 +229,7 @@ _CHANGES: Final[Handlers] = {
     **drain.CHANGES,
     **endpoints.CHANGES,
     **freeze.CHANGES,
+    **jobs.CHANGES,
     **pause.CHANGES,
     **redeliver.CHANGES,
     **reopen.CHANGES,

@@ -35,6 +35,7 @@ from fencepost.runner.checkpoint.tables.notifications import (
     is_alert,
 )
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.ids import is_job
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec
 from fencepost.worker.protocol import CommandTarget, Target, WebhookTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
@@ -229,9 +230,10 @@ def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: News
 
 
 def _mark_unhealthy(commit: Commit, schedule: Schedule, news: News) -> None:
-    """Mark a schedule unhealthy and notify rules, except about a repeated failure."""
+    """Mark a schedule unhealthy and notify rules, except about a repeated failure. One-off jobs have no health."""
     before = schedule.troubled_by
-    if before is None or (news.kind == FAILED and before != FAILED):
+    is_news = before is None or (news.kind == FAILED and before != FAILED)
+    if is_news and not is_job(schedule.spec.name):
         _update_schedule(commit, schedule, troubled_by=news.kind)
     if news.kind == before == FAILED:
         commit.emit(news)

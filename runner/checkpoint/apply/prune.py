@@ -37,10 +37,10 @@ def prune(commit: Commit, op: Prune) -> OpResult:
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
         return OpResult("refused", "no_such_schedule")
-    past = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit)
+    past = expired_history(commit.tables, schedule, op.before_ms, commit.now_ms, op.limit, version=commit.version)
     runs = past.planned + past.manual
     if runs:
-        _delete_runs(commit, schedule, runs)
+        delete_runs(commit, schedule, runs)
     if past.skips:
         _delete_skips(commit, schedule, past.skips)
     pruned_before_ms = _advance_prune_mark(commit, schedule, past)
@@ -51,7 +51,7 @@ def prune(commit: Commit, op: Prune) -> OpResult:
     return OpResult("done", detail={**detail, "pruned_before_ms": pruned_before_ms})
 
 
-def _delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) -> None:
+def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) -> None:
     """Delete runs and their unused payloads, update run counts, and stop dependants waiting for Unknown ones."""
     released = [commit.cache.run(run.run_id) for run in runs if run.state == RunState.UNKNOWN.value]
     # Dependent schedules stop waiting for these runs.

@@ -11,16 +11,20 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
+from fencepost.runner.checkpoint.apply.jobs import create_run_if_due
 from fencepost.runner.checkpoint.apply.new_runs.materialise import count_for_dependants
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
+from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt_numbers import next_number
+from fencepost.runner.checkpoint.tables import jobs
 from fencepost.runner.checkpoint.tables.cache import Cache
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import RunCounts
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
+from fencepost.runner.ids import is_job
 
 _OPEN: Final = "SELECT run_id FROM runs WHERE ended_ms IS NULL ORDER BY run_id"
 
@@ -48,6 +52,9 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
 
     Deliveries continue. Other unfinished runs become Unknown(restored) or stay Cancelling. The owner later records past
     occurrences without a run as Skipped(restored), because they may have run after the backup.
+
+    One-off jobs that are due by now get their run first, so they become Unknown too. Those that had not started hold no
+    pool slot, because thousands of them would block the pool.
     """
     cache = Cache(db, OpenAttempts(), RunCounts())
     before = cache.head()
@@ -60,6 +67,8 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
     cause = Cause(declared.attester, "restore", fact=Fact("restored", generation=declared.generation))
     stated = replace(cause, evidence=declared.statement)
     commit.event(stated, from_state=f"generation {before.generation}", to_state=f"generation {declared.generation}")
+    for schedule_id in jobs.due(db, now_ms):
+        create_run_if_due(commit, schedule_id)
     states: Counter[str] = Counter()
     for (run_id,) in commit.tables.execute(_OPEN).fetchall():
         found = run_with_history(commit, run_id)
@@ -69,6 +78,8 @@ def restore(db: sqlite3.Connection, declared: Restore) -> dict[str, int]:
         assert schedule is not None, "a schedule's row outlives its runs"
         if commit.version >= OCCURRENCE_RULES and run.scheduled_for_ms is not None:
             count_for_dependants(commit, schedule, 1)
+        if is_job(run.schedule) and run.state is RunState.PENDING:
+            history = replace(history, releases=True)
         command = runs_of.Restore(
             run_id=run_id,
             n=next_number(before, run, history.attempts),

@@ -26,6 +26,7 @@ from fencepost.runner.checkpoint.ops.credential_ops import (
     RevokeCredential,
     RotateCredential,
 )
+from fencepost.runner.checkpoint.ops.job_ops import JobChange, PruneJobs, StartJobs
 from fencepost.runner.checkpoint.ops.management_ops import (
     REFUSED,
     AcceptClock,
@@ -126,13 +127,15 @@ class Acquire(Struct, frozen=True, tag="acquire"):
     owner: str
 
 
-Change = ScheduleChange | ManagementChange | CredentialChange
+Change = ScheduleChange | ManagementChange | CredentialChange | JobChange
 """The operations that a caller requests under an idempotency key."""
 Op = (
     Change
     | Acquire
     | Materialise
     | Prune
+    | StartJobs
+    | PruneJobs
     | Overdue
     | EndPause
     | PinZone

@@ -26,6 +26,7 @@ from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, RunCounts
 from fencepost.runner.checkpoint.tables.slot_queue import QueueCounts
+from fencepost.runner.ids import is_job
 
 MAX_CACHED: Final = 20_000
 """The cache is cleared after a flush if it holds more runs and schedules than this."""
@@ -307,6 +308,12 @@ class Cache:
         self._changes.schedules.setdefault(schedule_id, before)
         self._known.schedules[schedule_id] = replace(before, revision=revision, **moves)
 
+    def delete_schedule(self, schedule_id: str) -> None:
+        """Flush, then delete and evict a schedule that has no runs or dependants."""
+        self.tables().execute("DELETE FROM schedules WHERE schedule_id = ?", (schedule_id,))
+        self._known.schedules.pop(schedule_id, None)
+        self._known.lines.pop(schedule_id, None)
+
     def insert_skip(self, skip: SkipRange) -> None:
         """Insert a skip range immediately; ranges are not cached."""
         writing.insert_skips(self.db, (skip,))
@@ -324,8 +331,8 @@ class Cache:
             db.execute(_DROP_LINE, (skip.line_revision, skip.line_ordinal))
 
     def count(self, schedule_id: str, state: RunState, by: int = 1) -> None:
-        """Count run transitions or skipped occurrences for metrics."""
-        if state in COUNTED:
+        """Count run transitions or skipped occurrences for metrics. One-off jobs have no series."""
+        if state in COUNTED and not is_job(self._schedule(schedule_id).spec.name):
             self._changes.counts[schedule_id, state] += by
 
     def add_event(self, event: Event) -> None:

@@ -46,6 +46,7 @@ _OPEN_STATES: Final = ", ".join(f"'{state.value}'" for state in RunState if stat
 _ATTEMPTS: Final = f"SELECT {ATTEMPT_COLUMNS} FROM attempts"
 _SKIPS: Final = f"SELECT {', '.join(SkipRange.__struct_fields__)} FROM skips"
 _SCHEDULES: Final = f"SELECT {SCHEDULE_COLUMNS} FROM schedules"
+_NO_JOBS: Final = "INDEXED BY schedules_defined WHERE listens >= 0"
 
 _ENDPOINTS: Final = (
     f"SELECT {ENDPOINT_COLUMNS}, (SELECT COUNT(*) FROM runs WHERE runs.namespace = endpoints.namespace"
@@ -78,7 +79,7 @@ def schedules(db: sqlite3.Connection) -> list[Schedule]:
 
 def enabled_ids(db: sqlite3.Connection) -> list[str]:
     """Return the ids of all enabled schedules, in order."""
-    return [row[0] for row in db.execute("SELECT schedule_id FROM schedules WHERE enabled ORDER BY schedule_id")]
+    return [row[0] for row in db.execute(f"SELECT schedule_id FROM schedules {_NO_JOBS} AND enabled ORDER BY 1")]
 
 
 def schedule_named(db: sqlite3.Connection, namespace: str, name: str) -> Schedule | None:
@@ -93,10 +94,12 @@ def schedule(db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
 
 
 def schedules_after(db: sqlite3.Connection, schedule_id: str, limit: int) -> Iterator[Schedule]:
-    """Fetch schedules after an id, including tombstones, and decode them lazily."""
+    """Fetch schedules after an id, including tombstones but not jobs, and decode them lazily."""
     return map(
         schedule_of,
-        db.execute(f"{_SCHEDULES} WHERE schedule_id > ? ORDER BY schedule_id LIMIT ?", (schedule_id, limit)).fetchall(),
+        db.execute(
+            f"{_SCHEDULES} {_NO_JOBS} AND schedule_id > ? ORDER BY schedule_id LIMIT ?", (schedule_id, limit)
+        ).fetchall(),
     )
 
 

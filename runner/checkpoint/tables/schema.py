@@ -30,6 +30,8 @@ CREATE TABLE pools (
 # `defined_ms`: when its definition took effect.
 # `beside_limit`: the slot holder starts only while there are fewer concurrent runs than this.
 # `tail_skip_ms`: start of the skip range that contains the latest occurrence, if that was skipped.
+# `listens` is -1 for a one-off job. `job_due_ms` is set until it gets its run or is cancelled; from then on,
+# `job_check_ms` is the earliest time at which its retention can end.
 _SCHEDULES: Final = """
 CREATE TABLE schedules (
     schedule_id TEXT PRIMARY KEY, namespace TEXT NOT NULL, name TEXT NOT NULL,
@@ -44,6 +46,7 @@ CREATE TABLE schedules (
     zone_offsets TEXT,
     created_ms INTEGER, retimed_ms INTEGER, served_until_ms INTEGER, paused_ms INTEGER, resume_ms INTEGER,
     forced_backfills INTEGER, deleted_digest TEXT,
+    job_due_ms INTEGER, job_check_ms INTEGER, job_cancelled_ms INTEGER, job_bytes INTEGER,
     UNIQUE (namespace, name)
 ) STRICT, WITHOUT ROWID"""
 
@@ -204,10 +207,10 @@ _COUNTED: Final = {
     "DELETE ON skips": (("'Skipped'", "-OLD.count"),),
 }
 
-# Quota usage per namespace: live definitions, and bytes including tombstones.
+# Quota usage per namespace: live definitions, and bytes including tombstones. One-off jobs are counted separately.
 _STORED: Final = """
 CREATE TABLE stored (
-    namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL
+    namespace TEXT PRIMARY KEY, definitions INTEGER NOT NULL, bytes INTEGER NOT NULL, jobs INTEGER, job_bytes INTEGER
 ) STRICT, WITHOUT ROWID"""
 _STORE: Final = (
     "INSERT INTO stored (namespace, definitions, bytes) VALUES ({row}.namespace, {definitions}, {bytes}) ON CONFLICT (namespace)"
@@ -258,6 +261,11 @@ _INDEXES: Final = (
     f"CREATE INDEX schedules_planned ON schedules ({PLANS}) WHERE {PLANNED}",
     f"CREATE INDEX schedules_to_endpoint ON schedules (namespace, {SENDS_TO}) WHERE {SENDS_TO} IS NOT NULL",
     f"CREATE INDEX schedules_after ON schedules (namespace, {RUNS_AFTER}) WHERE {RUNS_AFTER} IS NOT NULL",
+    "CREATE INDEX schedules_defined ON schedules (schedule_id, enabled) WHERE listens >= 0",
+    f"CREATE INDEX schedules_sending ON schedules (namespace, {SENDS_TO}) WHERE listens >= 0 AND {SENDS_TO} IS NOT NULL",
+    "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
+    "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
+    "CREATE INDEX jobs_expiring ON schedules (job_check_ms) WHERE job_check_ms IS NOT NULL",
     "CREATE INDEX skips_by_time ON skips (last_ms, schedule_id)",
     "CREATE INDEX skips_of_schedule ON skips (schedule_id, last_ms)",
     "CREATE INDEX skips_of_namespace ON skips (namespace, last_ms, schedule_id)",

@@ -21,6 +21,7 @@ from fencepost.runner.checkpoint.ops import (
 from fencepost.runner.checkpoint.records import Attempt, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import global_rules
+from fencepost.runner.ids import is_job
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import not_found, refusal
 from fencepost.worker.protocol import WebhookTarget
@@ -80,10 +81,12 @@ def visible_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[
 
 
 def live_schedule(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Schedule:
-    """Return the named schedule; raise `Problem` if it is missing, deleted or hidden from the principal."""
+    """Return the named schedule; raise `Problem` if it is missing, deleted, a job or hidden from the principal."""
     row = visible_schedule(db, principal, named)
     if row.deleted_ms is not None:
         raise refusal("schedule_deleted")
+    if is_job(row.spec.name):
+        raise refusal("is_job")
     return row
 
 

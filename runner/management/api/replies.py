@@ -10,6 +10,7 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
 from fencepost.cluster.ports import Status
+from fencepost.runner.checkpoint.apply.jobs import OUTCOME_UNKNOWN
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.forms.refusal_text import explain_refusal, with_text_fields
 
@@ -79,6 +80,8 @@ def refusal(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> P
     """Return the error for one of the state machine's reason codes."""
     status = 404 if code.startswith("no_such_") else 422 if code in UNPROCESSABLE else CONFLICT
     advice = explain_refusal(code, detail)
+    if code == OUTCOME_UNKNOWN:  # not a 503, because no retry can resolve it
+        return Problem(status, "Outcome Unknown", f"Outcome unknown: {advice}.", "unknown", code=code, fields=detail)
     summary = str(advice) if advice.command is None else advice.summary
     fields = {**with_text_fields(detail), "summary": f"Refused: {summary}.", "command": advice.command}
     return Problem(status, TITLES[status], f"Refused: {advice}.", "not_done", code=code, fields=fields)

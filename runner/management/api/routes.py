@@ -21,6 +21,7 @@ from fencepost.runner.management.api.resources import (
     cluster,
     credentials,
     events,
+    jobs,
     occurrences,
     recovery,
     runs,
@@ -32,7 +33,7 @@ from fencepost.runner.management.api.service import Management
 
 ENDPOINTS: Final = tuple(
     endpoint
-    for resource in (cluster, credentials, events, occurrences, recovery, runs, schedules, webhooks)
+    for resource in (cluster, credentials, events, jobs, occurrences, recovery, runs, schedules, webhooks)
     for endpoint in resource.router.endpoints
 )
 MAX_PARAMETERS: Final = 16

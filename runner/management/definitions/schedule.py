@@ -93,7 +93,7 @@ def _target_of(body: ScheduleBody) -> Target:
             case CommandTarget():
                 check_command(target)
             case TaskTarget():
-                _check_call(target)
+                check_call(target)
             case RemoteTarget():
                 _check_limit("remote", target.timeout_ms)
                 _check_body("remote", target.body)
@@ -109,6 +109,11 @@ def _checked_webhook(body: ScheduleBody, target: WebhookTarget) -> WebhookTarget
         if getattr(body, key) is not None:
             words = "does not apply to webhooks, which are delivered concurrently until their deadline"
             raise BadPolicy((key,), f"{words}; leave it out")
+    return checked_webhook(target)
+
+
+def checked_webhook(target: WebhookTarget) -> WebhookTarget:
+    """Return a webhook target in its stored form, or raise `BadPolicy`."""
     _check_body("webhook", target.body)
     if target.method == "GET" and target.body not in {"", "{}"}:
         raise BadPolicy(("webhook", "body"), "a GET request has no body; put parameters in the endpoint's url")
@@ -137,10 +142,10 @@ def _check_limit(kind: str, timeout_ms: int | None) -> None:
         raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MOST}")
 
 
-def _check_call(call: TaskTarget) -> None:
+def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
     """Validate a task call. Only workers know whether the task exists and accepts the arguments."""
     _check_limit("call", call.timeout_ms)
-    _check_argument(call.args, MAX_ARGUMENT_DEPTH)
+    _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=allow_null)
     if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
         raise BadPolicy(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
 
@@ -157,14 +162,16 @@ def _check_pod(pod: PodTarget) -> None:
         raise BadPolicy(("pod",), f"it is longer than {MAX_TARGET_BYTES} bytes; move large values to a ConfigMap")
 
 
-def _check_argument(value: object, depth_left: int, keys: tuple[str, ...] = ("call", "args")) -> None:
-    """Reject values that TOML, JSON and msgpack cannot all represent."""
+def _check_argument(
+    value: object, depth_left: int, keys: tuple[str, ...] = ("call", "args"), *, allow_null: bool = False
+) -> None:
+    """Reject values that TOML, JSON and msgpack cannot all represent; TOML has no null."""
     if isinstance(value, dict | list):
         if depth_left == 0:
             raise BadPolicy(keys, f"nested deeper than {MAX_ARGUMENT_DEPTH} levels")
         for each in value.values() if isinstance(value, dict) else value:
-            _check_argument(each, depth_left - 1, keys)
-    elif value is None:
+            _check_argument(each, depth_left - 1, keys, allow_null=allow_null)
+    elif value is None and not allow_null:
         raise BadPolicy(keys, "null cannot be written in a schedule file; omit that argument")
     elif isinstance(value, int) and not -(2**63) <= value < 2**64:
         raise BadPolicy(keys, "an integer exceeds 64 bits; pass it as a string")

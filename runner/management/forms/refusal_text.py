@@ -9,6 +9,7 @@ from fencepost.models.common import MAX_ATTESTED, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.apply.jobs import MAX_JOB_BYTES, MAX_JOBS
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
@@ -46,6 +47,14 @@ _ADVICE: Final = {
         "another host has used this invitation", "if that host is not yours, run {}", "fencepost credential revoke"
     ),
     "is_delivery": Advice("the run is a webhook delivery", "send it again with {}", "fencepost redeliver"),
+    "is_job": Advice("this is a one-off job, not a schedule", "see {}", "fencepost jobs"),
+    "job_conflict": Advice(
+        "a job with this id exists and has a different task, arguments, timeout or webhook", "use another id"
+    ),
+    "job_outcome_unknown": Advice(
+        "there is no such job, but this request was first sent before a restore or over 7 days ago, so it may have run",
+        "check its effects, and submit it with a new Idempotency-Key only if it is still needed",
+    ),
     "key_before_restore": Advice(
         "this Idempotency-Key predates a restore, so the change may already have been made",
         "check the current state, and use a new key only if the change is still needed",
@@ -77,6 +86,7 @@ _ADVICE: Final = {
     ),
     "no_such_endpoint": Advice("there is no such endpoint", "see {}", "fencepost endpoints"),
     "no_such_invitation": Advice("the invitation is invalid", "create another with {}", "fencepost credential rotate"),
+    "no_such_job": Advice("there is no such job", "see {}", "fencepost jobs"),
     "no_such_run": Advice("there is no such run", "see {}", "fencepost runs"),
     "no_such_schedule": Advice("there is no such schedule", "see {}", "fencepost schedules"),
     "not_ended": Advice("the run has not finished", "see {}", "fencepost show"),
@@ -133,6 +143,10 @@ _ADVICE: Final = {
         f"more than {MAX_DEPENDANTS} schedules would depend on this one", "make some depend on another schedule"
     ),
     "too_many_instants": Advice(f"`at` accepts at most {MAX_WAITING} times", "move the rest to another schedule"),
+    "too_many_jobs": Advice(
+        f"the namespace has reached its quota of {MAX_JOBS:,} retained jobs or {MAX_JOB_BYTES >> 20} MiB of arguments",
+        "wait for finished jobs to expire and use a shorter retention, or submit with a cluster-wide credential",
+    ),
     "uncertain": Advice("the job may still be running", "for evidence and next steps, see {}", "fencepost show"),
     "unknown_endpoint": Advice("the target's endpoint does not exist", "add an [[endpoint]] or name an existing one"),
     "unknown_pool": Advice("the schedule's pool does not exist", "add a [[pool]] or name an existing one"),

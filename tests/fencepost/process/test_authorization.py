@@ -46,6 +46,8 @@ CHANGES: Final[dict[str, Any]] = {
         "from": "2026-01-01T00:00:00Z",
         "to": "2026-01-01T00:00:00Z",
     },
+    "/v1/jobs": {"namespace": "NS", "id": "Order-42", "call": {"task": "charge"}, "delay_ms": 3_600_000},
+    "/v1/jobs/cancel": {"namespace": "NS", "id": "Order-42"},
     "/v1/cancel": {"run_id": "RUN"},
     "/v1/rerun": {"run_id": "RUN"},
     "/v1/redeliver": {"run_id": "RUN"},

@@ -16,6 +16,7 @@ from fencepost.runner.checkpoint.tables.notifications import drafts
 from fencepost.runner.management.api.resources import webhooks
 from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.proposer import BatchItem
+from fencepost.runner.owner.retention import scan_expired
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.rigs import rows
 from tests.rigs.checkpoint import HOUR_MS, Book, delivering, spec
@@ -349,3 +350,19 @@ def test_an_event_in_the_same_command_neither_blocks_the_claim_nor_is_lost() -> 
     assert [each.kind for each in book.send(*(slot.op for slot in slots)).results] == ["claimed", "recorded"]
     assert lose.run_id in sent(book, notices(book)[1])["text"]
     assert downgrade(slots[0].op, 1) == claim
+
+
+@pytest.mark.parametrize(("version", "pruned"), [(1, 0), (2, 1)])
+def test_finished_notifications_expire_from_cluster_version_2(monkeypatch, version, pruned):
+    monkeypatch.setattr(ops, "VERSION", version)
+    book = told("failed", "recovered")
+    ended(book, 1_000, succeeded=False)
+    sent(book, notices(book)[0])
+    ended(book, 2_000, succeeded=True)
+    first, waiting = notices(book)
+    book.now_ms = first.ended_ms + 30 * 24 * HOUR_MS - 1
+    assert book.do(ops.Prune(RULE_ID, book.now_ms, 100)).detail["runs"] == 0
+    book.now_ms += HOUR_MS
+    assert scan_expired(book.db, "", book.now_ms, book.now_ms, version).found.count(RULE_ID) == pruned
+    assert book.do(ops.Prune(RULE_ID, book.now_ms, 100)).detail["runs"] == pruned
+    assert notices(book) == [first, waiting][pruned:]

@@ -1,0 +1,219 @@
+"""Submits, starts, cancels and prunes one-off jobs (docs/reference/jobs.md).
+
+A job is a one-off schedule whose unique name holds the caller's ID. Once due, it gets one ordinary run. The `job_`
+columns are not cached, so they are read and written without a flush.
+"""
+
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from fencepost.models.facts import Fact
+from fencepost.models.jobs import SCHEDULED
+from fencepost.runner.checkpoint.apply import cancel, endpoints, prune
+from fencepost.runner.checkpoint.apply.expired import ExpiredRun
+from fencepost.runner.checkpoint.apply.freeze import FROZEN
+from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
+from fencepost.runner.checkpoint.apply.write_run import insert_run
+from fencepost.runner.checkpoint.ops import CancelOp
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables import jobs, payloads, queries
+from fencepost.runner.checkpoint.tables.jobs import Job
+from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
+from fencepost.runner.ids import LATEST_INSTANT_MS, NAME, instant_text, is_job, job_id
+from fencepost.runner.schedule_spec import At, ScheduleSpec
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
+from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
+
+MAX_JOBS: Final = 250_000
+"""Retained jobs per namespace, for namespace-scoped credentials."""
+MAX_JOB_BYTES: Final = 256 << 20
+"""The total size of their targets."""
+RECHECK_MS: Final = 60_000
+"""Minimum delay between retention checks of an unfinished job."""
+OUTCOME_UNKNOWN: Final = "job_outcome_unknown"
+NO_SUCH_JOB: Final = "no_such_job"
+
+_INSERT: Final = (
+    "INSERT INTO schedules (schedule_id, namespace, name, spec, digest, job_bytes, job_due_ms, watermark_ms,"
+    " anchor_ms, created_ms, definition_revision, revision, enabled, listens)"
+    " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?7, ?8, ?8, ?9, ?9, 0, -1)"
+)
+# A trigger counts every row of `schedules` as a definition. This moves a job to its own quota, or back.
+_CHARGE: Final = (
+    "UPDATE stored SET definitions = definitions - :sign, jobs = IFNULL(jobs, 0) + :sign,"
+    " bytes = bytes - :sign * (SELECT LENGTH(spec) FROM schedules WHERE schedule_id = :id),"
+    " job_bytes = IFNULL(job_bytes, 0) + :sign * :size WHERE namespace = :namespace"
+)
+_START: Final = "UPDATE schedules SET job_due_ms = NULL, job_check_ms = ? WHERE schedule_id = ? AND job_due_ms <= ?"
+_CANCEL: Final = "UPDATE schedules SET job_due_ms = NULL, job_cancelled_ms = ?, job_check_ms = ? WHERE schedule_id = ?"
+_POSTPONE: Final = "UPDATE schedules SET job_check_ms = ? WHERE schedule_id = ?"
+_STORED_KEYS: Final = (
+    *("namespace", "name", "schedule_id", "trigger", "timezone", "overlap", "pool", "on_unknown", "retry"),
+    *("retention_s", "deadline_s", "catch_up"),
+)
+_CONCURRENT: Final = NewRunPlacement(skipped=None, holds_slot=False, beside=True, apart=True)
+
+_encoder = msgspec.json.Encoder(order="deterministic")
+
+
+def submit(commit: Commit, op: SubmitJob) -> OpResult:
+    """Store and audit a new job, with its run if it has no delay; or return the job that already has its ID."""
+    if (duplicate := _find_duplicate(commit, op.spec)) is not None:
+        return duplicate
+    spec = op.spec if op.delay_ms is None else replace(op.spec, trigger=At((commit.now_ms + op.delay_ms,)))
+    target, db = target_bytes(spec.target), commit.cache.db
+    job = Job(spec, digest_of(target), commit.now_ms, is_scheduled=True, cancelled_ms=None, size=len(target))
+    if (reason := _refusal(commit, job, bounded=op.bounded)) is not None:
+        return OpResult("refused", reason, detail={"pool": spec.pool} if reason == "unknown_pool" else {})
+    defined = (spec.schedule_id, spec.namespace, spec.name, _encode_compactly(spec), job.digest, job.size)
+    db.execute(_INSERT, (*defined, job.at_ms, commit.now_ms, commit.revision))
+    _charge_quota(commit, job, 1)
+    payloads.store(db, job.digest, target)
+    _audit(commit, job, Cause(op.operation.principal, "submit_job"), SCHEDULED)
+    # Only the owner knows whether the clocks can be trusted, so it starts all other jobs.
+    if op.delay_ms == 0 and not commit.head.frozen:
+        create_run_if_due(commit, spec.schedule_id)
+    return _result(commit, job, created=True)
+
+
+def answer_stale_submission(commit: Commit, op: SubmitJob) -> OpResult:
+    """Answer, without writing, a submission whose stored result may have been lost to a restore or pruned.
+
+    If its job is missing, the job may have run and been lost too, so the outcome is unknown.
+    """
+    return _find_duplicate(commit, op.spec) or OpResult("refused", OUTCOME_UNKNOWN)
+
+
+def start(commit: Commit, op: StartJobs) -> OpResult:
+    """Create the runs of due jobs, unless the cluster is frozen."""
+    if commit.head.frozen:
+        return OpResult("refused", FROZEN)
+    return OpResult("done", detail={"started": sum(create_run_if_due(commit, each) for each in op.schedule_ids)})
+
+
+def create_run_if_due(commit: Commit, schedule_id: str) -> bool:
+    """Give a job its only run, if it is Scheduled and due; return whether it was. The owner expires late runs."""
+    schedule = commit.cache.schedule(schedule_id)
+    if schedule is None:
+        return False
+    check_ms = commit.now_ms + schedule.spec.retention_s * 1_000
+    if commit.cache.db.execute(_START, (check_ms, schedule_id, commit.now_ms)).rowcount == 0:
+        return False
+    at_ms = schedule.watermark_ms
+    closes_ms = min(at_ms + schedule.spec.deadline_s * 1_000 + 1, LATEST_INSTANT_MS)
+    run = replace(planned_run(commit, schedule, at_ms, _CONCURRENT), closes_ms=closes_ms, closing_ms=closes_ms)
+    insert_run(commit, run, Cause(commit.voter, "materialise"))
+    return True
+
+
+def cancel_job(commit: Commit, op: CancelJob) -> OpResult:
+    """Cancel a Scheduled job or its run. The ID stays in use, and cancelling it again succeeds."""
+    job = jobs.named(commit.cache.db, op.namespace, op.name)
+    if job is None:
+        return OpResult("refused", NO_SUCH_JOB)
+    run = commit.cache.run(job.run_id(commit.head.cluster_id))
+    if job.is_scheduled:
+        check_ms = commit.now_ms + job.spec.retention_s * 1_000
+        commit.cache.db.execute(_CANCEL, (commit.now_ms, check_ms, job.spec.schedule_id))
+        _audit(commit, job, Cause(op.operation.principal, "cancel_job"), RunState.CANCELLED.value)
+    elif run is not None and run.state is not RunState.CANCELLED:
+        result = cancel.cancel(commit, CancelOp(op.operation, run.run_id))
+        if result.kind != "done":
+            return result
+    return _result(commit, replace(job, is_scheduled=False))
+
+
+def prune_jobs(commit: Commit, op: PruneJobs) -> OpResult:
+    """Delete expired jobs with their runs, events and targets, and postpone the next check of the others examined.
+
+    A job without a final state never expires, even if its Unknown attempt was released.
+    """
+    before_ms, deleted = min(op.before_ms, commit.now_ms), 0
+    for job in jobs.maybe_expired(commit.cache.db, before_ms, max(op.limit, 0)):
+        run, retention_ms = commit.cache.run(job.run_id(commit.head.cluster_id)), job.spec.retention_s * 1_000
+        ended_ms = job.cancelled_ms if run is None else run.ended_ms if run.state in TERMINAL else None
+        check_ms = commit.now_ms + max(retention_ms, RECHECK_MS) if ended_ms is None else ended_ms + retention_ms
+        if check_ms <= before_ms:
+            _delete(commit, job)
+            deleted += 1
+        else:
+            commit.cache.db.execute(_POSTPONE, (check_ms, job.spec.schedule_id))
+        commit.mark_changed(f"schedule:{job.spec.schedule_id}")
+    return OpResult("done", detail={"jobs": deleted})
+
+
+def _delete(commit: Commit, job: Job) -> None:
+    """Delete a finished job with its run, events and unused target, and refund its quota."""
+    schedule_id, run_id = job.spec.schedule_id, job.run_id(commit.head.cluster_id)
+    run, schedule = commit.cache.run(run_id), commit.cache.schedule(schedule_id)
+    assert schedule is not None, "it was listed a moment ago"
+    if run is None:
+        commit.tables.execute("DELETE FROM events WHERE run_id = ?", (run_id,))
+    else:
+        prune.delete_runs(commit, schedule, [ExpiredRun(run_id, run.state.value, run.digest, job.at_ms, 1)])
+    _charge_quota(commit, job, -1)
+    commit.cache.delete_schedule(schedule_id)
+    payloads.delete_unused(commit.tables, job.digest)
+
+
+def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
+    """Return the result for a submission whose ID is in use: that job, or a conflict. None if the ID is free."""
+    job = jobs.named(commit.cache.db, spec.namespace, spec.name)
+    if job is None:
+        return None
+    if job.digest != digest_of(target_bytes(spec.target)):
+        return OpResult("refused", "job_conflict")
+    return _result(commit, job)
+
+
+def _refusal(commit: Commit, job: Job, *, bounded: bool) -> str | None:
+    """Return the reason code if a new job is invalid or, if `bounded`, exceeds the quota."""
+    spec = job.spec
+    count, size = jobs.usage(commit.cache.db, spec.namespace) if bounded else (0, 0)
+    against = {
+        "bad_name": NAME.fullmatch(spec.namespace) is None or not is_job(spec.name),
+        "malformed_plan": not isinstance(spec.target, TaskTarget | WebhookTarget),
+        "out_of_range": not isinstance(spec.trigger, At) or not 0 <= job.at_ms <= LATEST_INSTANT_MS,
+        "target_too_large": job.size > payloads.MAX_TARGET_BYTES,
+        "unknown_pool": commit.cache.pool(spec.pool) is None,
+        endpoints.UNKNOWN_ENDPOINT: endpoints.is_unknown(commit, spec, ()),
+        "schedule_id_taken": queries.has_schedule(commit.cache.db, spec.schedule_id),
+        "too_many_jobs": count >= MAX_JOBS or size + job.size > MAX_JOB_BYTES,
+    }
+    return next((reason for reason, holds in against.items() if holds), None)
+
+
+def _encode_compactly(spec: ScheduleSpec) -> bytes:
+    """Encode a job's definition without its payload and unused settings, so that its row needs no overflow page."""
+    target = replace(spec.target, args={}) if isinstance(spec.target, TaskTarget) else replace(spec.target, body="")
+    return _encoder.encode({key: getattr(spec, key) for key in _STORED_KEYS} | {"target": target})
+
+
+def _charge_quota(commit: Commit, job: Job, sign: int) -> None:
+    """Charge (1) a newly inserted job to the job quota, or refund (-1) one that is about to be deleted."""
+    values = {"sign": sign, "id": job.spec.schedule_id, "size": job.size, "namespace": job.spec.namespace}
+    commit.cache.db.execute(_CHARGE, values)
+
+
+def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
+    """Mark a job as changed and write an audit event under the ID of its future run, with which it is pruned."""
+    fact = Fact("schedule", namespace=job.spec.namespace, name=job.spec.name)
+    commit.event(replace(cause, fact=fact), run_id=job.run_id(commit.head.cluster_id), to_state=state)
+    commit.mark_changed(f"schedule:{job.spec.schedule_id}")
+
+
+def _result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
+    """Return a success with the fields of `JobChanged`."""
+    run = commit.cache.run(job.run_id(commit.head.cluster_id))
+    named = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": instant_text(job.at_ms)}
+    progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}
+    return OpResult("done", detail={**named, **progress})
+
+
+CHANGES: Final[Handlers] = {SubmitJob: submit, CancelJob: cancel_job}
+OWNER_OPS: Final[Handlers] = {StartJobs: start, PruneJobs: prune_jobs}

@@ -1,0 +1,51 @@
+"""Operations on one-off jobs. A job is a hidden one-off schedule, named by `ids.job_name`."""
+
+from typing import ClassVar
+
+from msgspec import Struct
+
+from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.schedule_spec import ScheduleSpec
+
+
+class SubmitJob(Struct, frozen=True, tag="submit_job"):
+    """Create a job, or return the one that has its name and target.
+
+    Attributes:
+        spec: has a single `At` time. Its `deadline_s` applies to tasks too.
+        delay_ms: if set, replaces that time with one relative to the commit.
+        bounded: the namespace's job quota applies.
+    """
+
+    since: ClassVar[int] = 2
+    operation: Operation
+    spec: ScheduleSpec
+    delay_ms: int | None
+    bounded: bool
+
+
+class CancelJob(Struct, frozen=True, tag="cancel_job"):
+    """Cancel a job before it is due, or cancel its run."""
+
+    since: ClassVar[int] = 2
+    operation: Operation
+    namespace: str
+    name: str
+
+
+class StartJobs(Struct, frozen=True, tag="start_jobs"):
+    """Create the runs of those listed jobs that are due and have none yet."""
+
+    since: ClassVar[int] = 2
+    schedule_ids: tuple[str, ...]
+
+
+class PruneJobs(Struct, frozen=True, tag="prune_jobs"):
+    """Examine up to `limit` jobs, and delete those whose retention ended by `before_ms`."""
+
+    since: ClassVar[int] = 2
+    before_ms: int
+    limit: int
+
+
+JobChange = SubmitJob | CancelJob

@@ -1,0 +1,124 @@
+"""Reads one-off jobs: the rows of `schedules` with `listens = -1`.
+
+They are stored disabled and found through indexes, so neither the owner's memory nor a takeover grows with their number.
+"""
+
+import sqlite3
+from collections.abc import Collection
+from itertools import islice, zip_longest
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from fencepost.models.jobs import SCHEDULED
+from fencepost.runner import ids
+from fencepost.runner.checkpoint.records import Run, RunState
+from fencepost.runner.schedule_spec import At, ScheduleSpec
+
+MAX_NAMESPACES: Final = 200
+"""Namespaces examined for a share of one batch of due jobs."""
+
+_JOBS: Final = "SELECT spec, digest, created_ms, job_due_ms IS NOT NULL, job_cancelled_ms, job_bytes FROM schedules"
+_DUE: Final = "SELECT schedule_id FROM schedules WHERE job_due_ms <= ? ORDER BY job_due_ms, schedule_id LIMIT ?"
+_WAITING: Final = "FROM schedules INDEXED BY jobs_due_in_namespace WHERE job_due_ms IS NOT NULL"
+_NEXT_NAMESPACE: Final = f"SELECT namespace {_WAITING} AND namespace > ? ORDER BY namespace LIMIT 1"
+_DUE_IN: Final = f"SELECT schedule_id {_WAITING} AND namespace = ? AND job_due_ms <= ? ORDER BY job_due_ms LIMIT ?"
+_NEXT_TIMES: Final = (
+    "SELECT (SELECT MIN(job_due_ms) FROM schedules WHERE job_due_ms IS NOT NULL),"
+    " (SELECT MIN(job_check_ms) FROM schedules WHERE job_check_ms IS NOT NULL)"
+)
+_decode_spec: Final = msgspec.json.Decoder(ScheduleSpec).decode
+
+
+class Job(Struct, frozen=True, gc=False):
+    """A job's row.
+
+    Attributes:
+        spec: its target lacks the arguments or body, which are stored once under `digest`.
+        is_scheduled: it has no run yet and was not cancelled.
+        cancelled_ms: set only if it was cancelled before it had a run.
+        size: bytes charged to the namespace's job quota.
+    """
+
+    spec: ScheduleSpec
+    digest: str
+    submitted_ms: int
+    is_scheduled: bool
+    cancelled_ms: int | None
+    size: int
+
+    @property
+    def at_ms(self) -> int:
+        """The due time."""
+        assert isinstance(self.spec.trigger, At), "a job is a one-off schedule"
+        return self.spec.trigger.instants_ms[0]
+
+    def run_id(self, cluster_id: str) -> str:
+        """Derive the ID that the job's run has or would have."""
+        return ids.run_id(cluster_id, self.spec.schedule_id, ids.instant_text(self.at_ms), self.at_ms)
+
+    def state(self, run: Run | None) -> str:
+        """Return the state of the job's run, or Scheduled or Cancelled if it has none."""
+        if run is not None:
+            return run.state.value
+        return SCHEDULED if self.is_scheduled else RunState.CANCELLED.value
+
+
+def named(db: sqlite3.Connection, namespace: str, name: str) -> Job | None:
+    """Return the job with this schedule name, or None."""
+    return next(iter(_select(db, "namespace = ? AND name = ? AND listens < 0", namespace, name)), None)
+
+
+def page(
+    db: sqlite3.Connection, namespaces: Collection[str] | None, prefix: str, after: tuple[str, str], limit: int
+) -> list[Job]:
+    """Return the jobs after a namespace and name whose name starts with `prefix`, ordered by both."""
+    found: list[Job] = []
+    used = db.execute("SELECT namespace FROM stored WHERE namespace >= ? AND jobs > 0 ORDER BY namespace", after[:1])
+    for (namespace,) in used.fetchall():
+        if len(found) < limit and (namespaces is None or namespace in namespaces):
+            # Names are printable ASCII without spaces, so these bounds are exact.
+            first = max(prefix, f"{after[1]} ") if namespace == after[0] else prefix
+            where = "namespace = ? AND name >= ? AND name < ? ORDER BY name LIMIT ?"
+            found += _select(db, where, namespace, first, f"{prefix}\x7f", limit - len(found))
+    return found
+
+
+def usage(db: sqlite3.Connection, namespace: str) -> tuple[int, int]:
+    """Return the number and bytes of a namespace's retained jobs."""
+    query = "SELECT IFNULL(jobs, 0), IFNULL(job_bytes, 0) FROM stored WHERE namespace = ?"
+    found: tuple[int, int] | None = db.execute(query, (namespace,)).fetchone()
+    return found or (0, 0)
+
+
+def next_times(db: sqlite3.Connection) -> tuple[int | None, int | None]:
+    """Return the earliest due time of a Scheduled job and the earliest retention check; None where there is none."""
+    found: tuple[int | None, int | None] = db.execute(_NEXT_TIMES).fetchone()
+    return found
+
+
+def due(db: sqlite3.Connection, now_ms: int, limit: int = -1) -> list[str]:
+    """Return the schedule IDs of Scheduled jobs that are due, oldest first."""
+    return [row[0] for row in db.execute(_DUE, (now_ms, limit))]
+
+
+def due_fairly(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
+    """Return up to `limit` due jobs like `due`, but alternate between namespaces if there are more."""
+    queues, namespace = [due(db, now_ms, limit)], ("",)
+    for _ in range(MAX_NAMESPACES if len(queues[0]) == limit else 0):
+        if (namespace := db.execute(_NEXT_NAMESPACE, namespace).fetchone()) is None:
+            break
+        queues.append([row[0] for row in db.execute(_DUE_IN, (*namespace, now_ms, limit))])
+    interleaved = (each for row in zip_longest(*queues) for each in row if each is not None)
+    return list(islice(dict.fromkeys(interleaved), limit))
+
+
+def maybe_expired(db: sqlite3.Connection, before_ms: int, limit: int) -> list[Job]:
+    """Return the jobs whose retention check is due, oldest first."""
+    return _select(db, "job_check_ms <= ? ORDER BY job_check_ms, schedule_id LIMIT ?", before_ms, limit)
+
+
+def _select(db: sqlite3.Connection, where: str, *values: object) -> list[Job]:
+    """Return the jobs that match a trusted SQL condition."""
+    return [Job(_decode_spec(spec), *rest) for spec, *rest in db.execute(f"{_JOBS} WHERE {where}", values)]

@@ -1,0 +1,127 @@
+"""One-off jobs: submit, cancel, get and list."""
+
+import sqlite3
+from collections.abc import Collection
+from functools import partial
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.cluster.http.auth import Principal
+from fencepost.cluster.http.listener import Request
+from fencepost.cluster.http.problem import Problem
+from fencepost.models.jobs import SCHEDULED, JobBody, JobChanged, JobForm, JobName
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.checkpoint.states.run import TERMINAL
+from fencepost.runner.checkpoint.tables import jobs, queries
+from fencepost.runner.ids import instant_text, job_id, job_name
+from fencepost.runner.management.api import parameters
+from fencepost.runner.management.api.permissions import may_access, require_access
+from fencepost.runner.management.api.replies import TITLES, not_found
+from fencepost.runner.management.api.request_kinds import MOST_ROWS, PLAIN_ROWS, Change, Page, ParsedRequest, Read
+from fencepost.runner.management.api.router import Router
+from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
+from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
+
+STATES: Final = (SCHEDULED, *(state.value for state in RunState))
+
+router: Final = Router()
+
+
+@router.post("/v1/jobs", JobBody, JobChanged)
+def post_job(request: Request) -> ParsedRequest:
+    """Validate a submission and return the change that creates or finds its job."""
+    body = parameters.plain_body(request, JobBody)
+    require_access(request.principal, body.namespace)
+    try:
+        spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
+    except BadPolicy as fault:
+        key = ".".join(map(str, fault.keys))
+        raise Problem(422, TITLES[422], f"Invalid job: {key}: {fault}.", "not_done") from fault
+    delay_ms = (body.delay_ms or 0) if body.at is None else None
+    bounded = request.principal.namespaces is not None
+    return Change(lambda operation, draw: SubmitJob(operation, replace(spec, schedule_id=draw()), delay_ms, bounded))
+
+
+@router.post("/v1/jobs/cancel", JobName, JobChanged)
+def post_cancel_job(request: Request) -> ParsedRequest:
+    """Return the change that cancels the named job."""
+    body = parameters.plain_body(request, JobName)
+    require_access(request.principal, body.namespace)
+    return Change(lambda operation, _: CancelJob(operation, body.namespace, job_name(body.id)))
+
+
+@router.get("/v1/job", JobForm)
+def get_job(request: Request) -> ParsedRequest:
+    """Return the read of one job. Its ID is in the query, because proxies normalize slashes and dots in paths."""
+    parameters.allow_only(request, {"namespace", "id"})
+    namespace, wanted = request.query.get("namespace"), request.query.get("id")
+    if not (namespace and wanted):
+        raise parameters.bad_request("The query names no job; add namespace=NAMESPACE and id=ID.")
+    return Read(partial(find_job, principal=request.principal, namespace=namespace, wanted=wanted))
+
+
+@router.get("/v1/jobs", JobForm)
+def get_jobs(request: Request) -> ParsedRequest:
+    """Return the read of a page of the caller's jobs."""
+    parameters.allow_only(request, {"namespace", "prefix", "state", "after", "limit"})
+    namespace, state = request.query.get("namespace"), request.query.get("state")
+    if state is not None and state not in STATES:
+        raise parameters.bad_request(f"state is {state!r}; write one of: {', '.join(STATES)}.")
+    among: Collection[str] | None = request.principal.namespaces
+    if namespace is not None:
+        among = [namespace] if may_access(request.principal, namespace) else []
+    prefix, after = request.query.get("prefix", ""), parameters.qualified_name(request, "after") or ("", "")
+    limit = parameters.number(request)
+    return Read(partial(list_jobs, namespaces=among, prefix=prefix, state=state, after=after, limit=limit))
+
+
+def find_job(db: sqlite3.Connection, principal: Principal, namespace: str, wanted: str) -> JobForm:
+    """Return the job with the ID `wanted`; raise a 404 if it is missing or hidden from the principal."""
+    job = jobs.named(db, namespace, job_name(wanted)) if may_access(principal, namespace) else None
+    if job is None:
+        raise not_found("job", f"{namespace}/{wanted}")
+    return _job_form(db, queries.head(db).cluster_id, job)
+
+
+def list_jobs(
+    db: sqlite3.Connection,
+    namespaces: Collection[str] | None,
+    prefix: str,
+    state: str | None,
+    after: tuple[str, str],
+    limit: int,
+) -> Page:
+    """Return a page of jobs. A `state` filter examines at most `MOST_ROWS`, so a short page may not be the last."""
+    examined = limit if state is None else MOST_ROWS
+    cluster_id, found = queries.head(db).cluster_id, list[JobForm]()
+    for n, job in enumerate(jobs.page(db, namespaces, job_name(prefix), after, examined), 1):
+        form = _job_form(db, cluster_id, job)
+        if state in {None, form.state}:
+            found.append(form)
+        if len(found) == limit or n == examined:
+            return Page(found, f"{job.spec.namespace}/{job.spec.name}", PLAIN_ROWS)
+    return Page(found, None, PLAIN_ROWS)
+
+
+def _job_form(db: sqlite3.Connection, cluster_id: str, job: jobs.Job) -> JobForm:
+    """Read a job's run, if it has one, and return the response for both."""
+    spec, run = job.spec, None if job.is_scheduled else queries.run(db, job.run_id(cluster_id))
+    ended_ms = run.ended_ms if run is not None and run.state in TERMINAL else job.cancelled_ms
+    return JobForm(
+        namespace=spec.namespace,
+        id=job_id(spec.name),
+        state=job.state(run),
+        reason=None if run is None else run.reason,
+        run_id=None if run is None else run.run_id,
+        at=instant_text(job.at_ms),
+        task=spec.target.task if isinstance(spec.target, TaskTarget) else None,
+        endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget) else None,
+        pool=spec.pool,
+        deadline_s=None if spec.deadline_s == NO_DEADLINE_S else spec.deadline_s,
+        retention_s=spec.retention_s,
+        submitted_at=instant_text(job.submitted_ms),
+        ended_at=None if ended_ms is None else instant_text(ended_ms),
+    )

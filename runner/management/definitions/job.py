@@ -1,0 +1,57 @@
+"""Validates a one-off job and converts it to the schedule that stores it."""
+
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.models.jobs import JobBody
+from fencepost.runner.ids import job_name
+from fencepost.runner.management.definitions.policies import LONGEST_RETENTION_S, BadPolicy, retention_of, retry_of
+from fencepost.runner.management.definitions.schedule import check_call, checked_webhook
+from fencepost.runner.schedule_spec import At, CatchUp, ScheduleSpec
+from fencepost.worker.protocol import TaskTarget, WebhookTarget
+
+NO_DEADLINE_S: Final = 36_500 * 86_400
+"""Stored for a job without a deadline."""
+DEFAULT_DELIVERIES: Final = 300
+"""Attempts of a webhook job with no other limit: about a day at the default backoff."""
+
+
+def job_spec(body: JobBody, at_ms: int) -> ScheduleSpec:
+    """Return the definition of a job due at `at_ms`, without a schedule ID; raise `BadPolicy` if it is invalid."""
+    if not body.id.isprintable():
+        raise BadPolicy(("id",), "contains a line break or another unprintable character; remove or encode it")
+    if body.at is not None and body.delay_ms is not None:
+        raise BadPolicy(("at",), "cannot be combined with delay_ms; set only one")
+    for key, seconds in (("delay_ms", (body.delay_ms or 0) // 1_000), ("deadline_s", body.deadline_s or 0)):
+        if seconds > LONGEST_RETENTION_S:
+            raise BadPolicy((key,), f"is too long; the maximum is {LONGEST_RETENTION_S // 86_400} days")
+    retry = retry_of(body.retry, delivers=body.webhook is not None, has_exit_code=False)
+    if retry.attempts is None and body.deadline_s is None:
+        retry = replace(retry, attempts=DEFAULT_DELIVERIES)
+    deadline_s = body.deadline_s or NO_DEADLINE_S
+    return ScheduleSpec(
+        namespace=body.namespace,
+        name=job_name(body.id),
+        schedule_id="",
+        trigger=At((at_ms,)),
+        timezone="UTC",
+        overlap="allow",
+        pool=body.pool,
+        on_unknown="hold",
+        retry=retry,
+        target=_checked_target(body),
+        retention_s=retention_of(body.retention_s),
+        deadline_s=deadline_s,
+        catch_up=CatchUp(window_s=deadline_s),
+    )
+
+
+def _checked_target(body: JobBody) -> TaskTarget | WebhookTarget:
+    """Return the job's only target in its stored form, or raise `BadPolicy`."""
+    if body.call is not None and body.webhook is None:
+        check_call(body.call, allow_null=True)
+        return body.call
+    if body.webhook is not None and body.call is None:
+        return checked_webhook(body.webhook)
+    raise BadPolicy(("call",), "set exactly one of call and webhook")
