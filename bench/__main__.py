@@ -4,17 +4,18 @@ import shlex
 import signal
 import sys
 import tempfile
-from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, Namespace
+from argparse import ArgumentDefaultsHelpFormatter, ArgumentParser, BooleanOptionalAction, Namespace
 from pathlib import Path
 from types import FrameType
 
-from bench.peers import etcd
+from bench.peers import comparison, etcd
 from bench.scenarios import (
     commands,
     consoles,
     each_second,
     failover,
     idle,
+    listing,
     next_run,
     overload,
     path,
@@ -46,6 +47,7 @@ OPTIONAL_SCENARIOS = (
     "idle",
     "each-second",
     "schedules",
+    "listing",
     "soak",
     "retained",
     "waiting",
@@ -74,7 +76,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--admissions", type=int, default=1_000, help="retained: admissions per round")
     parser.add_argument("--rounds", type=int, default=3, help="rounds of path and other comparisons, within --budget")
     parser.add_argument("--burst", type=int, default=3_000, help="path, tls: jobs due at once")
-    parser.add_argument("--many", type=int, default=10_000, help="path: jobs due at once against APScheduler")
+    parser.add_argument("--many", type=int, default=10_000, help="path: size of the larger burst; 0 skips it")
     parser.add_argument("--late", type=int, default=10, help="path, webhooks: seconds per latency measurement")
     parser.add_argument("--load", type=int, default=800, help="consoles, each-second: jobs per second")
     parser.add_argument("--loads", type=int, nargs="+", default=[500, 1_000, 3_000], help="overload: schedule counts")
@@ -82,7 +84,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument(
         "--slots", type=int, help=f"worker slots; if unset, {TASK_SLOTS} for overload, otherwise {SLOTS}"
     )
-    parser.add_argument("--tasks", action="store_true", help="path: run Python tasks instead of a stub engine")
+    parser.add_argument("--tasks", action=BooleanOptionalAction, default=True, help="path: real tasks or a stub engine")
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
     parser.add_argument("--idle", type=int, default=20, help="idle, waiting: seconds to measure")
@@ -90,7 +92,9 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--budget", type=int, default=590, help="overall timeout in seconds; 0 for none")
     parser.add_argument("--folder", help="working directory on a real disk, instead of the temporary directory")
     parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
-    parser.add_argument("--no-peers", action="store_true", help="path: skip Procrastinate and APScheduler")
+    parser.add_argument("--no-peers", action="store_true", help="path: skip all peers")
+    parser.add_argument("--peers", nargs="+", choices=comparison.NAMES, default=comparison.NAMES, help="path: peers")
+    parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
     found = parser.parse_args()
     if not set(found.parts) <= {*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS}:
         parser.error(f"unknown scenario; choose from {', '.join((*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS))}")
@@ -127,10 +131,13 @@ def _measure_path(wanted: Namespace, folder: Path) -> None:
     if "path" in parts:
         print_line("\n## End to end: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=wanted.many, late_s=wanted.late, slots=wanted.slots or SLOTS)
-        path.run(folder, wanted.rounds, size, with_peers=not wanted.no_peers, with_tasks=wanted.tasks)
+        path.run(folder, wanted.rounds, size, () if wanted.no_peers else wanted.peers, with_tasks=wanted.tasks)
     if "overload" in parts:
         print_line(f"\n## Overload: {wanted.duration} s per load\n")
         overload.run(folder, wanted.loads, wanted.duration, wanted.slots or TASK_SLOTS)
+    if "listing" in parts:
+        print_line(f"\n## Listing {wanted.listed:,} schedules: median (min-max) of {wanted.rounds}\n")
+        listing.run(folder, wanted.listed, wanted.rounds)
     if "tls" in parts:
         print_line("\n## TLS overhead: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots or SLOTS)

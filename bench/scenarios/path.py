@@ -1,4 +1,4 @@
-"""End to end, from scheduled time to recorded result, against Procrastinate and APScheduler on PostgreSQL."""
+"""End to end, from scheduled time to recorded result, against job queues and schedulers on PostgreSQL."""
 
 import math
 import signal
@@ -11,7 +11,7 @@ import msgspec
 
 from bench.peers.comparison import PeerResults, Peers
 from bench.peers.packages import Missing
-from bench.support import noop_tasks, product
+from bench.support import noop_tasks, product, runners
 from bench.support.figures import quantile, ratio, spread
 from bench.support.jobs import AT_ONCE, RoundResult, Size, measure_round
 from bench.support.processes import Failed
@@ -26,14 +26,18 @@ class Round(msgspec.Struct, frozen=True):
     Attributes:
         moved: Fencepost's leadership changed during the round.
         beside: the peers' results, if they ran.
+        bytes_per_run: growth of one voter's checkpoint under the steady load.
+        voter_mib: the highest peak resident memory of any voter.
     """
 
     ours: RoundResult
     moved: bool
     beside: PeerResults | None
+    bytes_per_run: float
+    voter_mib: float
 
 
-def run(folder: Path, most: int, size: Size, *, with_peers: bool, with_tasks: bool = False) -> None:
+def run(folder: Path, most: int, size: Size, peer_names: Sequence[str], *, with_tasks: bool) -> None:
     """Run up to `most` rounds within the time budget, and print the tables.
 
     Jobs use a stub engine or, `with_tasks`, no-op Python functions like the peers'.
@@ -41,7 +45,7 @@ def run(folder: Path, most: int, size: Size, *, with_peers: bool, with_tasks: bo
     Raises:
         Failed: the first round did not finish.
     """
-    peers = _peers() if with_peers else None
+    peers = _peers(peer_names) if peer_names else None
     folder.chmod(0o711)  # the postgres user must reach its data directory
     rounds: list[Round] = []
     worker, target = (noop_tasks.WORKER, noop_tasks.TARGET) if with_tasks else (product.NOOP, product.COMMAND)
@@ -49,10 +53,11 @@ def run(folder: Path, most: int, size: Size, *, with_peers: bool, with_tasks: bo
     def once() -> None:
         place = folder / f"path{len(rounds)}"
         place.mkdir()
-        with product.running(place / "ours", size.slots, worker, target=target) as cluster:
+        with runners.running(place / "ours") as voters:
+            cluster = product.Product(voters, size.slots, worker, target=target)
             ours = measure_round(cluster, size.burst, size.late_s, size.many)
-            moved = cluster.moved()
-        rounds.append(Round(ours, moved, peers.turn(place / "pg", size) if peers else None))
+            moved, sizes = cluster.moved(), (cluster.bytes_per_run(), voters.peak_rss_mib())
+        rounds.append(Round(ours, moved, peers.turn(place / "pg", size) if peers else None, *sizes))
 
     try:
         repeat(once, most, left_s)
@@ -65,6 +70,7 @@ def run(folder: Path, most: int, size: Size, *, with_peers: bool, with_tasks: bo
         peers.print_settings()
         print_line("")
     _print_tables([each.ours for each in rounds], [each.beside for each in rounds if each.beside], size)
+    _print_scaling(rounds, size)
     if moved := sum(each.moved for each in rounds):
         print_line(f"\nNote: leadership moved in {moved} rounds. The machine was overloaded; discard these results.")
 
@@ -85,17 +91,17 @@ def left_s() -> float:
     return signal.getitimer(signal.ITIMER_REAL)[0] or math.inf
 
 
-def _peers() -> Peers | None:
+def _peers(names: Sequence[str]) -> Peers | None:
     """Set up the peers, or print why they are skipped and return None."""
     try:
-        return Peers()
+        return Peers(names)
     except Missing as missing:
         print_line(f"\nSkipping the peers: {missing}.")
         return None
 
 
 def _print_tables(ours: Sequence[RoundResult], beside: Sequence[PeerResults], size: Size) -> None:
-    theirs = [each.procrastinate for each in beside]
+    theirs = [each.procrastinate for each in beside if each.procrastinate]
 
     def row(what: str, figure: Callable[[RoundResult], float], digits: int, wanted: str) -> list[str]:
         a, b = [figure(seen) for seen in ours], [figure(seen) for seen in theirs]
@@ -113,12 +119,7 @@ def _print_tables(ours: Sequence[RoundResult], beside: Sequence[PeerResults], si
         [[str(n), _late(ours, n), _late(theirs, n), LATENCY_TARGETS[n]] for n in AT_ONCE],
     )
     print_line("")
-    done_s, started_s = [seen.many_s for seen in ours if seen.many_s], [each.started_s for each in beside]
-    table(
-        ["due at once", "fencepost: s until all were done", "APScheduler: s until all had started", "ratio", "target"],
-        [[f"{size.many:,}", spread(done_s, 1), spread(started_s, 1), ratio(done_s, started_s), "below 1 x"]],
-    )
-    print_line("")
+    _print_bursts(ours, beside, size)
     table(
         ["steady: CPU ms per job", "median (min-max)"],
         [
@@ -127,6 +128,38 @@ def _print_tables(ours: Sequence[RoundResult], beside: Sequence[PeerResults], si
             for name in (turns[0].steady.cpu_ms if turns else ())
         ],
     )
+
+
+def _print_bursts(ours: Sequence[RoundResult], peers: Sequence[PeerResults], size: Size) -> None:
+    """Print the comparisons with the peers that run only bursts, if any ran."""
+    per_s = [each.burst_per_s for each in ours]
+    if peers and peers[0].burst_per_s:
+        rates = {name: [each.burst_per_s[name] for each in peers] for name in peers[0].burst_per_s}
+        table(
+            [f"{size.burst:,} due at once: jobs/s", "fencepost", "peer", "ratio"],
+            [[name, spread(per_s), spread(theirs), ratio(per_s, theirs)] for name, theirs in rates.items()],
+        )
+        print_line("")
+    if started_s := [each.started_s for each in peers if each.started_s]:
+        done_s = [each.many_s for each in ours if each.many_s]
+        table(
+            ["due at once", "fencepost: s until all were done", "APScheduler: s until all had started", "ratio"],
+            [[f"{size.many:,}", spread(done_s, 1), spread(started_s, 1), ratio(done_s, started_s)]],
+        )
+        print_line("")
+
+
+def _print_scaling(rounds: Sequence[Round], size: Size) -> None:
+    """Print Fencepost's disk and memory use, and its rate in the larger burst relative to the smaller."""
+    rows = [
+        ["bytes per retained run, on each voter", spread([each.bytes_per_run for each in rounds]), "below 1,000"],
+        ["peak voter memory in MiB", spread([each.voter_mib for each in rounds]), "below 256"],
+    ]
+    if per_s := [size.many / each.ours.many_s for each in rounds if each.ours.many_s]:
+        share = f"{ratio(per_s, [each.ours.burst_per_s for each in rounds])} the rate at {size.burst:,}"
+        rows.append([f"{size.many:,} due at once: jobs/s", f"{spread(per_s)}; {share}", "at least 0.9 x"])
+    print_line("")
+    table(["metric", "fencepost", "target"], rows)
 
 
 def _late(turns: Sequence[RoundResult], at_once: int) -> str:

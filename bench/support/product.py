@@ -50,6 +50,7 @@ class Product:
         self._names = (f"s{n}" for n in count())
         self._apply_s = 0.0006  # per schedule; an estimate until measured
         self._offered = 0
+        self._stored_before_steady: tuple[int, int] | None = None
         config = voters.cluster / "worker.toml"
         config.write_text(re.sub(r"(?m)^slots = \d+$", f"slots = {slots}{more}", config.read_text(encoding="utf-8")))
         voters.processes.start("worker", [sys.executable, *worker, str(config)])
@@ -94,9 +95,16 @@ class Product:
         self.add_schedules(each_second - self._offered, every_s=1)
         self._offered = each_second
         time.sleep(SETTLE_S)
+        self._stored_before_steady = self._stored_before_steady or self._voters.stored_bytes_and_runs()
         before = self.reading()
         time.sleep(counted_s)
         return before.until(self.reading())
+
+    def bytes_per_run(self) -> float:
+        """Return the checkpoint's growth per run since the first `steady` load settled, including any skip records."""
+        assert self._stored_before_steady is not None, "no steady load has run"
+        (bytes_before, runs_before), (size, runs) = self._stored_before_steady, self._voters.stored_bytes_and_runs()
+        return (size - bytes_before) / (runs - runs_before) if runs > runs_before else math.nan
 
     def idle_ms(self, schedules: int, seconds: float) -> dict[str, float]:
         """Apply hourly schedules due in half an hour, then return each process's CPU ms per second."""
@@ -148,12 +156,15 @@ class Product:
         """Apply `number` schedules with the API fields `when`, and return their names."""
         names = [next(self._names) for _ in range(number)]
         began_s = time.time()
-        schedules = [{"namespace": "bench", "name": name, **when, **self._target} for name in names]
-        for first in range(0, number, TABLES_PER_APPLY):
-            self._voters.post("/v1/apply", {"schedules": schedules[first : first + TABLES_PER_APPLY]})
+        self.apply_schedules([{"namespace": "bench", "name": name, **when, **self._target} for name in names])
         if number >= TABLES_PER_APPLY:  # otherwise the round trip dominates
             self._apply_s = (time.time() - began_s) / number
         return names
+
+    def apply_schedules(self, schedules: Sequence[Mapping[str, object]]) -> None:
+        """Apply schedules through the API in batches of `TABLES_PER_APPLY`."""
+        for first in range(0, len(schedules), TABLES_PER_APPLY):
+            self._voters.post("/v1/apply", {"schedules": schedules[first : first + TABLES_PER_APPLY]})
 
     def apply(self, tables: Sequence[str]) -> None:
         """Apply TOML tables in batches of `TABLES_PER_APPLY`."""

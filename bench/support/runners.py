@@ -6,7 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from http import HTTPStatus
 from itertools import count, cycle, islice
 from pathlib import Path
@@ -16,7 +16,9 @@ from uuid import UUID
 from bench.support import wire
 from bench.support.member import leader_of, request_json
 from bench.support.processes import ENVIRON, Failed, Processes, free_base_port
+from fencepost.cluster.storage.sqlite import open_reader
 from fencepost.config.layout import ADMISSION_OFFSET, CONSOLE_OFFSET, MANAGEMENT_OFFSET
+from fencepost.runner.checkpoint.tables import queries
 
 VOTERS: Final = 3
 CANARY_POOL: Final = "canary"
@@ -83,6 +85,18 @@ class Runners:
                     raise Failed(f"{path}: HTTP {answer.status}: {answer.body.decode()}")
             time.sleep(RETRY_S)
         raise Failed(f"{path}: no voter accepted the change in {POST_TRIES} tries")
+
+    def checkpoint_path(self, name: str) -> Path:
+        return self.cluster / "data" / name / "checkpoint.db"
+
+    def stored_bytes_and_runs(self) -> tuple[int, int]:
+        """Return the size of the used pages in one voter's saved checkpoint, and its number of runs."""
+        with closing(open_reader(self.checkpoint_path("node1"))) as db:
+            db.execute("BEGIN")
+            names = ("page_count", "freelist_count", "page_size")
+            pages, free, size = (db.execute(f"PRAGMA {name}").fetchone()[0] for name in names)
+            counts = queries.counts(db)
+        return (pages - free) * size, sum(counts.values()) - counts["Skipped"]
 
     def peak_rss_mib(self) -> float:
         """Return the highest resident memory that any voter has reached since it started."""

@@ -1,0 +1,49 @@
+"""Times one DBOS process on a backlog of queued workflows without steps. Runs in the peers' environment.
+
+Usage: python -m bench.peers.dbos_burst SOCKET_DIRECTORY JOBS. Prints seconds.
+"""
+
+import sys
+import time
+
+from dbos import DBOS
+
+QUEUE = "bench"
+POLL_S = 0.05  # the default is a second
+started_s: list[float] = []
+
+
+def record_start() -> None:
+    """Append the current time to `started_s`."""
+    started_s.append(time.time())
+
+
+def launch(socket_folder: str, queues: list[str], options: str = "") -> None:
+    """Start DBOS, dequeuing only from `queues`. `options` is appended to the database URL."""
+    url = f"postgresql://postgres@localhost/postgres?host={socket_folder}{options}"
+    DBOS(config={"name": "bench", "system_database_url": url, "log_level": "ERROR"})
+    DBOS.listen_queues(queues)
+    DBOS.launch()
+
+
+def drain_s(socket_folder: str, jobs: int) -> float:
+    """Enqueue workflows, then run them; return the seconds from the first start to the last recorded success."""
+    workflow = DBOS.workflow()(record_start)
+    launch(socket_folder, [], "&options=-csynchronous_commit%3Doff")  # insertion is not measured
+    queue = DBOS.register_queue(QUEUE, polling_interval_sec=POLL_S)
+    for _ in range(jobs):
+        queue.enqueue(workflow)
+    DBOS.destroy()
+    assert not started_s, "workflows ran during insertion"
+    launch(socket_folder, [QUEUE])
+    while len(started_s) < jobs or DBOS.list_workflows(status="PENDING", limit=1):
+        time.sleep(POLL_S)
+    took_s = time.time() - started_s[0]
+    succeeded = len(DBOS.list_workflows(status="SUCCESS"))
+    DBOS.destroy()
+    assert succeeded == jobs, f"{succeeded} of {jobs} workflows succeeded"
+    return took_s
+
+
+if __name__ == "__main__":
+    print(drain_s(sys.argv[1], int(sys.argv[2])))
