@@ -8,7 +8,7 @@ import msgspec
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
 from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.checkpoint.tables.notifications import SUBJECT_TYPES, Draft, subject_key
-from fencepost.runner.ids import instant_text
+from fencepost.runner.ids import instant_text, is_job
 
 TYPES: Final[dict[str, str]] = {
     "failed": "schedule.run.failed",
@@ -33,6 +33,7 @@ _TEXTS: Final = {
         "It will not be retried automatically. See `fencepost show {run_id}` for evidence and next steps.",
     ),
     "missed": ("{name} missed {runs}: the catch-up policy did not allow a late start", "See `fencepost why {name}`."),
+    "missed:job": ("{name} missed its deadline: it was due at {at}", "See `fencepost show {run_id}`."),
     "missed:frozen": ("{name} missed {runs}: the cluster was frozen", ""),
     "overdue": ("{name} is overdue: no run has succeeded since {at}", "See `fencepost runs --schedule {name}`."),
     "endpoint_off": (
@@ -140,7 +141,8 @@ def _headline_and_advice(news: News) -> tuple[str, str]:
     runs = (
         f"its run at {at}" if news.until_ms is None else f"{news.count} runs from {at} to {instant_text(news.until_ms)}"
     )
-    headline, advice = _TEXTS.get(f"{news.kind}:{'over' if news.is_over else news.reason}", _TEXTS[news.kind])
+    variant = "over" if news.is_over else "job" if is_job(news.of) else news.reason
+    headline, advice = _TEXTS.get(f"{news.kind}:{variant}", _TEXTS[news.kind])
     fields = {"name": news.subject, "cause": _cause(news), "at": at, "runs": runs, "run_id": news.run_id}
     return headline.format_map(fields), advice.format_map(fields)
 

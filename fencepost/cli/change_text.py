@@ -19,7 +19,7 @@ _OMITTED: Final = {
     "earlier_definition": "an earlier definition covered this period, and it may have run",
     "restored": "it was before a restore, and may have run",
 }
-_UNLISTED: Final = ("again", "before_creation")
+_UNLISTED: Final = ("again", "before_creation", "created")
 _SKIPPED: Final = {
     "overlap": "overlap: an earlier run of this schedule has not finished",
     "queue_full": "queue_full: the schedule's queue is at its limit",

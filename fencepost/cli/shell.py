@@ -98,7 +98,7 @@ class Shell:
             table, *page_notes = format_page(page.value)
             assert isinstance(table, output.Table)
             notes += page_notes
-            if table.rows or not widest:
+            if table.rows or not (widest or page.next_page):
                 table = replace(table, continues=widest)
                 self.write(self.render([table], arguments.local), page.json)
                 widest = table.widest_cells()

@@ -40,7 +40,7 @@ class Plan:
     """A scenario.
 
     Attributes:
-        kind: "faults", or "operations", which uses only `version` and `actions`.
+        kind: "faults", or "operations" or "jobs", which use only `version` and `actions`.
         version: the cluster version to start with; None for the latest.
         slots: of each worker, for all that has no places of its own.
         webhooks: places of each worker for webhooks alone; 0 for none.

@@ -12,6 +12,7 @@ from pathlib import Path
 from tests.explore.raft_faults.recording import files_watched
 from tests.explore.simulate.acting import Acting
 from tests.explore.simulate.healing import Healing
+from tests.explore.simulate.jobs.scenario import JobScenario, draw_jobs
 from tests.explore.simulate.loop import Stuck, Task
 from tests.explore.simulate.operations.plans import draw_operations
 from tests.explore.simulate.operations.scenario import Scenario
@@ -21,7 +22,7 @@ from tests.explore.simulate.twins import difference
 from tests.explore.simulate.world import CLUSTER_ID, World
 
 MEMORY = Path("/dev/shm")
-DRAW = {"operations": draw_operations, "faults": draw}
+DRAW = {"operations": draw_operations, "faults": draw, "jobs": draw_jobs}
 
 
 @dataclass(frozen=True)
@@ -35,9 +36,11 @@ class Ended:
 
 
 def run_plan(plan: Plan) -> Ended | Scenario:
-    """Run a plan of either kind. Both results have `plan`, `violations` and `transcript`."""
+    """Run a plan of any kind. All results have `plan`, `violations` and `transcript`."""
     if plan.kind == "operations":
         return Scenario(plan).run()
+    if plan.kind == "jobs":
+        return JobScenario(plan).run()
     Task.serials = count()
     memory = MEMORY if MEMORY.is_dir() else None
     short = permits_expire_early()

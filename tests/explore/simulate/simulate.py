@@ -20,7 +20,7 @@ def run_one(kind, seed):
     """Return a seed's plan, its violations and its coverage counters."""
     with quieted():
         result = run_plan(DRAW[kind](seed))
-    if kind == "operations":
+    if kind in {"operations", "jobs"}:
         counters = {"totals": result.oracle.counts + Counter(launches=len(result.oracle.launches()))}
     else:
         checker, seen = result.world.checker, result.world.coverage

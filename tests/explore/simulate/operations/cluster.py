@@ -89,9 +89,13 @@ class Cluster:
     async def get(self, path, **query):
         return await self._request("GET", path, query, b"", {})
 
-    async def post(self, path, body):
+    def new_key(self):
+        """Return an idempotency key with the current time."""
+        return uuid7(self.clock.wall_ms(), self._random)
+
+    async def post(self, path, body, key=None):
         """Return the status and body. After a lost reply, retry under the same key with the next owner."""
-        headers = {"idempotency-key": uuid7(self.clock.wall_ms(), self._random)}
+        headers = {"idempotency-key": key or self.new_key()}
         request = ("POST", path, {}, json.dumps(body).encode(), headers)
         if self.loses_reply and not body.get("dry_run"):
             self.loses_reply, self._node.fail = False, self._node.lose_reply

@@ -1,0 +1,73 @@
+"""Commands that list, show and cancel one-off jobs."""
+
+from argparse import Namespace
+from collections.abc import Sequence
+
+from msgspec.structs import asdict
+
+from fencepost.cli import output
+from fencepost.cli.parser import Commands, add_command, text_argument
+from fencepost.cli.shell import Shell, add_change, add_read
+from fencepost.client import api
+from fencepost.config.nearest import quoted
+from fencepost.errors import Exit, Mistake
+from fencepost.models.jobs import SCHEDULED, JobForm, JobName
+from fencepost.runner.checkpoint.records import RunState
+from fencepost.runner.ids import NAME
+
+
+def add_jobs(commands: Commands) -> None:
+    """Register `jobs`, `job show` and `job cancel`."""
+    listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs)
+    listing.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
+    listing.add_argument("--prefix", metavar="TEXT", type=text_argument, help="show only IDs that start with this")
+    states = [SCHEDULED, *(state.value for state in RunState)]
+    listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
+    job = add_command(commands, "job", "Show or cancel a one-off job.")
+    actions = job.add_subparsers(dest="action", required=True, metavar="ACTION")
+    cancels = "Cancel a job. If it has launched, it stays Cancelling until the work is confirmed stopped."
+    for command in (
+        add_read(actions, "show", "Show a job's state, due time and run ID.", _show_job),
+        add_change(actions, "cancel", cancels, _cancel_job),
+    ):
+        command.add_argument("job", metavar="NS/ID", type=text_argument, help="namespace and the submitter's job ID")
+
+
+def _list_jobs(arguments: Namespace, shell: Shell) -> Exit:
+    """Print all matching jobs."""
+    call = api.jobs(namespace=arguments.namespace, prefix=arguments.prefix, state=arguments.state, limit=1_000)
+    return shell.show_all(arguments, call, _job_table)
+
+
+def _show_job(arguments: Namespace, shell: Shell) -> Exit:
+    """Print the fields of one job."""
+    name = _parse_job_name(arguments.job)
+    return shell.show(arguments, shell.client.read(api.job(name.namespace, name.id)), _job_fields)
+
+
+def _cancel_job(arguments: Namespace, shell: Shell) -> Exit:
+    """Cancel one job and print its new state."""
+    return shell.change(arguments, api.cancel_job(_parse_job_name(arguments.job)))
+
+
+def _parse_job_name(text: str) -> JobName:
+    """Split `NAMESPACE/ID` at its first slash; raises Mistake."""
+    namespace, _, job_id = text.partition("/")
+    if NAME.fullmatch(namespace) is None or not job_id:
+        raise Mistake(f"invalid job {quoted(text)}: expected NAMESPACE/ID, such as shop/Order-42")
+    return JobName(namespace, job_id)
+
+
+def _job_table(jobs: Sequence[JobForm]) -> output.Page:
+    """Format jobs as a table."""
+    rows = [
+        (job.at, output.state(job.state), job.task or job.endpoint, job.run_id, f"{job.namespace}/{job.id}")
+        for job in jobs
+    ]
+    return [output.Table(("DUE", "STATE", "TARGET", "RUN", "JOB"), rows, ("RUN", "TARGET"), "No matching jobs.")]
+
+
+def _job_fields(job: JobForm) -> output.Page:
+    """Format a job's non-null fields, and the command that shows its run."""
+    fields = output.Table((), [(name, value) for name, value in asdict(job).items() if value is not None])
+    return [fields] if job.run_id is None else [fields, f"For attempts and events, see `fencepost show {job.run_id}`."]
