@@ -17,7 +17,7 @@ from fencepost.cluster.raft.peers import Peers
 from fencepost.cluster.raft.pysyncobj_shim import Post
 from fencepost.cluster.raft.voter import Voter
 from fencepost.cluster.snapshot.compaction import Bounds, start_of_log
-from fencepost.cluster.snapshot.copy import NAMELESS, Copy, OpenCopy, make_open_copy
+from fencepost.cluster.snapshot.copy import NAMELESS, Copy, OpenCopy, freeing_in_background, make_open_copy
 from fencepost.cluster.snapshot.installer import install_steps
 from fencepost.cluster.snapshot.receiver import SnapshotReceiver
 from fencepost.cluster.snapshot.sender import SnapshotSender
@@ -131,8 +131,9 @@ class Maintenance:
         if not self._checkpoint.finish_wal():
             return  # a reader holds the WAL; the next tick tries again
         self._log.sync()  # a doubt may have come up since the last write
-        for step in install_steps(self._log, self._checkpoint, copy):
-            step()
+        with freeing_in_background(self._checkpoint.path, self._executor):
+            for step in install_steps(self._log, self._checkpoint, copy):
+                step()
         self._receiver.done()
         self._voter.installed()
         self._trust.installed()

@@ -20,6 +20,7 @@ class Bounds:
         piece_bytes: snapshot chunk size.
         window_pieces: chunks in flight per voter.
         stall_s: a transfer aborts after this long without progress. It is also the initial backoff, which then doubles.
+        verify_bytes_per_s: the slowest rate at which a voter may verify, sync and install a received snapshot.
     """
 
     wal_bytes: int = 8 << 20
@@ -29,6 +30,7 @@ class Bounds:
     piece_bytes: int = MAX_PIECE_BYTES
     window_pieces: int = 4
     stall_s: float = 10.0
+    verify_bytes_per_s: int = 10 << 20
 
 
 DEFAULT_BOUNDS: Final = Bounds()

@@ -1,21 +1,25 @@
-"""Makes and verifies copies of checkpoint.db for snapshots and backups. These functions run in a thread."""
+"""Makes and verifies copies of checkpoint.db for snapshots and backups. The slow functions run in a thread."""
 
 import hashlib
+import os
 import sqlite3
-from contextlib import closing
-from dataclasses import dataclass
+from collections.abc import Iterator
+from concurrent.futures import Executor
+from contextlib import closing, contextmanager, suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import BinaryIO, Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync
-from fencepost.cluster.storage.page_checksums import PageChecksums
+from fencepost.cluster.storage.page_checksums import Checksums, PageChecksums, read_page_checksums
 from fencepost.cluster.storage.sqlite import open_reader
 
 OUTGOING: Final = "checkpoint.db.outgoing"
 INCOMING: Final = "checkpoint.db.incoming"
 NAMELESS: Final = "checkpoint.db.copy"
 _BLOCK_BYTES: Final = 1 << 20
+LARGE_BYTES: Final = 32 << 20
 
 
 class InvalidCopy(Exception):
@@ -35,6 +39,7 @@ class Copy:
         term: the term of that entry.
         total: its size in bytes.
         digest: SHA-256 of the file.
+        page_checksums: computed when a received copy was verified, so that installing it need not read it again.
     """
 
     path: Path
@@ -42,6 +47,7 @@ class Copy:
     term: int
     total: int
     digest: bytes
+    page_checksums: "Checksums | None" = field(default=None, compare=False, repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,8 +93,8 @@ def make_open_copy(source: Path) -> OpenCopy:
         target.unlink(missing_ok=True)
 
 
-def check_copy(copy: Copy, identity: Identity, supported_version: int) -> None:
-    """Verify and sync a received snapshot.
+def check_copy(copy: Copy, identity: Identity, supported_version: int) -> Checksums:
+    """Verify and sync a received snapshot, and return the checksums of its pages.
 
     Raises:
         InvalidCopy: it differs from the announced one or is incompatible with this voter.
@@ -109,6 +115,24 @@ def check_copy(copy: Copy, identity: Identity, supported_version: int) -> None:
     if row[4:] != (copy.index, copy.term):
         raise InvalidCopy(f"it ends at entry {row[4]}, expected {copy.index}")
     fsync.sync_file(copy.path)
+    return read_page_checksums(copy.path)
+
+
+@contextmanager
+def freeing_in_background(path: Path, executor: Executor) -> Iterator[None]:
+    """Hold a large file open while the block deletes or replaces it, then close it in the executor.
+
+    The kernel frees a file at its last close. For gigabytes, that takes longer than an election timeout.
+    """
+    descriptor = None
+    with suppress(OSError):
+        if path.stat().st_size >= LARGE_BYTES:
+            descriptor = os.open(path, os.O_RDONLY)
+    try:
+        yield
+    finally:
+        if descriptor is not None:
+            executor.submit(os.close, descriptor)
 
 
 def _sha256(path: Path) -> bytes:

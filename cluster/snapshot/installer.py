@@ -40,7 +40,7 @@ def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tup
         checkpoint.give_way,
         rename,
         lambda: log.start_at(copy.index, copy.term),
-        checkpoint.reopen,
+        lambda: checkpoint.reopen(copy.page_checksums),
     )
 
 

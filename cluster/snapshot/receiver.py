@@ -3,6 +3,7 @@
 import sqlite3
 import zlib
 from concurrent.futures import Executor, Future
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +11,8 @@ import structlog
 
 from fencepost.cluster.messages import Piece, PieceKept
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.snapshot.copy import INCOMING, Copy, InvalidCopy, check_copy
+from fencepost.cluster.snapshot.copy import INCOMING, Copy, InvalidCopy, check_copy, freeing_in_background
+from fencepost.cluster.storage.page_checksums import Checksums
 
 _log = structlog.get_logger("cluster.snapshot")
 
@@ -25,7 +27,7 @@ class SnapshotReceiver:
         self._sender: str | None = None
         self._copy: Copy | None = None
         self._offset = 0
-        self._check: Future[None] | None = None
+        self._check: Future[Checksums] | None = None
         self._path.unlink(missing_ok=True)
 
     def take(self, sender: str, piece: Piece) -> PieceKept | None:
@@ -67,15 +69,16 @@ class SnapshotReceiver:
         if self._check is None or not self._check.done():
             return None
         try:
-            self._check.result()
+            checksums = self._check.result()
         except (InvalidCopy, sqlite3.Error, OSError) as error:
             _log.warning("snapshot rejected", sender=self._sender, error=str(error))
             self.done()
             return None
-        return self._copy
+        return self._copy and replace(self._copy, page_checksums=checksums)
 
     def done(self) -> None:
         """Delete the copy, after its installation or instead of it."""
         self._check = None
         self.drop()
-        self._path.unlink(missing_ok=True)
+        with freeing_in_background(self._path, self._executor):
+            self._path.unlink(missing_ok=True)

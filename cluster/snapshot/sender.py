@@ -14,7 +14,7 @@ import structlog
 from fencepost.cluster.messages import Piece, PieceKept
 from fencepost.cluster.ports import Clock
 from fencepost.cluster.snapshot.compaction import Bounds
-from fencepost.cluster.snapshot.copy import OUTGOING, Copy, CorruptDatabase, make_copy
+from fencepost.cluster.snapshot.copy import OUTGOING, Copy, CorruptDatabase, freeing_in_background, make_copy
 
 MAX_BACKOFF_STALLS: Final = 30  # maximum backoff in multiples of `stall_s`: five minutes
 
@@ -100,7 +100,7 @@ class SnapshotSender:
                 del self._transfers[name]
                 if name not in lagging:
                     self._backoffs.pop(name, None)
-            elif self._now_s() - transfer.moved_mono_s > self._bounds.stall_s:
+            elif self._now_s() - transfer.moved_mono_s > self._stall_timeout_s(transfer):
                 del self._transfers[name]
                 self._back_off(name)
         for name in lagging:
@@ -115,6 +115,11 @@ class SnapshotSender:
     @property
     def _needs_copy(self) -> bool:
         return any(transfer.goal is None for transfer in self._transfers.values())
+
+    def _stall_timeout_s(self, transfer: _Transfer) -> float:
+        """Return how long a transfer may show no progress. After the last chunk, that grows with the snapshot's size."""
+        is_verifying = transfer.goal is None and self._copy is not None and transfer.kept == self._copy.total
+        return self._bounds.stall_s + (transfer.kept // self._bounds.verify_bytes_per_s if is_verifying else 0)
 
     def _retry_at_s(self, name: str) -> float:
         rest = self._backoffs.get(name)
@@ -216,4 +221,5 @@ class SnapshotSender:
     def _delete_copy(self) -> None:
         if self._copy is not None:
             self._copy = None
-            self._target.unlink(missing_ok=True)
+            with freeing_in_background(self._target, self._executor):
+                self._target.unlink(missing_ok=True)

@@ -46,6 +46,7 @@ from fencepost.cluster.storage.checkpoint_db_file import (
 )
 from fencepost.cluster.storage.checkpoint_db_schema import BASE_VERSION, VOID
 from fencepost.cluster.storage.contents import ContentsScan
+from fencepost.cluster.storage.page_checksums import Checksums
 from fencepost.cluster.storage.sqlite import UNREADABLE, open_reader, open_writer, unusable
 
 DIGEST_EVERY: Final = 256  # all voters keep digests at these multiples, so they have indices to compare
@@ -160,10 +161,10 @@ class CheckpointStore:
             raise self._cannot_rebuild_error("the file is missing")
         self._open()
 
-    def _open(self, void_at: tuple[int, int] | None = None) -> None:
+    def _open(self, void_at: tuple[int, int] | None = None, known: "Checksums | None" = None) -> None:
         """Verify, open and load the database, resetting the state machine's cache, durable index and digests."""
         self._machine.forget()
-        found = verify_file(self.path, self._identity, self._connect)
+        found = verify_file(self.path, self._identity, self._connect, known)
         self._checksums, self.altered, self.believed = found.sums, found.altered, found.believed
         self._db = self._connect()
         try:
@@ -449,10 +450,10 @@ class CheckpointStore:
             self.path.with_name(CHANGED).unlink(missing_ok=True)
             fsync.sync_folder(self.path.parent)
 
-    def reopen(self) -> None:
-        """Open the snapshot that replaced the file."""
+    def reopen(self, page_checksums: "Checksums | None" = None) -> None:
+        """Open the snapshot that replaced the file. Without its `page_checksums`, this reads all of it."""
         with must_succeed("reopening checkpoint.db"):
-            self._open()
+            self._open(known=page_checksums)
         self.durable_index = self.applied_index
 
     def close(self) -> None:

@@ -13,7 +13,7 @@ from typing import Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync, wal
-from fencepost.cluster.storage.page_checksums import PageChecksums
+from fencepost.cluster.storage.page_checksums import Checksums, PageChecksums
 from fencepost.cluster.storage.sqlite import UNREADABLE, unusable
 
 CHANGED: Final = "checkpoint.db.changed"
@@ -33,10 +33,12 @@ class Verification:
     believed: bool
 
 
-def verify_file(path: Path, identity: Identity, connect: Callable[[], sqlite3.Connection]) -> Verification:
+def verify_file(
+    path: Path, identity: Identity, connect: Callable[[], sqlite3.Connection], known: "Checksums | None" = None
+) -> Verification:
     """Checkpoint the WAL and verify every page. `connect` creates the file if it is missing.
 
-    Blocks: while reading the whole file, at least a second per GiB.
+    Blocks: while reading the whole file, at least a second per GiB, unless it is a snapshot with `known` checksums.
 
     Raises:
         Unfit: the file is unreadable or belongs to another cluster.
@@ -54,7 +56,7 @@ def verify_file(path: Path, identity: Identity, connect: Callable[[], sqlite3.Co
             complete, _ = wal.finish(db)
         if not complete:  # another process reads it
             sums.load_unverified()
-        return Verification(sums, altered=complete and not sums.check(), believed=believed)
+        return Verification(sums, altered=complete and not sums.check(known), believed=believed)
     except (*UNREADABLE, OSError) as error:
         raise unusable(path, error) from error
 

@@ -12,6 +12,7 @@ import struct
 import zlib
 from array import array
 from collections.abc import Iterator, Sequence
+from itertools import islice
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -52,15 +53,19 @@ class PageChecksums:
         newest = self._read_records()[1:][-1:]
         self._salt, self._frames = (newest[0][:2].tobytes(), newest[0][2]) if newest else (b"", 0)
 
-    def check(self) -> bool:
+    def check(self, known: "Checksums | None" = None) -> bool:
         """Return whether all pages are intact, and if so write a new base record.
 
         The database must be closed and its WAL checkpointed. Takes about a second of CPU time per GiB.
 
+        Args:
+            known: the checksums of a snapshot that has since only been switched to WAL mode, which changes its first
+                page. The other pages are then not read.
+
         Raises:
             OSError: a file cannot be read or written.
         """
-        found = array("I", _page_checksums(self._db))
+        found = read_page_checksums(self._db) if known is None else read_page_checksums(self._db, 1) + known[1:]
         if not self._matches(found):
             return False
         self._newest = found
@@ -82,7 +87,7 @@ class PageChecksums:
 
     def matches_file(self) -> bool:
         """Return whether all pages are intact, without writing. Raises `OSError` if a file is unreadable."""
-        return self._matches(array("I", _page_checksums(self._db)))
+        return self._matches(read_page_checksums(self._db))
 
     def matches_copy(self, copy: Path) -> bool:
         """Return whether a SQLite backup of the live database matches the checksums, without writing.
@@ -94,7 +99,7 @@ class PageChecksums:
             OSError: a file cannot be read.
         """
         kept = self._read_records()
-        found = array("I", _page_checksums(copy))
+        found = read_page_checksums(copy)
         return not kept or _matches_any_commit(found, *kept, *self._commits(), but=0)
 
     def _matches(self, found: Checksums) -> bool:
@@ -178,6 +183,11 @@ class PageChecksums:
             _log.warning("checkpoint.sums is corrupt; using checkpoint.db without verification")
             return ()
         return records
+
+
+def read_page_checksums(path: Path, limit: int | None = None) -> Checksums:
+    """Compute the checksums of a closed database's first `limit` pages, or of all. May raise `OSError`."""
+    return array("I", islice(_page_checksums(path), limit))
 
 
 def _page_checksums(path: Path) -> Iterator[int]:

@@ -2,6 +2,7 @@
 
 import shutil
 import sqlite3
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -61,7 +62,7 @@ def copy(tmp_path: Path) -> Copy:
 def installing(home: Path, copy: Copy, stores: Stores, steps: int = STEPS) -> None:
     own = Copy(home / snapshot_copy.INCOMING, copy.index, copy.term, copy.total, copy.digest)
     shutil.copyfile(copy.path, own.path)
-    check_copy(own, identity(), 1)
+    own = replace(own, page_checksums=check_copy(own, identity(), 1))
     assert stores[1].finish_wal()
     for step in install_steps(*stores, own)[:steps]:
         step()
@@ -74,6 +75,21 @@ def crashed(home: Path) -> Path:
 
 def ops(first: int, last: int) -> list[str]:
     return [f"op{index}" for index in range(first, last + 1)]
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_an_installed_snapshot_keeps_the_checksums_from_its_verification(tmp_path, copy, is_damaged) -> None:
+    stores = voter(tmp_path / "follower", 5, 5)
+    verified = replace(copy, page_checksums=check_copy(copy, identity(), 1))
+    if is_damaged:
+        copy.path.write_bytes(copy.path.read_bytes().replace(b"op17", b"op71"))
+    assert stores[1].finish_wal()
+    for step in install_steps(*stores, verified):
+        step()
+    close(stores)
+    stores = opened(tmp_path / "follower")
+    close(stores)
+    assert (stores[1].altered, stores[1].believed) == (is_damaged, False)
 
 
 @pytest.mark.parametrize("steps", range(STEPS + 1))

@@ -10,7 +10,7 @@ from fencepost.cluster.snapshot.sender import SnapshotSender
 from tests.rigs.executor import ManualExecutor
 from tests.rigs.raft import Bench, ManualClock
 
-BOUNDS = Bounds(piece_bytes=10, window_pieces=2, stall_s=5.0)
+BOUNDS = Bounds(piece_bytes=10, window_pieces=2, stall_s=5.0, verify_bytes_per_s=1)
 DIGEST = bytes(32)
 
 
@@ -97,6 +97,31 @@ def test_a_transfer_ends_with_its_link_and_with_the_leadership(office: Office, e
         assert office.sending.pin is None
         assert office.copied("node2") == [("node2", 0), ("node2", 10)]
         assert office.copies == 2
+
+
+def test_the_time_allowed_for_verification_grows_with_the_snapshot(office: Office) -> None:
+    office.copied("node2")
+    for offset in (20, 40, 45):
+        office.sending.kept("node2", PieceKept(DIGEST, offset))
+        office.lead("node2")
+    office.clock.mono += 49.0
+    office.lead("node2")
+    assert office.sending.pin == 30  # otherwise compaction would make the snapshot useless
+    office.clock.mono += 2.0
+    office.lead("node2")
+    assert office.sending.pin is None
+
+
+def test_a_large_snapshot_is_freed_off_the_event_loop(office: Office, tmp_path: Path, monkeypatch) -> None:
+    def is_held() -> bool:
+        return any(str(each.resolve()).startswith(f"{tmp_path}/") for each in Path("/proc/self/fd").iterdir())
+
+    monkeypatch.setattr("fencepost.cluster.snapshot.copy.LARGE_BYTES", 45)
+    office.copied("node2")
+    office.sending.stop()
+    assert (list(tmp_path.iterdir()), is_held()) == ([], True)
+    office.executor.run_all()
+    assert not is_held()
 
 
 def test_a_voter_that_keeps_nothing_for_long_is_tried_anew(office: Office) -> None:
