@@ -22,6 +22,7 @@ from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.routine_events import run_key
 from fencepost.runner.owner.turn import TurnQuery, read
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import MAX_POLL_S, CommandTarget, Finish
@@ -167,22 +168,22 @@ def _fill(filled: Filled, rows: int) -> float:
     """Replicate one real run, with its attempt and events, `rows` times; return the elapsed seconds."""
     began_s = time.perf_counter()
     filled.begin()
-    model = filled.make_due()
-    filled.admit(model)
+    filled.admit(filled.make_due())
     db = filled.db
     (cache,) = db.execute("PRAGMA cache_size").fetchone()
     db.execute("PRAGMA cache_size = -3000000")  # 3 GB while it is filled: no page is written twice
     db.execute("BEGIN")
-    db.execute("CREATE TEMP TABLE copies (run_id TEXT, schedule_id TEXT, name TEXT, at_ms INTEGER, revision INTEGER)")
+    db.execute("CREATE TEMP TABLE copies (run_id, schedule_id, name, at_ms, revision, run_high, run_low)")
     first = filled.now_ms + GAP_MS
     head = queries.head(db)
     db.executemany(
-        "INSERT INTO copies VALUES (?, ?, ?, ?, ?)", (_copied_run_row(first, head.revision, n) for n in range(rows - 1))
+        "INSERT INTO copies VALUES (?, ?, ?, ?, ?, ?, ?)",
+        (_copied_run_row(first, head.revision, n) for n in range(rows - 1)),
     )
     for table_name, changed in _COPIED.items():
         columns = [row[1] for row in db.execute(f"PRAGMA table_info({table_name})")]
         chosen = ", ".join(changed.get(column, f"model.{column}") for column in columns)
-        db.execute(f"CREATE TEMP TABLE model AS SELECT * FROM {table_name} WHERE run_id = ?", (model,))  # noqa: S608 -- our names
+        db.execute(f"CREATE TEMP TABLE model AS SELECT * FROM {table_name}")  # noqa: S608 -- our names
         # Insert copy by copy, so that keys arrive in a realistic order.
         db.execute(f"INSERT INTO {table_name} SELECT {chosen} FROM copies CROSS JOIN model")  # noqa: S608 -- our names
         db.execute("DROP TABLE model")
@@ -208,15 +209,20 @@ _INSTANTS: Final = dict.fromkeys(
 _COPIED: Final = {
     "runs": {**_RUN, **_INSTANTS, "schedule_id": "copies.schedule_id", "schedule": "copies.name"},
     "attempts": {**_RUN, "token": "copies.revision", "claimed_ms": "copies.at_ms", "ended_ms": "copies.at_ms"},
-    "events": {**_RUN, "at_ms": "copies.at_ms", "ordinal": "model.revision * 100 + model.ordinal"},
+    "routine_events": {
+        "revision": "copies.revision",
+        "ordinal": "model.revision * 100 + model.ordinal",
+        "run_high": "copies.run_high",
+        "run_low": "copies.run_low",
+    },
 }
 
 
-def _copied_run_row(first_ms: int, revision: int, n: int) -> tuple[str, str, str, int, int]:
+def _copied_run_row(first_ms: int, revision: int, n: int) -> tuple[str | int, ...]:
     at_ms, which = first_ms + n * GAP_MS, n % SCHEDULES
     stamp = f"{at_ms:012x}"
     run_id = f"{stamp[:8]}-{stamp[8:]}-8000-8000-{n:012x}"
-    return run_id, _schedule_id(which), f"s{which:03d}", at_ms, revision + n + 1
+    return run_id, _schedule_id(which), f"s{which:03d}", at_ms, revision + n + 1, *(run_key(run_id) or ())
 
 
 def _schedule_id(n: int) -> str:

@@ -12,6 +12,7 @@ Durability = Literal["FULL", "NORMAL"]
 UNREADABLE = (sqlite3.Error, UnicodeDecodeError)
 """Errors from a corrupt file. Python cannot always decode SQLite's error message."""
 CACHE_KIB = 16_384  # dirty pages beyond this are written more than once per commit
+CACHED_STATEMENTS = 512  # writes use one statement per set of changed columns
 BUSY_MS = 2_000  # for an operator with the sqlite3 shell; no other program writes these files
 
 
@@ -25,7 +26,8 @@ def open_writer(path: Path, durability: Durability, *, create: bool = False) -> 
         Unfit: the file cannot be opened, is not a database, or is not writable.
     """
     try:
-        db = sqlite3.connect(_uri(path, "rwc" if create else "rw"), uri=True, isolation_level=None)
+        uri = _uri(path, "rwc" if create else "rw")
+        db = sqlite3.connect(uri, uri=True, isolation_level=None, cached_statements=CACHED_STATEMENTS)
         try:
             db.execute(f"PRAGMA busy_timeout = {BUSY_MS}")
             db.execute("PRAGMA journal_mode = WAL")

@@ -30,7 +30,7 @@ from fencepost.errors import Failure
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
 from fencepost.runner.checkpoint.ops import VERSION
 from fencepost.runner.checkpoint.records import Event
-from fencepost.runner.checkpoint.tables import queries, schema
+from fencepost.runner.checkpoint.tables import events, queries, schema
 from fencepost.runner.ids import instant_text
 
 MAX_SKEW_MS: Final = 3_600_000
@@ -285,7 +285,7 @@ def _read_tables(checkpoint: Path, origin: image.Origin, newest: Event | None) -
         head = queries.head(db)
         proves_generation = head.restored_ms is not None and head.generation > origin.generation
         if newest is not None and not proves_generation:
-            proves_generation = queries.has_event(db, newest)
+            proves_generation = events.has_event(db, newest)
         return head.now_ms, proves_generation
     return 0, False
 

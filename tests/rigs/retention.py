@@ -7,6 +7,7 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.events import ALL_EVENTS
 from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, Book, spec
 
 DAY_MS = 24 * HOUR_MS
@@ -44,7 +45,7 @@ def kept(book: Book) -> list[str]:
 
 
 def rows_of(book: Book, run_id: str) -> int:
-    counted = (f"SELECT COUNT(*) FROM {table} WHERE run_id = ?" for table in ("runs", "attempts", "events"))
+    counted = (f"SELECT COUNT(*) FROM {table} WHERE run_id = ?" for table in ("runs", "attempts", ALL_EVENTS))
     return sum(book.db.execute(each, (run_id,)).fetchone()[0] for each in counted)
 
 

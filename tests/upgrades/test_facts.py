@@ -8,7 +8,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text, ops
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.checkpoint.tables.events import fact_of
+from fencepost.runner.checkpoint.tables.events import ALL_EVENTS, fact_of
 from fencepost.runner.management.api.resources.events import events as list_events
 from fencepost.runner.management.forms.fact_text import describe_event, evidence_lines
 from fencepost.worker.protocol import CannotTell
@@ -84,7 +84,7 @@ def test_a_successful_run_stores_less_than_under_version_1(monkeypatch):
         book = owned_book()
         run_id = book.admitted()
         book.finish(run_id, evidence="returned 3")
-        events = book.db.execute("SELECT why, evidence, fact FROM events WHERE run_id = ?", (run_id,))
+        events = book.db.execute(f"SELECT why, evidence, fact FROM {ALL_EVENTS} WHERE run_id = ?", (run_id,))
         shown = [describe_event(each) for each in queries.events(book.db, run_id=run_id, limit=9)]
         return [text for row in events for text in row if text], len(book.attempt(run_id).evidence), shown
 

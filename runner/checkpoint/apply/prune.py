@@ -11,14 +11,14 @@ from fencepost.runner.checkpoint.ops import Prune
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule
-from fencepost.runner.checkpoint.tables import payloads, rows
+from fencepost.runner.checkpoint.tables import events, payloads, rows
 from fencepost.runner.checkpoint.tables.transaction import Commit
 from fencepost.runner.schedule_spec import After
 
 # Deleting in bulk is several times faster than one statement per run.
 _DELETE_RUNS: Final = tuple(
-    f"DELETE FROM {table} WHERE run_id IN (SELECT value FROM json_each(?))"  # noqa: S608 -- three constants
-    for table in ("events", "attempts", "runs")
+    f"DELETE FROM {table} WHERE run_id IN (SELECT value FROM json_each(?))"  # noqa: S608 -- two constants
+    for table in ("attempts", "runs")
 )
 _SKIPS: Final = "FROM skips WHERE schedule_id = ? AND first_ms IN (SELECT value FROM json_each(?))"
 _DELETE_SKIPS: Final = (
@@ -57,6 +57,7 @@ def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) 
     # Dependent schedules stop waiting for these runs.
     commit.ended += [run for run in released if run is not None and run.scheduled_for_ms is not None]
     db, named = commit.tables, _json_list([run.run_id for run in runs])
+    events.delete_of_runs(db, [run.run_id for run in runs])
     for statement in _DELETE_RUNS:
         db.execute(statement, (named,))
     rows.count_runs(db, [(RunState(state), -n) for state, n in sorted(Counter(run.state for run in runs).items())])

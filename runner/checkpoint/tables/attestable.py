@@ -6,6 +6,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables.events import newest_of_attempt_ms
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, OPEN
 
 _OF_ONE: Final = f"{ATTESTABLE} AND worker = ? AND incarnation = ? ORDER BY run_id, n LIMIT ?"
@@ -47,6 +48,4 @@ def count_in_flight(db: sqlite3.Connection, worker: str, incarnation: str) -> in
 
 def last_moved_ms(db: sqlite3.Connection, attempt: Attempt) -> int | None:
     """Return when an attempt last changed state; None if its events were pruned."""
-    newest = "SELECT MAX(at_ms) FROM events WHERE run_id = ? AND attempt = ?"
-    at_ms: int | None = db.execute(newest, (attempt.run_id, attempt.n)).fetchone()[0]
-    return at_ms
+    return newest_of_attempt_ms(db, attempt.run_id, attempt.n)

@@ -21,7 +21,7 @@ from fencepost.runner.checkpoint.records import (
 )
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt, with_attempt
-from fencepost.runner.checkpoint.tables import queries, slot_queue
+from fencepost.runner.checkpoint.tables import queries, routine_events, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.open_attempts import OpenAttempts
 from fencepost.runner.checkpoint.tables.run_counts import COUNTED, RunCount, RunCounts
@@ -84,13 +84,14 @@ class _Changes:
     attempts: dict[tuple[str, int], Attempt] = field(default_factory=dict)
     instants: set[tuple[str, int | None]] = field(default_factory=set)
     events: list[Event] = field(default_factory=list)
+    routine_rows: list[routine_events.RoutineRow] = field(default_factory=list)
     tallies: Counter[RunState] = field(default_factory=Counter)
     counts: Counter[RunCount] = field(default_factory=Counter)
     ended: list[str] = field(default_factory=list)
 
     def __bool__(self) -> bool:
         rows = self.new_runs or self.runs or self.new_attempts or self.attempts or self.schedules or self.endpoints
-        return bool(self.head or rows or self.events or self.ended)
+        return bool(self.head or rows or self.events or self.routine_rows or self.ended)
 
 
 class Cache:
@@ -135,15 +136,16 @@ class Cache:
         if not changes:
             return
         self._changes = _Changes()
-        writing.write_head(db, () if changes.head is None else (changes.head,))
-        writing.insert_runs(db, map(known.runs.__getitem__, changes.new_runs))
-        writing.change_runs(db, ((row, known.runs[run_id]) for run_id, row in changes.runs.items()))
-        writing.insert_attempts(db, map(self._attempt, changes.new_attempts))
+        writing.HEAD.overwrite(db, () if changes.head is None else (changes.head,))
+        writing.RUNS.insert(db, map(known.runs.__getitem__, changes.new_runs))
+        writing.RUNS.update(db, ((row, known.runs[run_id]) for run_id, row in changes.runs.items()))
+        writing.ATTEMPTS.insert(db, map(self._attempt, changes.new_attempts))
         self._open_attempts.flushed(map(self._attempt, (*changes.new_attempts, *changes.attempts)))
-        writing.change_attempts(db, ((row, self._attempt(key)) for key, row in changes.attempts.items()))
-        writing.move_schedules(db, ((row, known.schedules[each]) for each, row in changes.schedules.items()))
-        writing.move_endpoints(db, map(known.endpoints.__getitem__, changes.endpoints))
-        writing.insert_events(db, changes.events)
+        writing.ATTEMPTS.update(db, ((row, self._attempt(key)) for key, row in changes.attempts.items()))
+        writing.SCHEDULES.update(db, ((row, known.schedules[each]) for each, row in changes.schedules.items()))
+        writing.ENDPOINTS.overwrite(db, map(known.endpoints.__getitem__, changes.endpoints))
+        writing.EVENTS.insert(db, changes.events)
+        db.executemany(routine_events.INSERT, changes.routine_rows)
         writing.count_runs(db, changes.tallies.items())
         self._run_counts.flushed(changes.counts)
         for run_id in changes.ended:
@@ -316,7 +318,7 @@ class Cache:
 
     def insert_skip(self, skip: SkipRange) -> None:
         """Insert a skip range immediately; ranges are not cached."""
-        writing.insert_skips(self.db, (skip,))
+        writing.SKIPS.insert(self.db, (skip,))
 
     def extend_skip(self, first_ms: int, skip: SkipRange) -> bool:
         """Extend the range that starts at `first_ms`. Return False if its reason or blocking run differs."""
@@ -335,8 +337,13 @@ class Cache:
         if state in COUNTED and not is_job(self._schedule(schedule_id).spec.name):
             self._changes.counts[schedule_id, state] += by
 
-    def add_event(self, event: Event) -> None:
-        self._changes.events.append(event)
+    def add_event(self, event: Event, version: int) -> None:
+        """Append an event to the audit log, compactly if it is routine and the cluster version allows."""
+        row = routine_events.encode(event) if version >= routine_events.SINCE_VERSION else None
+        if row is None:
+            self._changes.events.append(event)
+        else:
+            self._changes.routine_rows.append(row)
 
     def _count_tries(self, before: Run, run: Run) -> None:
         """Update the in-flight count of a cached endpoint."""

@@ -1,15 +1,21 @@
-"""Stores and reads the fact of an audit event."""
+"""The audit log, which is stored in `events` and `routine_events`, and the facts of its events."""
 
+# ruff: noqa: S608 -- every statement is built from constants; values are always bound
+
+import sqlite3
+from collections.abc import Sequence
 from typing import Final
 
 import msgspec
+from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.records import Event
+from fencepost.runner.checkpoint.tables.routine_events import DECODED, OF_RUN, run_key
 
 # Every run has a claim and a permit, so their events store no fact: the attempt's row already has the fields.
-SELECT_EVENTS: Final = """
+_SELECT: Final = """
     SELECT revision, ordinal, at_ms, actor, run_id, attempt, op, from_state, to_state, run_state, why, evidence,
         IIF(op != 'claim' AND op != 'admit', fact, (
             SELECT IIF(
@@ -18,7 +24,19 @@ SELECT_EVENTS: Final = """
                 json_object('code', 'permitted', 'token', token)
             ) FROM attempts WHERE attempts.run_id = events.run_id AND n = events.attempt
         ))
-    FROM events"""
+"""
+SELECT_EVENTS: Final = f"{_SELECT} FROM events"
+SELECT_ROUTINE_EVENTS: Final = f"{_SELECT} FROM {DECODED} AS events"
+
+_COLUMNS: Final = ", ".join(Event.__struct_fields__)
+ALL_EVENTS: Final = f"(SELECT {_COLUMNS} FROM events UNION ALL SELECT {_COLUMNS} FROM {DECODED})"
+"""SQL: a subquery for the rows of both tables. Only its revision and ordinal are indexed."""
+
+_DELETE: Final = "DELETE FROM events WHERE run_id IN (SELECT value FROM json_each(?))"
+_DELETE_ROUTINE: Final = (
+    "DELETE FROM routine_events WHERE (run_high, run_low) IN"
+    " (SELECT json_extract(value, '$[0]'), json_extract(value, '$[1]') FROM json_each(?))"
+)
 
 _encoder = msgspec.json.Encoder(order="sorted")  # the bytes must not depend on the order of the class's fields
 _decoder = msgspec.json.Decoder(Fact)
@@ -33,3 +51,28 @@ def fact_of(event: Event) -> Fact | None:
     if event.fact is None:
         return legacy_text.parse_event(event.op, event.why, event.evidence)
     return _decoder.decode(event.fact)
+
+
+def delete_of_runs(db: sqlite3.Connection, run_ids: Sequence[str]) -> None:
+    """Delete all events of these runs."""
+    keys = [key for key in map(run_key, run_ids) if key is not None]
+    db.execute(_DELETE, (_encoder.encode(run_ids).decode(),))
+    db.execute(_DELETE_ROUTINE, (_encoder.encode(keys).decode(),))
+
+
+def newest_of_attempt_ms(db: sqlite3.Connection, run_id: str, attempt: int) -> int | None:
+    """Return the time of an attempt's latest event; None if it has none."""
+    newest = (
+        "SELECT MAX(at_ms) FROM (SELECT at_ms FROM events WHERE run_id = ? AND attempt = ?"
+        f" UNION ALL SELECT at_ms FROM {DECODED} WHERE {OF_RUN} AND attempt = ?)"
+    )
+    at_ms: int | None = db.execute(newest, (run_id, attempt, *(run_key(run_id) or (None, None)), attempt)).fetchone()[0]
+    return at_ms
+
+
+def has_event(db: sqlite3.Connection, event: Event) -> bool:
+    """Return whether the audit log holds this exact event. Works on older files, which lack tables and columns."""
+    is_split = db.execute("SELECT 1 FROM sqlite_schema WHERE name = 'routine_events'").fetchone()
+    at_cursor = f"SELECT * FROM {ALL_EVENTS if is_split else 'events'} WHERE revision = ? AND ordinal = ?"
+    stored = replace(event, fact=None) if event.op in {"claim", "admit"} else event  # their facts are derived
+    return [Event(*row) for row in db.execute(at_cursor, (event.revision, event.ordinal))] == [stored]

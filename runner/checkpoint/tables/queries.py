@@ -25,7 +25,8 @@ from fencepost.runner.checkpoint.records import (
 from fencepost.runner.checkpoint.states.endpoint import FAILING
 from fencepost.runner.checkpoint.states.run import TERMINAL as ENDED
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, RunCursor
-from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS
+from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
+from fencepost.runner.checkpoint.tables.routine_events import OF_RUN, run_key
 from fencepost.runner.checkpoint.tables.rows import (
     ATTEMPT_COLUMNS,
     ENDPOINT_COLUMNS,
@@ -450,19 +451,18 @@ def events(
     """
     older = () if before is None else (("(revision, ordinal) < (?, ?)", before.revision, before.ordinal),)
     where, values = _where({"run_id": run_id}, (*older, *(((CHANGES,),) if changes else ())))
-    rows = db.execute(f"{SELECT_EVENTS} {where} ORDER BY revision DESC, ordinal DESC LIMIT ?", (*values, limit))
-    found = [Event(*row) for row in rows]
+    newest = "ORDER BY revision DESC, ordinal DESC LIMIT ?"
+    rows = db.execute(f"{SELECT_EVENTS} {where} {newest}", (*values, limit)).fetchall()
+    key = None if run_id is None else run_key(run_id)
+    if not changes and (run_id is None or key is not None):
+        where, values = _where({}, older if key is None else (*older, (OF_RUN, *key)))
+        rows += db.execute(f"{SELECT_ROUTINE_EVENTS} {where} {newest}", (*values, limit))
+    found = [Event(*row) for row in sorted(rows, reverse=True)[: None if limit < 0 else limit]]
     if changes and len(found) == limit:
         of_last = ("revision = ? AND ordinal < ?", found[-1].revision, found[-1].ordinal)
         where, values = _where({"run_id": run_id}, (of_last, (CHANGES,)))
         found += [Event(*row) for row in db.execute(f"{SELECT_EVENTS} {where} ORDER BY ordinal DESC", values)]
     return found
-
-
-def has_event(db: sqlite3.Connection, event: Event) -> bool:
-    """Return whether the audit log holds this exact event. Works on older files, which lack the last columns."""
-    rows = db.execute("SELECT * FROM events WHERE revision = ? AND ordinal = ?", (event.revision, event.ordinal))
-    return [Event(*row) for row in rows] == [event]
 
 
 def stored_result(db: sqlite3.Connection, key: str) -> tuple[str, OpResult] | None:

@@ -150,6 +150,14 @@ CREATE TABLE events (
     PRIMARY KEY (revision, ordinal)
 ) STRICT, WITHOUT ROWID"""
 
+# See `routine_events.py`. `after_ms` counts from the time in the run ID, and `attempt` is 0 for none.
+_ROUTINE_EVENTS: Final = """
+CREATE TABLE routine_events (
+    revision INTEGER NOT NULL, ordinal INTEGER NOT NULL, after_ms INTEGER NOT NULL, actor TEXT NOT NULL,
+    run_high INTEGER NOT NULL, run_low INTEGER NOT NULL, attempt INTEGER NOT NULL, kind INTEGER NOT NULL,
+    PRIMARY KEY (revision, ordinal)
+) STRICT, WITHOUT ROWID"""
+
 HOLDING: Final = "ended_ms IS NULL AND released = 0"
 """SQL: the attempt holds capacity of its pool (`checkpoint.states.attempt.holds_capacity` says the same; a test compares them)."""
 OPEN: Final = "ended_ms IS NULL AND state != 'Unknown'"
@@ -279,6 +287,8 @@ _INDEXES: Final = (
     f"CREATE INDEX events_of_changes ON events (revision, ordinal) WHERE {CHANGES}",
     "CREATE INDEX events_of_refusals ON events (revision, ordinal) WHERE op = 'refused'",
     "CREATE INDEX events_of_run ON events (run_id, revision, ordinal) WHERE run_id IS NOT NULL",
+    # Half of the run ID is selective enough: it holds the millisecond and 12 hashed bits.
+    "CREATE INDEX routine_events_of_run ON routine_events (run_high)",
 )
 
 STATEMENTS: Final = (
@@ -297,6 +307,7 @@ STATEMENTS: Final = (
     _CREDENTIALS,
     _OPERATIONS,
     _EVENTS,
+    _ROUTINE_EVENTS,
     _TALLIES,
     _STORED,
     *_INDEXES,
@@ -343,6 +354,7 @@ TABLES: Final[tuple[str, ...]] = (
     "payloads",
     "pools",
     "retired",
+    "routine_events",
     "runs",
     "schedules",
     "skips",

@@ -121,11 +121,11 @@ class Commit:
         elif cause.fact is not None:
             why = legacy_text.event_text(legacy_text.EVENT_WHY, cause.fact) or why
             observed = legacy_text.event_text(legacy_text.EVENT_EVIDENCE, cause.fact) or observed
-        evidence = "; ".join(filter(None, (comment, observed)))[:MAX_EVIDENCE_CHARS] or None
+        evidence = f"{comment}; {observed}" if comment and observed else comment or observed
+        evidence = evidence[:MAX_EVIDENCE_CHARS] if evidence else None
         at = (self.revision, self._ordinal, self.now_ms, cause.actor)
-        self.cache.add_event(
-            Event(*at, run_id, attempt, cause.op, from_state, to_state, run_state, why, evidence, fact)
-        )
+        event = Event(*at, run_id, attempt, cause.op, from_state, to_state, run_state, why, evidence, fact)
+        self.cache.add_event(event, self.version)
         self._ordinal += 1
         return self._ordinal - 1
 

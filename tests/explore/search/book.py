@@ -45,7 +45,7 @@ TABLES = {
 }
 TOO_LARGE = "beyond the bounds"
 REPORTS = (ops.ReportOp, ops.LoseOp)
-FORGOTTEN = ("events", "operations")
+FORGOTTEN = ("events", "routine_events", "operations")
 Rows = tuple[tuple[tuple[object, ...], ...], ...]
 
 

@@ -49,6 +49,10 @@ def test_it_counts_as_said_first(before: str, end: Finish | ConfirmStopped) -> N
             book.send(ops.ReportOp("w1", replace(this, accepted=Acceptance("pid7", 1_100))))
         else:
             book.send(accept(run_id), ops.ReportOp("w1", this))
-        return [row for row in book.db.iterdump() if not row.startswith('INSERT INTO "events"')]
+        return [
+            row
+            for row in book.db.iterdump()
+            if not row.startswith(('INSERT INTO "events"', 'INSERT INTO "routine_events"'))
+        ]
 
     assert told(together=True) == told(together=False)

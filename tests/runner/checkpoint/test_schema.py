@@ -13,7 +13,8 @@ from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, slot_queue
 from fencepost.runner.checkpoint.tables import rows as writing
-from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS
+from fencepost.runner.checkpoint.tables.cursors import EventCursor
+from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
 from fencepost.runner.owner.turn import TurnQuery, read
 from fencepost.worker.protocol import CommandTarget
@@ -43,7 +44,7 @@ def test_create_leaves_the_caller_s_transaction_open() -> None:
 def test_sql_and_table_agree_on_what_holds_capacity_and_what_is_open() -> None:
     book = owned_book()
     attempts = [replace(pairs.in_state(state), n=n) for n, state in enumerate(AttemptState, 1)]
-    writing.insert_attempts(book.db, attempts)
+    writing.ATTEMPTS.insert(book.db, attempts)
     held = [row[0] for row in book.db.execute(f"SELECT n FROM attempts WHERE {HOLDING} ORDER BY n")]
     assert held == [attempt.n for attempt in attempts if holds_capacity(attempt)]
     is_open = {AttemptState.CLAIMED, AttemptState.ADMITTED, AttemptState.ACCEPTED, AttemptState.CANCELLING}
@@ -125,8 +126,9 @@ def lists(book: Book) -> None:
         for state in (None, RunState.FAILED, RunState.SKIPPED):
             queries.runs(book.db, **scope, state=state, limit=50)
             queries.runs(book.db, **scope, state=state, limit=50, since_ms=1_000, until_ms=2_000)
-    for run_id in (None, "r"):
+    for run_id in (None, "r", SCHEDULE):  # any UUID serves as a run ID
         queries.events(book.db, run_id=run_id, limit=50)
+        queries.events(book.db, run_id=run_id, limit=50, before=EventCursor(9, 1))
     queries.counts(book.db)
     queries.open_runs(book.db, SCHEDULE)
     schedule_lists.recent(book.db, SCHEDULE, 20)
@@ -138,7 +140,10 @@ def test_what_people_ask_for_is_found_by_index_however_many_runs_are_kept() -> N
     book = owned_book()
     for statement, plan in plans(book, lambda: lists(book)).items():
         # A list of everything, newest first, reads as many rows as it returns, in the order of a key.
-        in_order = "WHERE" not in statement.removeprefix(SELECT_EVENTS) and "LIMIT" in statement
+        in_order = (
+            "WHERE" not in statement.removeprefix(SELECT_EVENTS).removeprefix(SELECT_ROUTINE_EVENTS)
+            and "LIMIT" in statement
+        )
         walked = [part for part in scans(plan) if part != "SCAN tallies" and not in_order]
         assert walked == [], (statement, plan)
         assert "TEMP B-TREE" not in plan or "RIGHT PART" in plan or "LAST TERM" in plan, (statement, plan)
