@@ -57,7 +57,9 @@ def page(
     if namespaces is not None:
         where.append(_among(namespaces))
         values += sorted(namespaces)
-    found = f"SELECT {SCHEDULE_COLUMNS} FROM schedules WHERE {' AND '.join(where)} ORDER BY namespace, name LIMIT ?"
+    # Without the hint, a namespace filter makes SQLite scan that namespace's one-off jobs.
+    table = "schedules" if rules or only == "troubled" else "schedules INDEXED BY schedules_listed"
+    found = f"SELECT {SCHEDULE_COLUMNS} FROM {table} WHERE {' AND '.join(where)} ORDER BY namespace, name LIMIT ?"
     return map(schedule_of, db.execute(found, (*values, limit)).fetchall())
 
 

@@ -57,7 +57,7 @@ def by_name(
     """Return a page of schedules, ordered by namespace and name."""
     among, values = _namespace_filter(namespaces)
     where = f"deleted_ms IS NULL AND listens = 0 AND (namespace, name) > (?, ?){among}"
-    return _select(db, where, (*after, *values, limit))
+    return _select(db, where, (*after, *values, limit), "INDEXED BY schedules_listed")  # others include one-off jobs
 
 
 def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
@@ -84,6 +84,7 @@ def _namespace_filter(namespaces: Collection[str] | None) -> tuple[str, tuple[st
     return f" AND namespace IN ({', '.join('?' * len(namespaces))})", tuple(sorted(namespaces))
 
 
-def _select(db: sqlite3.Connection, where: str, values: tuple[object, ...]) -> list[Watched]:
-    rows = db.execute(f"{_WATCHED} WHERE {where} ORDER BY namespace, name LIMIT ?", values)
+def _select(db: sqlite3.Connection, where: str, values: tuple[object, ...], hint: str = "") -> list[Watched]:
+    """Return the schedules that match a trusted SQL condition, by name. The last value is the limit."""
+    rows = db.execute(f"{_WATCHED} {hint} WHERE {where} ORDER BY namespace, name LIMIT ?", values)
     return [Watched(*row) for row in rows]
