@@ -77,6 +77,8 @@ def principals_by_digest(rows: Iterable[Credential], now_ms: int) -> dict[bytes,
             role=row.role,
             namespaces=None if row.namespaces is None else frozenset(row.namespaces),
             pools=None if row.pools is None else frozenset(row.pools),
+            targets=row.targets,
+            rate_limit=row.rate_limit,
         )
         found[bytes.fromhex(row.invitation)] = Principal(row.name, INVITED)
         if row.older is not None and row.older_until_ms is not None and now_ms < row.older_until_ms:

@@ -21,6 +21,8 @@ from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Failure
 
 SEED_BYTES: Final = 32
+APP: Final = "app"
+"""Stands for the role when `credential issue` redeems its own invitation, whose `ca` is then the console's."""
 
 RegisterToken = Callable[[str], str | None]
 """Registers a token's digest with a voter. Returns the host's certificate and key in PEM, if one is issued.
@@ -45,7 +47,8 @@ def join(folder: Path, invitation: Invitation, register: RegisterToken, token_he
     target = Path(os.path.realpath(folder))
     if (target / _seed_path(invitation)).exists():
         _rotate_token(target, invitation, register)
-        return folder / f"{invitation.role}.toml"
+        is_app = (target / f"{APP}.toml").exists()
+        return folder / f"{APP if is_app else invitation.role}.toml"
     check_free(target, "join")
     fingerprint = hashlib.sha256(invitation.secret.encode()).hexdigest()[:16]
     draft = target.parent / f".{target.name}.join-{fingerprint}"
@@ -104,11 +107,13 @@ def _replace(file: Path, text: str, mode: int) -> None:
 
 
 def _populate_folder(draft: Path, invitation: Invitation, seed: str) -> None:
-    """Write and sync the seed, the token derived from it, the config file and a worker's data directory."""
+    """Write and sync the seed, its token, the config file, an application's CA and a worker's data directory."""
     (draft / "credentials").mkdir(mode=0o700)
     write_new(draft / _seed_path(invitation), seed + "\n", 0o600)
     write_new(draft / _token_path(invitation), _derive_token(draft, invitation) + "\n", 0o600)
     write_new(draft / f"{invitation.role}.toml", _config_text(invitation), 0o644)
+    if invitation.role == APP and invitation.ca is not None:
+        write_new(draft / CA, invitation.ca, 0o644)
     if invitation.role == "worker":
         (draft / "data" / invitation.name).mkdir(mode=0o700, parents=True)
     for folder, _, _ in os.walk(draft):
@@ -118,7 +123,8 @@ def _populate_folder(draft: Path, invitation: Invitation, seed: str) -> None:
 def _config_text(invitation: Invitation) -> str:
     credential = f"credential = {json.dumps(str(_token_path(invitation)))}"
     if invitation.role != "worker":
-        return f"management_urls = {json.dumps(invitation.management_urls)}\n{credential}\n"
+        tls = f'tls = {{ ca = "{CA}" }}\n' if invitation.role == APP and invitation.ca is not None else ""
+        return f"management_urls = {json.dumps(invitation.management_urls)}\n{credential}\n{tls}"
     lines = [
         f'name = "{invitation.name}"',
         f"pools = {json.dumps(invitation.pools)}",

@@ -5,6 +5,7 @@ from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from fencepost.cli.issue import add_issue_arguments, issue
 from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
@@ -18,6 +19,7 @@ from fencepost.errors import Exit, Failure, Mistake, Unwritten
 from fencepost.models.changes import Invited
 from fencepost.models.cluster import CredentialForm
 from fencepost.models.requests import AddCredentialBody, RevokeCredentialBody, RotateCredentialBody
+from fencepost.models.scope import MAX_RATE_LIMIT, pattern_error
 from fencepost.runner.ids import NAME
 
 USER_ROLES: Final = ("operator", "recovery", "viewer")
@@ -38,6 +40,12 @@ def add_credentials(commands: Commands) -> None:
     new.add_argument(
         "--namespaces", metavar="NS,...", type=_names, help="restrict access to these namespaces (default: all)"
     )
+    _add_limits(new, require_targets=False)
+    app = add_change(actions, "issue", "Create a token for an application or CI, with a ready app.toml.", issue)
+    app.add_argument("name", metavar="NAME", type=_name, help="credential name")
+    app.add_argument("--namespaces", metavar="NS,...", type=_names, required=True, help="namespaces that it may access")
+    _add_limits(app, require_targets=True)
+    add_issue_arguments(app)
     description = "Print an invitation for a new token. The old token stays valid for 24 hours after it is redeemed."
     add_change(actions, "rotate", description, _rotate).add_argument(
         "name", metavar="NAME", type=text_argument, help="credential name"
@@ -66,15 +74,46 @@ def add_worker_actions(worker: Parser) -> None:
     new.add_argument(
         "--namespaces", metavar="NS,...", type=_names, help="restrict the worker to these namespaces (default: all)"
     )
-    new.set_defaults(role="worker")
+    new.set_defaults(role="worker", targets=None, rate_limit=None)
+
+
+def _add_limits(parser: Parser, *, require_targets: bool) -> None:
+    """Add `--targets` and `--rate-limit`."""
+    parser.add_argument(
+        "--targets",
+        metavar="TARGET,...",
+        type=_targets,
+        required=require_targets,
+        help="what it may schedule: kinds such as task, task:NAME, webhook:ENDPOINT (names may end in *), or all",
+    )
+    parser.add_argument("--rate-limit", metavar="N", type=_rate_limit, help="changes per second (default: 10)")
+
+
+def _targets(text: str) -> list[str] | None:
+    """Split and validate comma-separated target patterns; return None for "all"."""
+    patterns = None if text == "all" else text.split(",")
+    if error := pattern_error(patterns or ()):
+        raise ArgumentTypeError(error)
+    return patterns
+
+
+def _rate_limit(text: str) -> int:
+    """Parse a rate limit argument, rejecting values out of range."""
+    if not (text.isdecimal() and 1 <= int(text) <= MAX_RATE_LIMIT):
+        raise ArgumentTypeError(f"{quoted(text)} is not an integer from 1 to {MAX_RATE_LIMIT}")
+    return int(text)
+
+
+def _name(text: str) -> str:
+    """Return an argument that is a valid name, or reject it."""
+    if NAME.fullmatch(text) is None:
+        raise ArgumentTypeError(f"{quoted(text)} is not a name: {NAME_FORM}")
+    return text
 
 
 def _names(text: str) -> list[str]:
     """Split a comma-separated argument, rejecting invalid names."""
-    names = text.split(",")
-    if wrong := next((each for each in names if NAME.fullmatch(each) is None), None):
-        raise ArgumentTypeError(f"{quoted(wrong)} is not a name: {NAME_FORM}")
-    return names
+    return [_name(each) for each in text.split(",")]
 
 
 def _list(arguments: Namespace, shell: Shell) -> Exit:
@@ -87,7 +126,15 @@ def _add(arguments: Namespace, shell: Shell) -> Exit:
     def request(digest: str) -> Change[Invited]:
         pools = arguments.pools if arguments.role == "worker" else None
         return api.add_credential(
-            AddCredentialBody(arguments.name, arguments.role, digest, arguments.namespaces, pools)
+            AddCredentialBody(
+                arguments.name,
+                arguments.role,
+                digest,
+                arguments.namespaces,
+                pools,
+                arguments.targets,
+                arguments.rate_limit,
+            )
         )
 
     return _invite(arguments, shell, request)
@@ -175,8 +222,10 @@ def _table(credentials: Sequence[CredentialForm]) -> Page:
 
 
 def _scope(credential: CredentialForm) -> str:
-    """Format a credential's pools and namespaces; "all" if it is unrestricted."""
-    return " ".join([*(credential.pools or ()), *(f"{name}/*" for name in credential.namespaces or ())]) or "all"
+    """Format a credential's pools, namespaces and targets ("all" if unrestricted), and any rate limit."""
+    namespaces = (f"{name}/*" for name in credential.namespaces or ())
+    scope = " ".join([*(credential.pools or ()), *namespaces, *(credential.targets or ())]) or "all"
+    return scope if credential.rate_limit is None else f"{scope} ({credential.rate_limit}/s)"
 
 
 def _expiry_note(credential: CredentialForm) -> str | None:

@@ -76,4 +76,5 @@ def _is_loopback_only(config: ClientConfig) -> bool:
 
 
 def _client(path: Path) -> Client:
-    return http_client(load_client(path), RetryPolicy(mono_s=time.monotonic, pause=time.sleep))
+    config = load_client(path)
+    return http_client(config, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), config.tls)

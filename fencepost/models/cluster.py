@@ -219,6 +219,8 @@ class CredentialForm(Struct, frozen=True, kw_only=True):
     Attributes:
         namespaces: namespaces that it may access; null for all.
         pools: pools that a worker may serve; null for all.
+        targets: target patterns that it may schedule, such as `task:billing.*`; null for all.
+        rate_limit: changes per second; null for the default.
         added: creation time; null if it is defined in the voters' configuration files.
         by: principal that added it; null if it is defined in the configuration files.
         joined: when the current token was activated; null before the first join or if defined in the files.
@@ -232,6 +234,8 @@ class CredentialForm(Struct, frozen=True, kw_only=True):
     role: str
     namespaces: tuple[str, ...] | None
     pools: tuple[str, ...] | None
+    targets: tuple[str, ...] | None = None
+    rate_limit: int | None = None
     added: str | None = None
     by: str | None = None
     joined: str | None = None

@@ -39,6 +39,8 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     role: str | None = None
     pools: tuple[str, ...] | None = None
     namespaces: tuple[str, ...] | None = None
+    targets: tuple[str, ...] | None = None
+    rate_limit: int | None = None
     invited_by: str | None = None
     host: str | None = None
     run_id: str | None = None

@@ -23,6 +23,7 @@ from fencepost.models.common import (
     NewsKind,
     Overlap,
 )
+from fencepost.models.scope import MAX_PATTERNS, RateLimit
 from fencepost.worker.protocol.targets import (
     MAX_SECRETS,
     NAME_PATTERN,
@@ -364,6 +365,8 @@ class AddCredentialBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
 
     Attributes:
         invitation: hex SHA-256 of the single-use invitation secret.
+        targets: target patterns that it may schedule, such as `task:billing.*`; null for all.
+        rate_limit: changes per second; null for the default.
     """
 
     name: str
@@ -371,6 +374,8 @@ class AddCredentialBody(Struct, frozen=True, forbid_unknown_fields=True, omit_de
     invitation: Digest
     namespaces: list[str] | None = None
     pools: list[str] | None = None
+    targets: Annotated[list[str], Meta(min_length=1, max_length=MAX_PATTERNS)] | None = None
+    rate_limit: RateLimit | None = None
 
 
 class RotateCredentialBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -3,6 +3,7 @@
 import sqlite3
 from typing import Final
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
@@ -34,6 +35,8 @@ def add(commit: Commit, op: AddCredential) -> OpResult:
         role=op.role,
         namespaces=op.namespaces,
         pools=op.pools,
+        targets=None if op.targets is UNSET else op.targets,
+        rate_limit=None if op.rate_limit is UNSET else op.rate_limit,
         added_ms=commit.now_ms,
         added_by=op.operation.principal,
         invitation=op.invitation,
@@ -180,9 +183,9 @@ def _audit(
     commit: Commit, actor: str, word: str, credential: Credential, fact: Fact | None = None, *, to_state: str
 ) -> None:
     """Add an audit event with the credential's name, role and scope."""
-    scope = {"pools": credential.pools, "namespaces": credential.namespaces}
+    scope = {"pools": credential.pools, "namespaces": credential.namespaces, "targets": credential.targets}
     fact = replace(fact or Fact("credential"), name=credential.name, role=credential.role, **scope)
-    commit.event(Cause(actor, word, fact=fact), to_state=to_state)
+    commit.event(Cause(actor, word, fact=replace(fact, rate_limit=credential.rate_limit)), to_state=to_state)
 
 
 CHANGES: Final[Handlers] = {

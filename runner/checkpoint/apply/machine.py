@@ -30,6 +30,7 @@ from fencepost.runner.checkpoint.apply import (
     schedules,
 )
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, materialise, redeliver
+from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
@@ -163,7 +164,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         result = _ORDINARY[type(op)](commit, op)
     else:
         commit.asked = op.operation  # type: ignore[union-attr]  # each has one
-        result = idempotency.apply_once(commit, op.operation, lambda: change(commit, op))  # type: ignore[union-attr]
+        result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or change(commit, op))  # type: ignore[union-attr]
         commit.asked = None
         if type(op) is SubmitJob and result.reason in {"key_before_restore", "key_too_old"}:
             result = jobs.answer_stale_submission(commit, op)
@@ -172,6 +173,12 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
             result, detail={**result.detail, "cancelled": [*result.detail.get("cancelled", ()), *cancelled]}
         )
     return replace(result, changed=commit.take_changed(), news=commit.take_news())
+
+
+def _check_scope(commit: Commit, op: Op) -> OpResult | None:
+    """Return the refusal of a change that reaches beyond its caller's target patterns, or None."""
+    targets = UNSET if commit.asked is None else commit.asked.targets
+    return None if targets is UNSET else ScopeCheck(commit.tables, targets).check_change(op)
 
 
 def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:

@@ -1,6 +1,6 @@
 """Operations on replicated credentials. They contain only SHA-256 hex digests of random 256-bit tokens."""
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 
@@ -12,6 +12,8 @@ class AddCredential(Struct, frozen=True, tag="add_credential"):
         namespaces: the namespaces that it may access; None for all.
         pools: the pools that a worker may execute; None for all.
         invitation: digest of the invitation's secret.
+        targets: the target patterns that it is limited to.
+        rate_limit: changes per second.
     """
 
     operation: Operation
@@ -20,6 +22,8 @@ class AddCredential(Struct, frozen=True, tag="add_credential"):
     namespaces: tuple[str, ...] | None
     pools: tuple[str, ...] | None
     invitation: str
+    targets: tuple[str, ...] | UnsetType = UNSET
+    rate_limit: int | UnsetType = UNSET
 
 
 class RotateCredential(Struct, frozen=True, tag="rotate_credential"):

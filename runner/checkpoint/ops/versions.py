@@ -7,6 +7,7 @@ from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
 from fencepost.runner.checkpoint.ops import (
+    AddCredential,
     Apply,
     Backfill,
     ClaimOp,
@@ -14,6 +15,7 @@ from fencepost.runner.checkpoint.ops import (
     LoseOp,
     Note,
     Op,
+    Operation,
     Rerun,
     SetEnabled,
     SkipSlice,
@@ -34,6 +36,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     **{op: op.since for op in get_args(Op) if hasattr(op, "since")},
     SkipSlice: 2,
     PodTarget: 2,
+    (AddCredential, "targets"): 2,
+    (AddCredential, "rate_limit"): 2,
+    (Operation, "targets"): 2,
     (Apply, "force"): 2,
     (Backfill, "include_skipped"): 2,
     (Backfill, "force"): 2,

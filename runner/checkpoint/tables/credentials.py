@@ -59,5 +59,7 @@ def was_revoked(db: sqlite3.Connection, worker: str) -> bool:
 
 def _credential_of(row: tuple[object, ...]) -> Credential:
     columns = dict(zip(Credential.__struct_fields__, row, strict=True))
-    names = {each: json.loads(str(columns[each])) for each in ("namespaces", "pools") if columns[each] is not None}
+    names = {
+        each: json.loads(str(columns[each])) for each in ("namespaces", "pools", "targets") if columns[each] is not None
+    }
     return msgspec.convert({**columns, **names}, Credential)

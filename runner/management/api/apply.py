@@ -17,6 +17,7 @@ from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply import after, quota
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import ALREADY_RAN, repeated_one_shot
+from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCheck
 from fencepost.runner.checkpoint.ops import Apply, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
@@ -86,6 +87,8 @@ def check(body: ApplyBody, principal: Principal) -> None:
     if principal.namespaces is not None and (body.pools or any(each.namespace in {None, "*"} for each in body.notify)):
         detail = 'Pools, cluster rules and rules with namespace = "*" require a credential for all namespaces.'
         raise Problem(403, "Forbidden", detail, "not_done")
+    if principal.targets is not None and (body.endpoints or body.notify):
+        raise refusal(OUT_OF_SCOPE, {"violation": "operation"})
     for namespace, _ in (*schedules, *endpoints, *rules):
         require_access(principal, namespace)
     try:
@@ -99,15 +102,17 @@ def check(body: ApplyBody, principal: Principal) -> None:
         raise _problem(unusable) from unusable
 
 
-def preview(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
-    """Compute the `PreviewForm` of a dry run, in steps.
+def preview(
+    _: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False, targets: Sequence[str] | None = None
+) -> Steps[Read]:
+    """Compute the `PreviewForm` of a dry run, in steps. `targets` are the caller's target patterns, if any.
 
     Raises:
         Problem: 422 for an invalid definition, an unknown pool or a schedule with no future run; 409 over quota. The
             real apply may refuse more, because it uses a later time.
     """
     what = yield from _validate(body, bounded=bounded, force=force)
-    return Read(partial(_preview, what=what), of_calls=True, of_clock=True)
+    return Read(partial(_preview, what=what, targets=targets), of_calls=True, of_clock=True)
 
 
 def prepare(_: sqlite3.Connection, body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Read]:
@@ -172,8 +177,12 @@ def _rule(body: NotifyBody) -> ScheduleSpec:
         ) from fault
 
 
-def _preview(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: int) -> Steps[PreviewForm]:
-    """Check dependencies, quotas and repeated occurrences, raising `Problem`; return steps that build the dry run."""
+def _preview(
+    db: sqlite3.Connection, what: Definitions, targets: Sequence[str] | None, calls: Calls, now_ms: int
+) -> Steps[PreviewForm]:
+    """Check scope, dependencies, quotas and repeated occurrences, raising `Problem`; return the dry run's steps."""
+    if targets is not None and (forbidden := ScopeCheck(db, targets).check_definitions(what.schedules)):
+        raise refusal(OUT_OF_SCOPE, forbidden.detail)
     rows = _stored_schedules(db, what)
     fault = after.find_invalid_dependency(db, zip(what.schedules, rows, strict=True))
     if fault is not None:

@@ -4,6 +4,8 @@ import hashlib
 import sqlite3
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.checkpoint.ops import Operation
@@ -36,7 +38,8 @@ def operation_of(request: Request) -> Operation:
         raise _refused(f"because must be one plain line of 1 to {MOST_CHARS} characters.")
     covered = "\n".join([request.method, request.path, *(f"{k}={v}" for k, v in sorted(request.query.items())), ""])
     digest = hashlib.sha256(covered.encode() + request.body).hexdigest()
-    return Operation(principal=request.principal.name, key=key, digest=digest, because=because)
+    targets = UNSET if request.principal.targets is None else request.principal.targets
+    return Operation(principal=request.principal.name, key=key, digest=digest, because=because, targets=targets)
 
 
 def is_ahead(operation: Operation, now_ms: int) -> bool:

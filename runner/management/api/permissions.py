@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.authorization import VIEWER
+from fencepost.runner.checkpoint.apply.target_scope import allows_run
 from fencepost.runner.checkpoint.ops import (
     Apply,
     AttestOp,
@@ -46,14 +47,16 @@ def require_access(principal: Principal, namespace: str) -> None:
         )
 
 
-def may_read_output(principal: Principal) -> bool:
-    """Return whether the principal may read job output and evidence, which can contain secrets."""
+def may_read_output(principal: Principal, run: Run | None = None) -> bool:
+    """Return whether the principal may read the output and evidence of `run`, or of all runs. They can hold secrets."""
+    if principal.targets is not None and (run is None or not allows_run(principal.targets, run)):
+        return False
     return principal.role != VIEWER
 
 
-def redact_output(principal: Principal, attempts: Sequence[Attempt]) -> Sequence[Attempt]:
+def redact_output(principal: Principal, run: Run, attempts: Sequence[Attempt]) -> Sequence[Attempt]:
     """Remove job output and job-supplied messages unless the principal may read them."""
-    return attempts if may_read_output(principal) else [replace(each, tail="", evidence="") for each in attempts]
+    return attempts if may_read_output(principal, run) else [replace(each, tail="", evidence="") for each in attempts]
 
 
 def visible_run(db: sqlite3.Connection, principal: Principal, run_id: str) -> Run:

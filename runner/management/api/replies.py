@@ -11,6 +11,7 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem
 from fencepost.cluster.ports import Status
 from fencepost.runner.checkpoint.apply.jobs import OUTCOME_UNKNOWN
+from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.forms.refusal_text import explain_refusal, with_text_fields
 
@@ -23,7 +24,7 @@ DISKS_LOW: Final = (
 )
 
 CONFLICT: Final = 409
-TITLES: Final = MappingProxyType({404: "Not Found", 409: "Conflict", 422: "Unprocessable Content"})
+TITLES: Final = MappingProxyType({403: "Forbidden", 404: "Not Found", 409: "Conflict", 422: "Unprocessable Content"})
 # Reasons that mean an invalid request (422) rather than a conflict with the current state (409).
 UNPROCESSABLE: Final = frozenset(
     {
@@ -68,17 +69,24 @@ def result_reply(result: OpResult, says: Mapping[str, object] = MappingProxyType
 
     Args:
         says: further fields of a successful response.
+
+    Raises:
+        Problem: 403 for a change outside the caller's scope; raised so that the listener audits it.
     """
     if result.kind == "done":
         return json_reply({**result.detail, **says, "again": result.again})
     reason = result.reason or result.kind
     problem = refusal(reason, {**result.detail, "reason": reason, "again": result.again})
+    if reason == OUT_OF_SCOPE:
+        raise problem
     return Reply(problem.status, problem.body(), CONTENT_TYPE)
 
 
 def refusal(code: str, detail: Mapping[str, object] = MappingProxyType({})) -> Problem:
     """Return the error for one of the state machine's reason codes."""
     status = 404 if code.startswith("no_such_") else 422 if code in UNPROCESSABLE else CONFLICT
+    if code == OUT_OF_SCOPE:
+        status = 403
     advice = explain_refusal(code, detail)
     if code == OUTCOME_UNKNOWN:  # not a 503, because no retry can resolve it
         return Problem(status, "Outcome Unknown", f"Outcome unknown: {advice}.", "unknown", code=code, fields=detail)

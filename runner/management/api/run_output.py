@@ -11,12 +11,13 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.requests import MAX_ATTEMPT
 from fencepost.models.runs import OutputForm
+from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.parameters import allow_only, bad_request, number
-from fencepost.runner.management.api.permissions import visible_run
+from fencepost.runner.management.api.permissions import may_read_output, visible_run
 from fencepost.runner.management.api.ports import Member, Owner
-from fencepost.runner.management.api.replies import json_reply, unavailable
+from fencepost.runner.management.api.replies import json_reply, refusal, unavailable
 from fencepost.runner.management.forms.explain import has_keeper
 from fencepost.runner.schedule_spec import POD, REMOTE
 from fencepost.runner.workers.output_requests import NotRead
@@ -84,8 +85,10 @@ async def output(node: Member, owner: Owner, wanted: ReadOutput, principal: Prin
 
 
 def _attempt(db: sqlite3.Connection, wanted: ReadOutput, principal: Principal) -> Attempt:
-    """Return the requested or latest launched attempt, or raise a 409 if it has no captured output."""
+    """Return the requested or latest launched attempt, or raise 403 (out of scope) or 409 (no captured output)."""
     run = visible_run(db, principal, wanted.run_id)
+    if not may_read_output(principal, run):
+        raise refusal(OUT_OF_SCOPE, {"violation": "target", "run_id": run.run_id})
     if run.needs == REMOTE:
         detail = "A remote job's output stays with its engine; `fencepost show` has its result."
         raise Problem(409, "Conflict", detail, "not_done")

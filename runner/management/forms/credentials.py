@@ -26,6 +26,7 @@ def _file_credential(db: sqlite3.Connection, who: Principal) -> CredentialForm:
         role=who.role,
         namespaces=None if who.namespaces is None else tuple(sorted(who.namespaces)),
         pools=None if who.pools is None else tuple(sorted(who.pools)),
+        rate_limit=who.rate_limit,
         open_attempts=_open_attempts(db, who.name, who.role),
     )
 
@@ -38,6 +39,8 @@ def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int)
         role=row.role,
         namespaces=row.namespaces,
         pools=row.pools,
+        targets=row.targets,
+        rate_limit=row.rate_limit,
         added=instant_text(row.added_ms),
         by=row.added_by,
         joined=None if row.joined_ms is None else instant_text(row.joined_ms),

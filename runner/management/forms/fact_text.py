@@ -23,6 +23,7 @@ LOSS_REASONS: Final = {
 _WHY: Final = legacy_text.EVENT_WHY | {
     "backup": "from {voter}, up to log entry {index}",
     "clock_accepted": "clock change accepted",
+    "credential": legacy_text.EVENT_WHY["credential"] + "[, targets {targets: }][, rate limit {rate_limit}/s]",
     "forced": "forced: {reason}",
     "refused": "{request}: {count} rejected by {voter}[, from {address}]",
     "replace_voter": "{voter}, new disk {disk_id}",

@@ -103,6 +103,7 @@ _ADVICE: Final = {
         "fencepost delete",
     ),
     "out_of_range": Advice("a number or timestamp is out of range"),
+    "out_of_scope": Advice("this credential is limited to some targets", "use a credential with a wider scope"),
     "permit_unused": Advice(
         "the worker may still use its permit to launch the job", "attest once the permit has expired"
     ),
@@ -153,6 +154,13 @@ _ADVICE: Final = {
     "until_has_passed": Advice("--until is in the past", "give a future time"),
     "value_taken": Advice("another credential has this token", "join again"),
 }
+_VIOLATIONS: Final = {
+    "dependency": "that schedule is linked through `after`, and its target is not allowed",
+    "operation": "it cannot change endpoints, notification rules or pools",
+    "secret": "it cannot refer to secrets or set pod.spec",
+    "target": "this target is not one of them",
+    "unfinished_run": "an unfinished run of the schedule has a target that is not allowed",
+}
 _SUBJECTS: Final = ("schedule", "endpoint", "pool", "run_id", "state", "scheduled_for", "ran_as")
 _NOTES: Final = {"heard": "last report: {}", "after": "the permit expires at {}", "holds": "{}"}
 
@@ -162,6 +170,8 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
     advice, detail = _ADVICE.get(reason, Advice(reason.replace("_", " "))), with_text_fields(detail)
     subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]
+    if detail.get("violation") in _VIOLATIONS:
+        notes.append(_VIOLATIONS[detail["violation"]])
     return advice._replace(summary="; ".join([advice.summary + (f" ({subjects})" if subjects else ""), *notes]))
 
 

@@ -4,6 +4,8 @@ import sqlite3
 from functools import partial
 from typing import Final
 
+from msgspec import UNSET
+
 from fencepost.cluster.http.auth import Principal, digest_of
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
@@ -15,6 +17,7 @@ from fencepost.models.requests import (
     RevokeCredentialBody,
     RotateCredentialBody,
 )
+from fencepost.models.scope import pattern_error
 from fencepost.runner.authorization import HANDS_OUT, JOIN
 from fencepost.runner.checkpoint.apply.credentials import join_refusal
 from fencepost.runner.checkpoint.ops import (
@@ -78,9 +81,16 @@ def post_add_credential(request: Request) -> ParsedRequest:
         raise Problem(403, "Forbidden", detail, "not_done")
     if body.pools is not None and body.role != "worker":
         raise parameters.bad_request("Only a worker has pools.")
+    if body.targets is not None and (body.role != "operator" or body.namespaces is None):
+        raise parameters.bad_request("targets requires the operator role and a list of namespaces.")
+    if error := pattern_error(body.targets or ()):
+        raise parameters.bad_request(f"{error}.")
+    targets = UNSET if body.targets is None else tuple(body.targets)
     namespaces, pools = (None if names is None else tuple(names) for names in (body.namespaces, body.pools))
     return Change(
-        lambda operation, _: AddCredential(operation, body.name, body.role, namespaces, pools, body.invitation),
+        lambda operation, _: AddCredential(
+            operation, body.name, body.role, namespaces, pools, body.invitation, targets, body.rate_limit or UNSET
+        ),
         from_terms=Terms.for_invitation,
     )
 

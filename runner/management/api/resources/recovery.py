@@ -113,7 +113,7 @@ def unknown(
         run = queries.run(db, attempt.run_id) if attempt.run_id in visible else None
         if run is None or incarnation not in {None, attempt.incarnation}:
             continue
-        (seen,) = redact_output(principal, [attempt])
+        (seen,) = redact_output(principal, run, [attempt])
         zones = timezones(db, {run.schedule_id})
         found.append(unknown_form(run, seen, attestable.last_moved_ms(db, attempt), zones[run.schedule_id]))
         if len(found) == limit:

@@ -203,10 +203,10 @@ def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls
     """
     run = visible_run(db, principal, run_id)
     events = [
-        event_form(event, (run.namespace, run.schedule), with_evidence=may_read_output(principal))
+        event_form(event, (run.namespace, run.schedule), with_evidence=may_read_output(principal, run))
         for event in queries.events(db, run_id=run_id, limit=MOST_ROWS)
     ]
-    attempts, zones = redact_output(principal, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
+    attempts, zones = redact_output(principal, run, queries.attempts(db, run_id)), timezones(db, {run.schedule_id})
     form = show_form(run, attempts, events, _waits_for(db, run, calls), zones[run.schedule_id])
     return replace(form, restored=True) if predates_restore(queries.head(db), run) else form
 

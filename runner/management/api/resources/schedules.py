@@ -23,6 +23,7 @@ from fencepost.models.schedules import (
     CountForm,
     ScheduleForm,
 )
+from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops import (
     Delete,
     SetEnabled,
@@ -45,6 +46,7 @@ from fencepost.runner.management.api.permissions import (
     may_access,
     protect_global_rules,
 )
+from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import (
     MOST_ROWS,
     Calls,
@@ -101,7 +103,7 @@ def post_apply(request: Request) -> ParsedRequest:
     bounded = request.principal.namespaces is not None
     force = parameters.flag(request, "force")
     if parameters.flag(request, "dry_run"):
-        return Read(partial(preview, body=body, bounded=bounded, force=force))
+        return Read(partial(preview, body=body, bounded=bounded, force=force, targets=request.principal.targets))
     return DeferredChange(partial(prepare, body=body, bounded=bounded, force=force), again=Change(empty_op))
 
 
@@ -192,23 +194,26 @@ def count_schedules(db: sqlite3.Connection, principal: Principal, match: str) ->
 def definition(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> ApplyBody:
     """Export the schedule, rule or endpoint with this name as an apply body.
 
-    A schedule comes with its target, the endpoint that this names, and its calendars.
+    A schedule comes with its target, the endpoint that this names, and its calendars. Endpoints may hold secrets, so a
+    credential with target patterns gets none.
 
     Raises:
-        Problem: 404 if none exists; 409 if the schedule was deleted, which erases its target.
+        Problem: 403 if it is out of scope; 404 if none exists; 409 if the schedule was deleted, which erases its target.
     """
-    row = queries.endpoint(db, *named) if may_access(principal, named[0]) else None
+    row = queries.endpoint(db, *named) if may_access(principal, named[0]) and principal.targets is None else None
     schedule = None if row is not None and _is_missing_or_deleted(db, named) else live_schedule(db, principal, named)
     sent_to = {} if row is None else {row.name: row}
     if schedule is None:
         return ApplyBody(endpoints=tuple(map(endpoint_body, sent_to.values())))
     spec = schedule.spec
+    if principal.targets is not None and not allows_spec(principal.targets, spec):
+        raise refusal(OUT_OF_SCOPE, {"violation": "target", "schedule": "/".join(named)})
     if isinstance(spec.target, WebhookTarget | RemoteTarget) and (
         found := queries.endpoint(db, named[0], spec.target.endpoint)
     ):
         sent_to[found.name] = found
     calendars = tuple(CalendarBody(each.name, each.dates) for each in spec.calendars)
-    endpoints = tuple(map(endpoint_body, sent_to.values()))
+    endpoints = tuple(map(endpoint_body, sent_to.values())) if principal.targets is None else ()
     if isinstance(spec.trigger, OnNews):
         return ApplyBody(notify=(notify_body(spec),), endpoints=endpoints)
     return ApplyBody(schedules=(body_of(spec),), endpoints=endpoints, calendars=calendars)

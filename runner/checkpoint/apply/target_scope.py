@@ -1,0 +1,132 @@
+"""Confines the changes of a credential that is limited to some targets (see `fencepost.models.scope`).
+
+The check is part of applying a change, so a schedule cannot be redefined between the check and its effect. Operations
+that are not listed here are refused.
+"""
+
+import sqlite3
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from msgspec import Struct
+from msgspec.structs import astuple
+
+from fencepost.models.scope import matches
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Run, Schedule
+from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_needed, needs_of
+from fencepost.worker.protocol.targets import PodTarget, SecretName, WebhookTarget, kind_of
+
+OUT_OF_SCOPE: Final = "out_of_scope"
+
+_OPEN_TARGETS: Final = "SELECT DISTINCT needs, endpoint FROM runs WHERE schedule_id = ? AND ended_ms IS NULL"
+
+
+def allows_spec(targets: Sequence[str], spec: ScheduleSpec) -> bool:
+    """Return whether the patterns allow a schedule's own target. They never allow a notification rule."""
+    name = spec.target.endpoint if isinstance(spec.target, WebhookTarget) else needs_of(spec.target)
+    return not isinstance(spec.trigger, OnNews) and matches(targets, kind_of(spec.target), name)
+
+
+def allows_run(targets: Sequence[str], run: Run) -> bool:
+    """Return whether the patterns allow the target that a run was created with. They never allow a notification."""
+    return not run.is_notice and matches(targets, kind_needed(run.needs, run.endpoint), run.endpoint or run.needs)
+
+
+class ScopeCheck:
+    """Checks one change against target patterns. Each method returns the refusal, or None, and writes nothing."""
+
+    def __init__(self, db: sqlite3.Connection, targets: Sequence[str]) -> None:
+        self._db, self._targets = db, targets
+        self._checked: set[str] = set()
+        self._dependants: dict[str, dict[str, dict[str, str]]] = {}
+
+    def check_change(self, op: ops.Op) -> OpResult | None:
+        """Check everything that an operation could start or alter. Missing objects are left to its handler."""
+        match op:
+            case ops.Apply(pools=(), endpoints=()):
+                return self.check_definitions(op.schedules)
+            case ops.Trigger() | ops.Backfill() | ops.SetEnabled() | ops.Delete():
+                return self._check_schedule(queries.schedule_named(self._db, op.namespace, op.name))
+            case ops.CancelOp() | ops.Rerun():
+                return self._check_run(op.run_id)
+            case ops.Redeliver():
+                missed = (queries.schedule(self._db, each.schedule_id) for each in op.missed)
+                return _first(map(self._check_run, op.run_ids)) or _first(map(self._check_schedule, missed))
+            case _:
+                return _refuse("operation")
+
+    def check_definitions(self, specs: Iterable[ScheduleSpec]) -> OpResult | None:
+        """Check new definitions, the schedules that they replace and those that they depend on."""
+        for spec in specs:
+            if not allows_spec(self._targets, spec):
+                return _refuse("target", spec)
+            if _names_secret(spec.target):
+                return _refuse("secret", spec)
+            if isinstance(spec.trigger, After):  # a dependant prevents the deletion of its upstream schedule
+                upstream = queries.schedule_named(self._db, spec.namespace, spec.trigger.schedule)
+                if upstream is not None and self._is_forbidden(upstream):
+                    return _refuse("dependency", upstream.spec)
+            if refusal := self._check_schedule(queries.schedule_named(self._db, spec.namespace, spec.name)):
+                return refusal
+        return None
+
+    def _check_run(self, run_id: str) -> OpResult | None:
+        """Check a run and its schedule, whose overlap slot and dependants it affects."""
+        run = queries.run(self._db, run_id)
+        if run is None:
+            return None
+        if not allows_run(self._targets, run):
+            return OpResult("refused", OUT_OF_SCOPE, detail={"violation": "target", "run_id": run_id})
+        return self._check_schedule(queries.schedule(self._db, run.schedule_id))
+
+    def _check_schedule(self, row: Schedule | None, violation: str = "target") -> OpResult | None:
+        """Check a stored schedule, its unfinished runs and, recursively, its dependants; each only once."""
+        if row is None or row.schedule_id in self._checked:
+            return None
+        self._checked.add(row.schedule_id)
+        if self._is_forbidden(row):
+            return _refuse(violation, row.spec)
+        for needs, endpoint in self._db.execute(_OPEN_TARGETS, (row.schedule_id,)).fetchall():
+            if not matches(self._targets, kind_needed(needs, endpoint), endpoint or needs):
+                return _refuse("unfinished_run", row.spec)
+        namespace = row.spec.namespace
+        if namespace not in self._dependants:
+            self._dependants[namespace] = queries.dependants(self._db, namespace)
+        ids = self._dependants[namespace].get(row.spec.name, {}).values()
+        return _first(self._check_schedule(queries.schedule(self._db, each), "dependency") for each in ids)
+
+    def _is_forbidden(self, row: Schedule) -> bool:
+        """Return whether a stored definition is out of scope. A deleted schedule has no target, so it is not."""
+        if row.deleted_ms is not None:
+            return isinstance(row.spec.trigger, OnNews)
+        return not allows_spec(self._targets, row.spec)
+
+
+def _names_secret(value: object) -> bool:
+    """Return whether a target refers to a secret at any depth. A full pod spec counts, because it can mount any."""
+    pending = [value]
+    while pending:
+        match each := pending.pop():
+            case SecretName() | PodTarget(spec=dict()):
+                return True
+            case Struct():
+                pending += astuple(each)
+            case dict():
+                pending += each.values()
+            case tuple() | list():
+                pending += each
+    return False
+
+
+def _first(refusals: Iterable[OpResult | None]) -> OpResult | None:
+    """Return the first refusal without evaluating the rest, or None."""
+    return next(filter(None, refusals), None)
+
+
+def _refuse(violation: str, spec: ScheduleSpec | None = None) -> OpResult:
+    """Build an `out_of_scope` refusal that names the broken rule and the schedule, if any."""
+    subject = {} if spec is None else {"schedule": f"{spec.namespace}/{spec.name}"}
+    return OpResult("refused", OUT_OF_SCOPE, detail={"violation": violation, **subject})
