@@ -189,3 +189,15 @@ tests:
         eval_time: 110m
         exp_samples: [{labels: '{alertname="FencepostBackupOld"}', value: 1}]
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 160m}
+
+  - name: An endpoint fails for 20 minutes and then recovers.
+    interval: 1m
+    input_series:
+      - {series: 'fencepost_owner{job="fencepost", instance="a"}', values: '1x30'}
+      - {series: 'fencepost_endpoint_unhealthy{job="fencepost", instance="a", endpoint="shop/orders"}', values: '1x20 stale'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 10m}
+      - expr: count by (alertname, endpoint) (ALERTS{alertstate="firing"})
+        eval_time: 18m
+        exp_samples: [{labels: '{alertname="FencepostEndpointUnhealthy", endpoint="shop/orders"}', value: 1}]
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 25m}

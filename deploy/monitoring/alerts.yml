@@ -129,6 +129,17 @@ groups:
             `fencepost why {{ $labels.namespace }}/{{ $labels.schedule }}` lists missed occurrences.
             Once the cause is fixed: `fencepost trigger {{ $labels.namespace }}/{{ $labels.schedule }}`, or wait for the next run.
 
+      - alert: FencepostEndpointUnhealthy
+        expr: max without (instance) (fencepost_endpoint_unhealthy) == 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Webhook endpoint {{ $labels.endpoint }} is failing, or disabled with deliveries waiting."
+          description: >-
+            `fencepost endpoints` shows its state. Once the receiver is fixed, run
+            `fencepost endpoint enable {{ $labels.endpoint }}` and redeliver as in docs/how-to/send-webhooks.md.
+
       - alert: FencepostBackupOld
         expr: time() - max without (instance) (fencepost_last_backup_timestamp_seconds) > 2 * 86400
         for: 1h

@@ -125,7 +125,8 @@ def redelivery_preview(preview: RedeliveryForm) -> Page:
     missed = sum(each.count for each in preview.missed)
     lines = [f"would send {preview.count}: {len(preview.runs)} finished, {missed} missed"]
     if preview.more_from:
-        lines.append(f"request limit reached; send these, then repeat with --since {preview.more_from}")
+        resume = f"--after {preview.cursor}" if preview.cursor else f"--since {preview.more_from}"
+        lines.append(f"request limit reached; send these, then repeat with {resume}")
     return lines + [
         f"would omit {row.count} from {row.scheduled_for} to {row.scheduled_until}: the schedule has changed since"
         for row in preview.unclear

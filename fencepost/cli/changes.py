@@ -2,6 +2,7 @@
 
 from argparse import Namespace
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from typing import Final
 
 from fencepost.cli import change_text, schedule_text
@@ -20,6 +21,7 @@ from fencepost.cli.shell import (
     time_argument,
 )
 from fencepost.client import api
+from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Mistake
 from fencepost.models.requests import (
     BackfillBody,
@@ -33,6 +35,9 @@ from fencepost.models.requests import (
     RerunBody,
     WorkerBody,
 )
+from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
+from fencepost.runner.calendar.moment import parse_utc_ms
+from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text, uuid7_ms
 
 _WAIT: Final = "stream the output until the run finishes; exit with 1 if it fails"
 
@@ -52,7 +57,9 @@ def add_changes(commands: Commands) -> None:
     )
     disable = _add_schedule_command(commands, "disable", "Pause a schedule. Unfinished runs continue.", _disable)
     disable.add_argument(
-        "--until", metavar="TIME", help="resume at this time, without catch-up (ISO 8601; UTC unless it has an offset)"
+        "--until",
+        metavar="TIME",
+        help="resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)",
     )
     description = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
     _add_schedule_command(commands, "delete", description, _delete)
@@ -172,8 +179,21 @@ def _enable(arguments: Namespace, shell: Shell) -> Exit:
 
 def _disable(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
-    until = None if arguments.until is None else time_argument(arguments.until, "--until")
-    return shell.change(arguments, api.disable(DisableBody(name.namespace, name.name, until)))
+    key = shell.key(arguments)
+    until = None if arguments.until is None else _resume_time(arguments.until, uuid7_ms(key) or shell.now_ms())
+    keyed = Namespace(**{**vars(arguments), "key": key})
+    return shell.change(keyed, api.disable(DisableBody(name.namespace, name.name, until)))
+
+
+def _resume_time(text: str, key_ms: int) -> str:
+    """Convert `--until` to a timestamp. A duration counts from the key's time, so a retry sends the same request."""
+    at_ms = parse_utc_ms(text)
+    if at_ms is None:
+        with suppress(BadDuration):
+            at_ms = key_ms + parse_duration_ms(text)
+    if at_ms is None or at_ms > LATEST_INSTANT_MS:
+        raise Mistake(f"--until {quoted(text)} is not a valid timestamp or duration; write 2026-03-29T01:00:00Z or 2h")
+    return instant_text(at_ms)
 
 
 def _delete(arguments: Namespace, shell: Shell) -> Exit:
@@ -241,6 +261,7 @@ def _add_redeliver(commands: Commands) -> None:
         "--endpoint", metavar="NS/NAME", help="redeliver this endpoint's failed and missed deliveries; requires --since"
     )
     redeliver.add_argument("--since", metavar="ISO", help="earliest scheduled time (UTC unless it has an offset)")
+    redeliver.add_argument("--after", metavar="CURSOR", help="continue from the cursor that the previous batch printed")
     redeliver.add_argument("--delivered", action="store_true", help="include successful deliveries")
     redeliver.add_argument("--dry-run", action="store_true", help="count the deliveries without sending them")
     add_output_options(redeliver, " (with --dry-run)")
@@ -259,6 +280,7 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
         endpoint=endpoint,
         since=None if arguments.since is None else time_argument(arguments.since, "--since"),
         delivered=arguments.delivered,
+        after=arguments.after,
     )
     if not arguments.dry_run:
         return shell.change(arguments, api.redeliver(body))

@@ -10,7 +10,7 @@ from typing import Final, Literal
 
 from fencepost.client.formatting import plural
 from fencepost.client.health import CERTIFICATE_WARNING_DAYS, Quorum, can_vote
-from fencepost.client.problems import describe_tolerance
+from fencepost.client.problems import describe_tolerance, job_problems
 from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
 from fencepost.cluster.storage.disk_space import LOW_BYTES
 from fencepost.config.layout import FOLDER
@@ -71,6 +71,7 @@ def evaluate(facts: Sequence[Facts]) -> list[Finding]:
                 result = [
                     *_credential_mismatches(each.config.token, nodes, each.voters),
                     _management(each.voters, voter_runs=voter_runs),
+                    *_failing_endpoints(each.voters),
                     *_notification_coverage(each.voters),
                 ]
         found += [Finding(each.file.name, *one) for one in result]
@@ -406,6 +407,14 @@ def _admission(voters: Mapping[str, Probe]) -> Iterator[Check]:
             yield "voters", *_connection_problem("a voter", url, probe, starting=False)
     if accepting:
         yield from _clocks(accepting, Timing().clock_step_s)
+
+
+def _failing_endpoints(voters: Mapping[str, Probe]) -> Iterator[Check]:
+    """Yield a note for each unhealthy webhook endpoint, according to the first voter that responded."""
+    status = next(filter(None, (probe.decode(StatusForm) for probe in voters.values())), None)
+    for problem in () if status is None else job_problems(status):
+        if problem.code == "endpoint":
+            yield "endpoint", "note", problem.message.removesuffix(".")
 
 
 def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:

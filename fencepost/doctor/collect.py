@@ -88,7 +88,7 @@ def _facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
             case "client":
                 config = load_client(file)
                 urls = {url: url for url in config.management_urls}
-                probes = probe_all(urls, api.status().target, config.token, clocks.wall_s)
+                probes = probe_all(urls, api.status().target, config.token, clocks.wall_s, config.tls)
                 return ClientFacts(file=file, config=config, voters=probes)
             case _:
                 pass

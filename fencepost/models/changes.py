@@ -187,12 +187,14 @@ class Redelivered(Decided):
     """The runs queued for redelivery.
 
     Attributes:
+        cursor: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it is exact.
         more_from: if the request limit was reached, the `since` for the next request.
     """
 
     runs: list[str]
     left: list[NotSent]
     more_from: str | UnsetType = UNSET
+    cursor: str | UnsetType = UNSET
 
 
 class Frozen(Decided):

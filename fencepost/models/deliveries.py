@@ -125,6 +125,7 @@ class RedeliveryForm(Struct, frozen=True, kw_only=True):
 
     Attributes:
         count: total number of deliveries.
+        cursor: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it is exact.
         more_from: if the request limit was reached, the `since` for the next request; otherwise null.
         unclear: missed ranges that are omitted because they do not match the schedule's current definition.
     """
@@ -134,4 +135,5 @@ class RedeliveryForm(Struct, frozen=True, kw_only=True):
     missed: list[MissedForm]
     count: int
     more_from: str | None
+    cursor: str | None = None
     unclear: list[MissedRangeForm]

@@ -325,6 +325,7 @@ class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
         endpoint: `NAMESPACE/NAME`; requires `since` (RFC 3339, UTC unless it has an offset).
         delivered: include successful deliveries.
         dry_run: report the deliveries without sending them; requires `endpoint`.
+        after: the `cursor` of the previous response, to continue exactly where it stopped.
     """
 
     run_id: RunId | None = None
@@ -332,6 +333,7 @@ class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaul
     since: str | None = None
     delivered: bool = False
     dry_run: bool = False
+    after: Annotated[str, Meta(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z")] | None = None
 
 
 class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):

@@ -130,7 +130,7 @@ def document() -> dict[str, Any]:
         "info": {"title": "Fencepost: admission", "version": "1", "description": ABOUT},
         "servers": [{"url": "http://127.0.0.1:7201", "description": "The admission listener of one voter."}],
         "security": [{"bearer": []}],
-        "paths": {path: {"post": _operation(path)} for path in OPERATIONS},
+        "paths": {path: {"post": _operation(path)} for path in OPERATIONS} | _credential_paths(),
         "components": {
             "securitySchemes": {
                 "bearer": {"type": "http", "scheme": "bearer", "description": "A credential of role worker."}
@@ -168,6 +168,30 @@ def _operation(path: str) -> dict[str, Any]:
             **dict(sorted(refs.items())),
         },
     }
+
+
+def _credential_paths():
+    """Return the routes about the worker's own credential, which every voter answers."""
+    errors = {
+        each: {"$ref": f"#/components/responses/{PROBLEMS[each][0]}"} for each in ("400", "401", "403", "429", "503")
+    }
+    pools = {"description": "The allowed pools; null for all.", "type": ["array", "null"], "items": {"type": "string"}}
+    as_json = {
+        "application/json": {"schema": {"type": "object", "properties": {"pools": pools}, "required": ["pools"]}}
+    }
+    as_pem = {"application/x-pem-file": {"schema": {"type": "string"}}}
+    scope = {
+        "operationId": "scope",
+        "summary": "List the pools that the credential may serve",
+        "responses": {"200": {"description": "Success.", "content": as_json}, **errors},
+    }
+    certificate = {
+        "operationId": "certificate",
+        "summary": "Renew the worker's TLS certificate",
+        "requestBody": {"description": "A certificate signing request.", "required": True, "content": as_pem},
+        "responses": {"200": {"description": "The certificate.", "content": as_pem}, **errors},
+    }
+    return {"/v1/scope": {"get": scope}, "/v1/certificate": {"post": certificate}}
 
 
 def _content(name: str) -> dict[str, Any]:

@@ -18,7 +18,7 @@ from fencepost.cluster.http.listener import Listener, bound
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.admission import service
 from fencepost.runner.admission.routes import MAX_ADMISSION_BODY_BYTES, admission_routes
-from fencepost.runner.authorization import ADMISSION, JOIN
+from fencepost.runner.authorization import ADMISSION, JOIN, LISTENERS
 from fencepost.worker.protocol import (
     Accept,
     CannotTell,
@@ -53,7 +53,8 @@ def test_the_page_is_the_document() -> None:
 
 def test_paths_methods_and_roles_are_those_of_the_routes() -> None:
     routes = admission_routes(voter().admission)
-    assert {(route.path, route.method.lower()) for route in routes} == {
+    # The management contract describes joining.
+    assert {(path, method.lower()) for method, path in LISTENERS["admission"] if path != JOIN} == {
         (path, method) for path, methods in DOCUMENT["paths"].items() for method in methods
     }
     assert {role for route in routes for role in ADMISSION[route.method, route.path].roles} == {"worker"}
@@ -333,7 +334,7 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
             message: Any = POLL if path == "/v1/poll" else MESSAGES[path]
             for kind in ("application/json", "application/msgpack"):
                 assert (await at.send(path, message, kind=kind)).status == 421
-    stated = {(path, each) for path, one in DOCUMENT["paths"].items() for each in one["post"]["responses"]}
+    stated = {(path, each) for path in OPERATIONS for each in DOCUMENT["paths"][path]["post"]["responses"]}
     assert at.seen == stated
 
 

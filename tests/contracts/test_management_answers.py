@@ -527,5 +527,10 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
         if name in forms or name in {"Problem", "ScheduleForm", "BlockedForm", "Healthy", "Ready", "NotReady"}
         for member in form.get("properties", ())
     }
-    told -= {"Problem.holds", "Problem.quota", "Redelivered.more_from"}  # they take thousands of rows
+    told -= {
+        "Problem.holds",
+        "Problem.quota",
+        "Redelivered.more_from",
+        "Redelivered.cursor",
+    }  # they take thousands of rows
     assert not (missing := sorted(told - at.members)), " ".join(missing)

@@ -13,9 +13,10 @@ from msgspec.structs import astuple
 
 from fencepost.models.scope import matches
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Run, Schedule
-from fencepost.runner.checkpoint.tables import queries
+from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_needed, needs_of
 from fencepost.worker.protocol.targets import PodTarget, SecretName, WebhookTarget, kind_of
 
@@ -50,6 +51,11 @@ class ScopeCheck:
                 return self.check_definitions(op.schedules)
             case ops.Trigger() | ops.Backfill() | ops.SetEnabled() | ops.Delete():
                 return self._check_schedule(queries.schedule_named(self._db, op.namespace, op.name))
+            case SubmitJob():
+                return self.check_definitions([op.spec])
+            case CancelJob():
+                job = jobs.named(self._db, op.namespace, op.name)
+                return None if job is None or allows_spec(self._targets, job.spec) else _refuse("target", job.spec)
             case ops.CancelOp() | ops.Rerun():
                 return self._check_run(op.run_id)
             case ops.Redeliver():

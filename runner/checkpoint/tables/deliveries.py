@@ -52,10 +52,10 @@ def newest(
 
 
 def ended(
-    db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, limit: int
+    db: sqlite3.Connection, endpoint: EndpointName, states: Sequence[RunState], since_ms: int, after: str, limit: int
 ) -> list[tuple[int, str]]:
-    """Return the time and id of an endpoint's deliveries in these states since `since_ms`, oldest first."""
-    from_id = RunCursor(since_ms, 0, "").first_run_id
+    """Return the time and id of an endpoint's deliveries in these states since `since_ms` and past the ID `after`, in order."""
+    from_id = max(RunCursor(since_ms, 0, "").first_run_id, f"{after} ")  # the space makes `after` exclusive
     rows = (db.execute(_ENDED, (*endpoint, state.value, from_id, limit)).fetchall() for state in states)
     return sorted(row for several in rows for row in several)[:limit]
 

@@ -5,10 +5,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import islice
 from typing import Final
+from uuid import UUID
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.deliveries import MissedForm, RedeliveryForm
+from fencepost.runner import ids
 from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing_of
 from fencepost.runner.calendar.tally import pieces
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
@@ -34,11 +36,13 @@ class RedeliveryRequest:
 
     Attributes:
         delivered: include successful deliveries.
+        after: the cursor of the previous batch, a run ID; empty for the first.
     """
 
     endpoint: tuple[str, str]
     since_ms: int
     delivered: bool
+    after: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,12 +61,14 @@ class Selection:
     Attributes:
         more_from_ms: where to continue if the selection exceeds one operation.
         unclear: ranges that the current definition does not reproduce.
+        cursor: the last selected run ID, if more remain.
     """
 
     run_ids: tuple[str, ...]
     missed: tuple[MissedInstants, ...]
     more_from_ms: int | None
     unclear: tuple[SkipRange, ...]
+    cursor: str | None
 
 
 def list_deliveries(
@@ -145,6 +151,7 @@ def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
         count=len(found.run_ids) + sum(each.count for each in missed),
         more_from=None if found.more_from_ms is None else instant_text(found.more_from_ms),
         unclear=[missed_form(each) for each in found.unclear],
+        cursor=found.cursor,
     )
 
 
@@ -154,7 +161,7 @@ def _change(steps: Steps[Selection], asked: RedeliveryRequest) -> Steps[Change]:
     if not found.run_ids and not found.missed:
         words = f"no delivery to {'/'.join(asked.endpoint)} failed or was missed since {instant_text(asked.since_ms)}"
         raise Problem(409, "Conflict", f"Refused: {words}.", "not_done")
-    more = {} if found.more_from_ms is None else {"more_from": instant_text(found.more_from_ms)}
+    more = {} if found.more_from_ms is None else {"more_from": instant_text(found.more_from_ms), "cursor": found.cursor}
     return Change(lambda operation, _: Redeliver(operation, found.run_ids, found.missed, asked.delivered), more)
 
 
@@ -177,43 +184,55 @@ def _select(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Princip
     """Return steps that select the oldest deliveries to resend; raise if the endpoint is not visible or is off."""
     _require_enabled(_visible_endpoint(db, principal, asked.endpoint))
     states = (RunState.FAILED, RunState.SKIPPED, *((RunState.SUCCEEDED,) if asked.delivered else ()))
-    runs = deliveries.ended(db, asked.endpoint, states, asked.since_ms, MAX_WAITING + 1)
+    since_ms = max(asked.since_ms, UUID(asked.after).int >> 80 if asked.after else 0)  # an ID starts with its time
+    runs = deliveries.ended(db, asked.endpoint, states, since_ms, asked.after, MAX_WAITING + 1)
     stretches = [
-        _Stretch(schedule, skip, max(skip.first_ms, asked.since_ms, (schedule.pruned_before_ms or 0) + 1))
+        _Stretch(schedule, skip, max(skip.first_ms, since_ms, (schedule.pruned_before_ms or 0) + 1))
         for schedule in deliveries.schedules_to(db, asked.endpoint)
-        for skip in deliveries.missed(db, schedule.schedule_id, asked.since_ms)
+        for skip in deliveries.missed(db, schedule.schedule_id, since_ms)
     ]
-    return _take_oldest(runs, sorted(stretches, key=lambda each: each.from_ms))
+    return _take_oldest(
+        runs, sorted(stretches, key=lambda each: each.from_ms), queries.head(db).cluster_id, asked.after
+    )
 
 
-def _take_oldest(runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch]) -> Steps[Selection]:
-    """Select the oldest runs and missed occurrences that fit into one operation.
+def _take_oldest(
+    runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch], cluster_id: str, after: str
+) -> Steps[Selection]:
+    """Select the oldest runs and missed occurrences beyond the run ID `after` that fit into one operation.
 
-    Deliveries with the same time stay in one batch, unless they alone exceed it. Missed occurrences then go first, and
-    `more_from_ms` is that same time: the next request skips this batch as long as it is queued.
+    Run IDs sort by time and are known before a missed occurrence has a run, so the last one is an exact cursor.
+    Deliveries with the same time stay in one batch, unless they alone exceed it.
     """
+
+    def id_of(each: _Stretch, at_ms: int) -> str:
+        """Return the ID that a missed occurrence's run will have."""
+        return ids.run_id(cluster_id, each.schedule.schedule_id, instant_text(at_ms), at_ms)
+
     missed: list[tuple[_Stretch, list[int]]] = []
     unclear: list[SkipRange] = []
-    room = MAX_WAITING
     for each in stretches:
-        instants = yield from _instants(each, room + 1)
+        instants = yield from _instants(each, MAX_WAITING + 2)
         if instants is None:
             unclear.append(each.skip)
-        elif instants:
-            missed.append((each, instants))
-    every = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, instants in missed for at_ms in instants])
-    more_from_ms = every[room] if len(every) > room else None
-    if more_from_ms is not None and more_from_ms == every[0]:
-        missed = [(each, instants[:1]) for each, instants in missed if instants[0] == more_from_ms][:room]
-        runs = runs[: room - len(missed)]
-    elif more_from_ms is not None:
-        runs = [each for each in runs if each[0] < more_from_ms]
-        missed = [(each, [at_ms for at_ms in instants if at_ms < more_from_ms]) for each, instants in missed]
+        elif instants:  # only the first can share the cursor's time
+            missed.append((each, instants if id_of(each, instants[0]) > after else instants[1:]))
+    times = sorted([at_ms for at_ms, _ in runs] + [at_ms for _, instants in missed for at_ms in instants])
+    more_from_ms = cursor = None
+    if len(times) > MAX_WAITING:
+        more_from_ms = times[MAX_WAITING]
+        last_ms = max(times[0], more_from_ms - 1)
+        missed = [(each, [at_ms for at_ms in instants if at_ms <= last_ms]) for each, instants in missed]
+        candidates = [run_id for at_ms, run_id in runs if at_ms <= last_ms]
+        candidates += [id_of(each, at_ms) for each, instants in missed for at_ms in instants]
+        cursor = sorted(candidates)[:MAX_WAITING][-1]
+        runs = [each for each in runs if each[1] <= cursor]
+        missed = [(each, [at_ms for at_ms in instants if id_of(each, at_ms) <= cursor]) for each, instants in missed]
     ops = []
     for each, instants in missed:
         if instants:
             ops.append((yield from _split_range(each, instants)))
-    return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear))
+    return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear), cursor)
 
 
 def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:

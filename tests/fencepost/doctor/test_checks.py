@@ -16,6 +16,7 @@ from fencepost.doctor.report import as_page
 from fencepost.runner.settings import Timing
 from fencepost.worker.protocol.slots import Places
 from fencepost.worker.timing import Timing as WorkerTiming
+from tests.rigs.management import cluster, decoded
 
 LISTEN = Listen(Address("10.0.0.1", 7101), Address("10.0.0.1", 7201), Address("127.0.0.1", 7301))
 NODE = NodeConfig(
@@ -270,3 +271,10 @@ def test_mixed_tzdata_is_reported():
 def test_a_voter_with_a_full_disk_does_not_count_toward_the_quorum():
     peers = [{"name": name, "connected": True, "suffrage": "voter", "full": name == "node3"} for name in ALL]
     assert "tolerated: 0" in told(node(ALL | {"node2": runs("node2", voters=peers)}))
+
+
+async def test_failing_endpoints_are_reported():
+    status = decoded(await cluster()[0].ask("GET", "/v1/status"))
+    failing = status | {"held_up": [{"name": "shop/orders", "waiting": 2, "says": "it returns 500"}]}
+    assert "endpoint" not in told(client(Probe(how="answered", status=200, body=status)))
+    assert "endpoint shop/orders: it returns 500" in told(client(Probe(how="answered", status=200, body=failing)))

@@ -291,7 +291,8 @@ async def _fail(live: LiveOwner, owner: Voter, run_id: str, status: int = 503) -
 
 
 @pytest.mark.parametrize("failed", [0, 2, 4])
-async def test_redelivery_splits_deliveries_that_share_a_time(failed, monkeypatch):
+@pytest.mark.parametrize("by_cursor", [False, True])
+async def test_redelivery_splits_deliveries_that_share_a_time(failed, by_cursor, monkeypatch):
     monkeypatch.setattr("fencepost.runner.management.api.deliveries.MAX_WAITING", 3)
     owner, _, live = live_cluster()
     hooks = [HOOK | {"name": f"hook-{n}", "every_s": 60, "retry": {"attempts": 1}} for n in range(4)]
@@ -306,6 +307,10 @@ async def test_redelivery_splits_deliveries_that_share_a_time(failed, monkeypatc
         else:
             live.commit(Materialise(*plan, (Missed(at_ms, at_ms, 1, "missed_window"),), ()))
     first = decoded(await change(owner, "/v1/redeliver", ALL | {"since": instant_text(at_ms)}, 2))
-    second = decoded(await change(owner, "/v1/redeliver", ALL | {"since": first["more_from"]}, 3))
+    resume = {"since": first["more_from"]}
+    if by_cursor:  # the first batch fails again before the second is requested
+        owner.db.execute("UPDATE runs SET state = 'Failed', ended_ms = ?", (at_ms,))
+        resume["after"] = first["cursor"]
+    second = decoded(await change(owner, "/v1/redeliver", ALL | resume, 3))
     assert (len(first["runs"]), len(second["runs"]), second.get("more_from")) == (3, 1, None)
     assert len({*first["runs"], *second["runs"]}) == 4

@@ -84,7 +84,7 @@ def get_deliveries(request: Request) -> ParsedRequest:
 @router.post("/v1/redeliver", RedeliverBody, changes.Redelivered, RedeliveryForm, precondition=require_visible_runs)
 def post_redeliver(request: Request) -> ParsedRequest:
     body = plain_body(request, RedeliverBody)
-    if body.run_id is not None and (body.endpoint, body.since, body.dry_run) == (None, None, False):
+    if body.run_id is not None and (body.endpoint, body.since, body.after, body.dry_run) == (None, None, None, False):
         of_run = partial(
             deliveries.prepare_one, run_id=body.run_id, principal=request.principal, delivered=body.delivered
         )
@@ -92,7 +92,9 @@ def post_redeliver(request: Request) -> ParsedRequest:
     if body.run_id is not None or body.endpoint is None or body.since is None:
         raise parameters.bad_request("Name one run, or an endpoint and since.")
     name = parameters.split_name(body.endpoint, "endpoint")
-    asked = deliveries.RedeliveryRequest(name, parameters.parse_timestamp(body.since, "since"), body.delivered)
+    asked = deliveries.RedeliveryRequest(
+        name, parameters.parse_timestamp(body.since, "since"), body.delivered, body.after or ""
+    )
     if body.dry_run:
         return Read(partial(deliveries.preview, asked=asked, principal=request.principal))
     again = Change(deliveries.empty_op)
