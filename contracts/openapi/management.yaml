@@ -3158,6 +3158,24 @@ components:
           items:
             type: string
           default: null
+        targets:
+          description: target patterns that it may schedule, such as `task:billing.*`; null for all.
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+          maxItems: 64
+          minItems: 1
+          default: null
+        rate_limit:
+          description: changes per second; null for the default.
+          type:
+          - integer
+          - 'null'
+          minimum: 1
+          maximum: 100000
+          default: null
     Applied:
       description: The result of an apply. Pools and endpoints are listed only if they changed.
       type: object
@@ -3887,6 +3905,8 @@ components:
       - role
       - namespaces
       - pools
+      - targets
+      - rate_limit
       - added
       - by
       - joined
@@ -3913,6 +3933,18 @@ components:
           - 'null'
           items:
             type: string
+        targets:
+          description: target patterns that it may schedule, such as `task:billing.*`; null for all.
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+        rate_limit:
+          description: changes per second; null for the default.
+          type:
+          - integer
+          - 'null'
         added:
           description: creation time; null if it is defined in the voters' configuration files.
           type:
@@ -4390,6 +4422,16 @@ components:
           - 'null'
           items:
             type: string
+        targets:
+          type:
+          - array
+          - 'null'
+          items:
+            type: string
+        rate_limit:
+          type:
+          - integer
+          - 'null'
         invited_by:
           type:
           - string
@@ -5470,6 +5512,13 @@ components:
           description: report the deliveries without sending them; requires `endpoint`.
           type: boolean
           default: false
+        after:
+          description: the `cursor` of the previous response, to continue exactly where it stopped.
+          type:
+          - string
+          - 'null'
+          pattern: ^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$
+          default: null
     Redelivered:
       description: The runs queued for redelivery.
       type: object
@@ -5492,6 +5541,10 @@ components:
         more_from:
           description: if the request limit was reached, the `since` for the next request.
           type: string
+        cursor:
+          description: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it
+            is exact.
+          type: string
     RedeliveryForm:
       description: The result of a redelivery dry run. Nothing is written.
       type: object
@@ -5501,6 +5554,7 @@ components:
       - missed
       - count
       - more_from
+      - cursor
       - unclear
       properties:
         dry_run:
@@ -5519,6 +5573,12 @@ components:
           type: integer
         more_from:
           description: if the request limit was reached, the `since` for the next request; otherwise null.
+          type:
+          - string
+          - 'null'
+        cursor:
+          description: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it
+            is exact.
           type:
           - string
           - 'null'

@@ -44,7 +44,7 @@ class ScopeCheck:
         self._checked: set[str] = set()
         self._dependants: dict[str, dict[str, dict[str, str]]] = {}
 
-    def check_change(self, op: ops.Op) -> OpResult | None:
+    def check_change(self, op: ops.Op) -> OpResult | None:  # noqa: PLR0911 - one per operation
         """Check everything that an operation could start or alter. Missing objects are left to its handler."""
         match op:
             case ops.Apply(pools=(), endpoints=()):

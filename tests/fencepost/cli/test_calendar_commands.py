@@ -36,7 +36,7 @@ INSTANTS = {"from": "2026-01-01T00:00:00Z", "to": "2026-01-02T10:00:00Z"}
             NAME | {"until": "2027-01-01T08:00:00Z"},
         ),
         (["backfill", "demo/close", *SPAN], "/v1/backfill", NAME | INSTANTS),
-        (["disable", "demo/close", "--until", "2h"], "/v1/disable", NAME | {"until": "2023-06-30T05:34:18.518Z"}),
+        (["disable", "demo/close", "--until", "2h"], "/v1/disable", NAME | {"until": "2023-06-30T05:34:18.518000Z"}),
         (["clock", "accept"], "/v1/clock/accept", {}),
     ],
 )
