@@ -124,6 +124,8 @@ def _names_secret(value: object) -> bool:
                 pending += each.values()
             case tuple() | list():
                 pending += each
+            case _:
+                pass
     return False
 
 

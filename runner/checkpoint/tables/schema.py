@@ -133,7 +133,7 @@ CREATE TABLE credentials (
     name TEXT PRIMARY KEY, role TEXT NOT NULL, namespaces TEXT, pools TEXT, added_ms INTEGER NOT NULL, added_by TEXT NOT NULL,
     digest TEXT, joined_ms INTEGER, older TEXT, older_until_ms INTEGER,
     invitation TEXT NOT NULL, invited TEXT NOT NULL, invited_by TEXT NOT NULL, invited_until_ms INTEGER NOT NULL,
-    revision INTEGER NOT NULL
+    revision INTEGER NOT NULL, targets TEXT, rate_limit INTEGER
 ) STRICT, WITHOUT ROWID"""
 
 # `kept_from_ms`: the later of the commit time and the key's timestamp; retention counts from it.
