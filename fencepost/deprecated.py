@@ -18,6 +18,7 @@ TIMING_KEYS: Final = MappingProxyType({"tick_s": "commit_delay_s"})
 
 ABBREVIATIONS: Final = MappingProxyType(
     {
+        ("add", "--r"): "--role",
         ("apply", "--f"): "--file",
         ("backfill", "--f"): "--from",
         ("events", "--l"): "--limit",

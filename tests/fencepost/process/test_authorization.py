@@ -103,6 +103,7 @@ class House:
             path = path.replace(parameter, word)
         path += f"?namespace={namespace}&name=tick" if path in {"/v1/next", "/v1/why"} else ""
         path += "&to=2026-12-01T00:00:00Z" if path.startswith("/v1/why") else ""
+        path += f"?namespace={namespace}&id=Order-42" if path == "/v1/job" else ""
         body = None
         if method == "POST" and listener == "management":
             body = msgspec.json.encode(CHANGES.get(path, {"namespace": "NS", "name": "tick"})).decode()
@@ -180,6 +181,7 @@ async def prepared(house: House) -> None:
             "notify": [{"namespace": namespace, "name": "told", "on": ["failed"], "endpoint": "hook"}],
         }
         await house.change("/v1/apply", body)
+        await house.change("/v1/jobs", CHANGES["/v1/jobs"] | {"namespace": namespace})
         house.runs[namespace] = (await house.change("/v1/trigger", {"namespace": namespace, "name": "tick"}))["run_id"]
 
 
