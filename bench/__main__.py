@@ -23,6 +23,7 @@ from bench.scenarios import (
     retained,
     schedules,
     soak,
+    submissions,
     task_starts,
     throughput,
     tls,
@@ -49,6 +50,7 @@ OPTIONAL_SCENARIOS = (
     "schedules",
     "listing",
     "soak",
+    "submissions",
     "retained",
     "waiting",
     "task-starts",
@@ -88,6 +90,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--commands", type=int, default=2_000, help="commands: commands per round")
     parser.add_argument("--deliveries", type=int, default=2_000, help="webhooks: deliveries per round")
     parser.add_argument("--idle", type=int, default=20, help="idle, waiting: seconds to measure")
+    parser.add_argument("--pending", type=int, default=100_000, help="submissions: jobs to submit")
     parser.add_argument("--waiting", type=int, default=5_000, help="waiting: attempts of each kind")
     parser.add_argument("--budget", type=int, default=590, help="overall timeout in seconds; 0 for none")
     parser.add_argument("--folder", help="working directory on a real disk, instead of the temporary directory")
@@ -138,6 +141,9 @@ def _measure_path(wanted: Namespace, folder: Path) -> None:
     if "listing" in parts:
         print_line(f"\n## Listing {wanted.listed:,} schedules: median (min-max) of {wanted.rounds}\n")
         listing.run(folder, wanted.listed, wanted.rounds)
+    if "submissions" in parts:
+        print_line(f"\n## One-off jobs from {submissions.CLIENTS} clients")
+        submissions.run(folder, wanted.pending)
     if "tls" in parts:
         print_line("\n## TLS overhead: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots or SLOTS)

@@ -130,10 +130,16 @@ def operation_key(stamp_ns: int) -> str:
 
 
 @contextmanager
-def running(folder: Path, *, tls: bool = False, with_canary: bool = False) -> Iterator[Runners]:
-    """Start three voters, and always stop them on exit."""
+def running(
+    folder: Path, *, tls: bool = False, with_canary: bool = False, rate_limit: int | None = None
+) -> Iterator[Runners]:
+    """Start three voters, and always stop them on exit. `rate_limit` overrides the operator's changes per second."""
     folder.mkdir()
     runners = Runners(folder, tls=tls, with_canary=with_canary)
+    if rate_limit is not None:
+        role = 'role = "operator"'
+        for config in runners.cluster.glob("node*.toml"):
+            config.write_text(config.read_text("utf-8").replace(role, f"{role}\nrate_limit = {rate_limit}"), "utf-8")
     try:
         for name in runners.ports:
             runners.start(name)

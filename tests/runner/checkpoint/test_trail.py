@@ -4,14 +4,17 @@ from collections.abc import Callable
 from typing import get_args
 
 import pytest
+from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import machine
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.transaction import MAX_EVIDENCE_CHARS
 from fencepost.runner.schedule_spec import PoolSpec, Retry
 from fencepost.worker.protocol import Accept
 from tests.rigs.checkpoint import Book, delivering, hook, owned_book, rendered_events, spec
+from tests.rigs.jobs import submission
 from tests.rigs.rows import endpoint
 
 THIRD = "0190a0a0-0000-7000-8000-00000000000c"
@@ -79,6 +82,8 @@ def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
         lambda by: ops.AttestOp(by, one, 1, *words, book.attempt(one).revision),
         lambda by: ops.AttestIncarnationOp(by, "w2", "b", *words, (ops.AttestedRow(row.run_id, 1, row.revision),)),
         lambda by: ops.Rerun(by, one),
+        lambda by: replace(submission(book, delay_ms=1), operation=by),
+        lambda by: CancelJob(by, "demo", "job:Order-42"),
         lambda by: ops.CancelOp(by, one),
         lambda by: ops.Backfill(by, *other, schedule.definition_revision, (500,)),
         lambda by: ops.Trigger(by, *other, beside=True),

@@ -1,0 +1,24 @@
+"""Submits one-off jobs to an in-memory checkpoint."""
+
+from random import Random
+
+from msgspec.structs import replace
+
+from fencepost.models.jobs import JobBody
+from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.ids import uuid7
+from fencepost.runner.management.definitions.job import job_spec
+from fencepost.worker.protocol import TaskTarget
+
+CHARGE = TaskTarget("charge", {"order": 42, "currency": "EUR"})
+
+
+def submission(book, job_id="Order-42", delay_ms=0, *, bounded=False, **fields):
+    """Return a submission whose first try is now."""
+    body = JobBody(**{"namespace": "demo", "id": job_id, "call": CHARGE, "retention_s": 3_600, **fields})
+    key = uuid7(book.now_ms, Random(book.keys))
+    return SubmitJob(book.operation(key), replace(job_spec(body, 0), schedule_id=key), delay_ms, bounded)
+
+
+def submit(book, *args, **fields):
+    return book.do(submission(book, *args, **fields))
