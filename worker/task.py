@@ -7,7 +7,6 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import datetime
-from threading import Event
 from types import MappingProxyType
 from typing import Any, Concatenate, Final, Literal, ParamSpec, TypeVar
 
@@ -15,6 +14,12 @@ _NAME: Final = re.compile(r"[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?")
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+
+class _Flag:
+    """A mutable boolean. Nothing waits for it, and a `threading.Event` is far more expensive to create."""
+
+    is_set = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +43,7 @@ class Run:
     attempt: int = 1
     deadline: datetime | None = None
     task: str = ""
-    _cancelled: Event = field(default_factory=Event, repr=False)
+    _cancelled: _Flag = field(default_factory=_Flag, repr=False)
 
     @property
     def cancelled(self) -> bool:
@@ -46,11 +51,11 @@ class Run:
 
         An `async def` also receives `asyncio.CancelledError`. A blocking function must check this regularly.
         """
-        return self._cancelled.is_set()
+        return self._cancelled.is_set
 
     def cancel(self) -> None:
         """Set `cancelled`. For the worker, and for tests of a task."""
-        self._cancelled.set()
+        self._cancelled.is_set = True
 
 
 Function = Callable[..., object]

@@ -119,7 +119,10 @@ class Poller:
 
         During shutdown, always restart it: this is the last chance to update the list of held attempts.
         """
-        if self._closed or (self._free_slots() > 0 and (self._offers == 0 or not self._full <= self._occupied.full)):
+        if self._waiting is None:
+            return
+        is_outdated = self._offers == 0 or (self._full and not self._full <= self._occupied.full)
+        if self._closed or (is_outdated and self._free_slots() > 0):  # last, because it queries the file system
             self._interrupt_poll()
 
     def on_attempt_lost(self) -> None:

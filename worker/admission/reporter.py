@@ -139,7 +139,9 @@ class Reporter:
         due: list[OpenReport] = []
         waits_s: list[float] = []
         for report, held_s in open_ones:
-            wait_s = max(held_s, self._not_before_mono_s.get(key_of(report), mono_s) - mono_s)
+            wait_s = held_s
+            if self._not_before_mono_s:
+                wait_s = max(held_s, self._not_before_mono_s.get(key_of(report), mono_s) - mono_s)
             if wait_s > 0:
                 waits_s.append(wait_s)
             else:

@@ -133,8 +133,8 @@ def _advice(fault: Exception) -> str:
 
 def encode_row(run_id: str, attempt: int, row: LedgerRow) -> Stored:
     """Encode a row as the values of `COLUMNS`, including its checksum."""
-    values = (run_id, attempt, row.state.value, row.answered_ms, _encoder.encode(row).decode())
-    return *values, _row_checksum(*values)
+    state, body = row.state.value, _encoder.encode(row).decode()
+    return run_id, attempt, state, row.answered_ms, body, _row_checksum(run_id, attempt, state, row.answered_ms, body)
 
 
 def decode_valid_rows(found: Iterable[Stored]) -> list[LedgerRow]:

@@ -36,6 +36,12 @@ _UPSERT: Final = (
     f"INSERT INTO attempt ({COLUMNS}) VALUES (?, ?, ?, ?, ?, ?) ON CONFLICT (run_id, attempt) DO UPDATE SET"
     " state = excluded.state, answered_ms = excluded.answered_ms, body = excluded.body, sum = excluded.sum"
 )
+_UPDATE_OPEN: Final = "UPDATE attempt SET state = ?3, body = ?5, sum = ?6 WHERE run_id = ?1 AND attempt = ?2"
+"""For a row that stays unacknowledged. Assigning `answered_ms` would rewrite its index entry even if unchanged."""
+_SELECT_BY_KEYS: Final = (
+    f"SELECT {COLUMNS} FROM json_each(?) CROSS JOIN attempt"
+    " WHERE run_id = json_extract(value, '$[0]') AND attempt = json_extract(value, '$[1]')"
+)
 
 
 class Ledger:
@@ -180,7 +186,11 @@ class Ledger:
         now_ms = self._clock.wall_ms()
         rows: dict[Key, LedgerRow] = {}
         try:
-            decisions = [[self._decide(rows, *each, now_ms) for each in commands] for commands, _ in queued]
+            acknowledged = self._load_acknowledged(key for commands, _ in queued for key, _ in commands)
+            decisions = [
+                [self._decide(rows, acknowledged, key, command, now_ms) for key, command in commands]
+                for commands, _ in queued
+            ]
             if rows:
                 self._write(rows)
         except LedgerBroken as fault:
@@ -192,9 +202,17 @@ class Ledger:
             if not decided.done():
                 decided.set_result(answer)
 
-    def _decide(self, rows: dict[Key, LedgerRow], key: Key, command: Command, now_ms: int) -> Decision:
+    def _load_acknowledged(self, keys: Iterable[Key]) -> dict[Key, LedgerRow]:
+        """Read, in one query, the stored rows of those `keys` that are not cached."""
+        uncached = [key for key in keys if key not in self._unanswered]
+        found = self._select_rows(_SELECT_BY_KEYS, (msgspec.json.encode(uncached).decode(),)) if uncached else ()
+        return {(row.binding.run_id, row.binding.attempt): row for row in found}
+
+    def _decide(
+        self, rows: dict[Key, LedgerRow], acknowledged: Mapping[Key, LedgerRow], key: Key, command: Command, now_ms: int
+    ) -> Decision:
         """Apply a command on top of the uncommitted changes in `rows`, and add its change to them."""
-        before = rows[key] if key in rows else self.row(*key)
+        before = rows.get(key) or self._unanswered.get(key) or acknowledged.get(key)
         after, decision = step(before, command, now_ms=now_ms)
         if after is not None and after != before:
             rows[key] = after
@@ -207,7 +225,10 @@ class Ledger:
                 kept = [(lineage.cluster_id, "cluster_id"), (str(lineage.generation), "generation")]
                 self._db.executemany("UPDATE ledger SET value = ? WHERE name = ?", kept)
                 update_metadata_checksum(self._db)
-            self._db.executemany(_UPSERT, [encode_row(*key, row) for key, row in rows.items()])
+            stored = [encode_row(*key, row) for key, row in rows.items()]
+            stay_open = rows.keys() <= self._unanswered.keys() and all(row.answered_ms is None for row in rows.values())
+            if not stay_open or self._db.executemany(_UPDATE_OPEN, stored).rowcount != len(stored):
+                self._db.executemany(_UPSERT, stored)
         for changed in self._subscribers:
             changed.update(rows)
         for key, row in rows.items():

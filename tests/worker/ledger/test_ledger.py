@@ -98,7 +98,7 @@ async def test_a_fence_or_a_stop_before_consumption_leaves_no_capability(folder:
 async def test_a_failed_write_breaks_the_ledger_and_gives_no_capability(folder: Path) -> None:
     ledger = opened(folder / "w1")
     await ledger.step("r1", 1, Reserve(BINDING, "x1"))
-    ledger._db.execute("CREATE TEMP TRIGGER full BEFORE INSERT ON main.attempt BEGIN SELECT RAISE(FAIL, 'full'); END")
+    ledger._db.execute("CREATE TEMP TRIGGER full BEFORE UPDATE ON main.attempt BEGIN SELECT RAISE(FAIL, 'full'); END")
     with pytest.raises(LedgerBroken, match="full"):
         await ledger.consume("r1", 1, CONSUME)
     ledger.close()
