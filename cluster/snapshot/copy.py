@@ -12,7 +12,7 @@ from typing import BinaryIO, Final
 
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage import checkpoint_db_schema, fsync
-from fencepost.cluster.storage.page_checksums import Checksums, PageChecksums, read_page_checksums
+from fencepost.cluster.storage.page_checksums import PAGE_BYTES, Checksums, PageChecksums, read_page_checksums
 from fencepost.cluster.storage.sqlite import open_reader
 
 OUTGOING: Final = "checkpoint.db.outgoing"
@@ -20,6 +20,8 @@ INCOMING: Final = "checkpoint.db.incoming"
 NAMELESS: Final = "checkpoint.db.copy"
 _BLOCK_BYTES: Final = 1 << 20
 LARGE_BYTES: Final = 32 << 20
+SYNC_EVERY_BYTES: Final = 8 << 20
+"""Copies are synced while they are written, because flushing gigabytes at once would hold up the log's fsync."""
 
 
 class InvalidCopy(Exception):
@@ -70,13 +72,18 @@ def make_copy(source: Path, target: Path) -> Copy:
         CorruptDatabase: the source is corrupt.
         sqlite3.Error, OSError: the copy could not be written, as on a full disk. The source is unaffected.
     """
+
+    def sync_unless_done(_status: int, pages_left: int, _total: int) -> None:
+        if pages_left:
+            fsync.sync_file(target)
+
     target.unlink(missing_ok=True)
     with closing(open_reader(source)) as live:
         live.execute("BEGIN")
         index, term = live.execute("SELECT applied_index, applied_term FROM cluster_applied").fetchone()
         with closing(sqlite3.connect(target, isolation_level=None)) as copy:
             copy.execute("PRAGMA synchronous = OFF")  # the copy is only sent and deleted
-            live.backup(copy)
+            live.backup(copy, pages=SYNC_EVERY_BYTES // PAGE_BYTES, progress=sync_unless_done)
             copy.execute("PRAGMA journal_mode = DELETE")  # everything in one file
         if not PageChecksums(source).matches_copy(target):
             raise CorruptDatabase("a copy failed checksum verification")

@@ -11,7 +11,15 @@ import structlog
 
 from fencepost.cluster.messages import Piece, PieceKept
 from fencepost.cluster.ports import Identity
-from fencepost.cluster.snapshot.copy import INCOMING, Copy, InvalidCopy, check_copy, freeing_in_background
+from fencepost.cluster.snapshot.copy import (
+    INCOMING,
+    SYNC_EVERY_BYTES,
+    Copy,
+    InvalidCopy,
+    check_copy,
+    freeing_in_background,
+)
+from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.page_checksums import Checksums
 
 _log = structlog.get_logger("cluster.snapshot")
@@ -27,6 +35,7 @@ class SnapshotReceiver:
         self._sender: str | None = None
         self._copy: Copy | None = None
         self._offset = 0
+        self._syncs: list[Future[None]] = []
         self._check: Future[Checksums] | None = None
         self._path.unlink(missing_ok=True)
 
@@ -39,6 +48,7 @@ class SnapshotReceiver:
         copy = Copy(self._path, piece.index, piece.term, piece.total, piece.digest)
         try:
             if piece.offset == 0:
+                self._delete_file()
                 self._path.write_bytes(b"")
                 self._sender, self._copy, self._offset = sender, copy, 0
             if (sender, copy, piece.offset) != (self._sender, self._copy, self._offset):
@@ -52,6 +62,8 @@ class SnapshotReceiver:
             return None
         if self._offset == piece.total:
             self._check = self._executor.submit(check_copy, copy, self._identity, self._supported_version)
+        elif self._offset // SYNC_EVERY_BYTES > len(self._syncs):
+            self._syncs.append(self._executor.submit(fsync.sync_file, self._path))
         return PieceKept(piece.digest, self._offset)
 
     def give_up(self) -> None:
@@ -66,9 +78,11 @@ class SnapshotReceiver:
 
     def checked(self) -> Copy | None:
         """Return the verified snapshot, if any, until `done()` is called. Log and delete one that failed."""
-        if self._check is None or not self._check.done():
+        if self._check is None or not all(job.done() for job in (self._check, *self._syncs)):
             return None
         try:
+            for sync in self._syncs:
+                sync.result()  # the kernel reports a failed write only once
             checksums = self._check.result()
         except (InvalidCopy, sqlite3.Error, OSError) as error:
             _log.warning("snapshot rejected", sender=self._sender, error=str(error))
@@ -80,5 +94,11 @@ class SnapshotReceiver:
         """Delete the copy, after its installation or instead of it."""
         self._check = None
         self.drop()
+        self._delete_file()
+
+    def _delete_file(self) -> None:
+        """Delete the received data and cancel its queued syncs."""
+        while self._syncs:
+            self._syncs.pop().cancel()
         with freeing_in_background(self._path, self._executor):
             self._path.unlink(missing_ok=True)

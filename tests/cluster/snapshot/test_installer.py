@@ -168,6 +168,22 @@ def test_what_follows_stays_if_the_log_matches_the_copy_and_only_then(
     stores[1].close()
 
 
+def test_commits_between_the_steps_of_a_copy_do_not_enter_it(tmp_path: Path, monkeypatch) -> None:
+    log, checkpoint = voter(tmp_path / "leader", 5, 30)
+
+    def commit_next(_: Path) -> None:
+        checkpoint.apply(log.entry(checkpoint.applied_index + 1))
+        checkpoint.commit()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(snapshot_copy, "SYNC_EVERY_BYTES", 4096)
+        patch.setattr(snapshot_copy.fsync, "sync_file", commit_next)
+        made = make_copy(checkpoint.path, tmp_path / "copy")
+    close((log, checkpoint))
+    assert made.index == 5 < checkpoint.applied_index
+    check_copy(made, identity(), 1)
+
+
 def test_the_log_refuses_to_go_back_or_to_contradict_itself(tmp_path: Path) -> None:
     log, checkpoint = voter(tmp_path / "late", 20, 25)
     log.compact_to(10)

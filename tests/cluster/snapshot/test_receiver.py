@@ -96,6 +96,19 @@ def test_an_unsound_copy_is_thrown_away_and_the_next_one_is_taken(desk: Desk) ->
     assert desk.receiving.take("node2", piece(0)) == PieceKept(DIGEST, 40)
 
 
+def test_a_failed_sync_during_the_transfer_rejects_the_copy(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
+    def fail(_: Path) -> None:
+        raise OSError(5, "Input/output error")
+
+    monkeypatch.setattr(receiver, "SYNC_EVERY_BYTES", 50)
+    monkeypatch.setattr(receiver.fsync, "sync_file", fail)
+    for offset in (0, 40, 80):
+        desk.receiving.take("node2", piece(offset))
+    desk.executor.run_all()
+    assert desk.receiving.checked() is None
+    assert not desk.path.exists()
+
+
 def test_a_full_disk_costs_the_copy_and_not_the_voter(desk: Desk, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(*_: object) -> None:
         raise OSError(28, "No space left on device")
