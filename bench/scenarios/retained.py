@@ -23,7 +23,7 @@ from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.routine_events import run_key
-from fencepost.runner.owner.turn import TurnQuery, read
+from fencepost.runner.owner.turn_view import TurnQuery, read
 from fencepost.runner.workers.registry import Contact
 from fencepost.worker.protocol import MAX_POLL_S, CommandTarget, Finish
 

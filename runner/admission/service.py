@@ -223,7 +223,8 @@ class Admission:
 
     async def _check_lineage(self, message: WorkerMessage) -> None:
         """Raise `LineageRefused` if the message is from another cluster or a later generation."""
-        check_lineage(await self._node.read(queries.head), message)
+        owned = self._runner.owned  # a read would wait for the command in flight, and the request would miss a turn
+        check_lineage(await self._node.read(queries.head) if owned is None else owned.first_head, message)
 
     async def _listing(self, worker: str, life: Contact | Poll, held: Mapping[AttemptKey, Held]) -> Listing:
         of = (worker, life.incarnation, life.ledger)

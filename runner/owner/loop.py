@@ -16,11 +16,13 @@ from fencepost.runner.checkpoint.ops import Apply, Backfill, Note, Op, Redeliver
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import News, OpResult
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, outcomes
+from fencepost.runner.owner.overload import LOOKAHEAD_MS
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size
 from fencepost.runner.owner.proposer import Proposer
 from fencepost.runner.owner.successor import can_transfer, has_disk_space
 from fencepost.runner.owner.trusted_time import TimeEstimate, estimate_time, fresh_clocks, state_of
-from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, build_query, plan_turn, read, update_epoch
+from fencepost.runner.owner.turn import MAX_DRAINED, TurnBatch, TurnContext, build_query, plan_turn, update_epoch
+from fencepost.runner.owner.turn_view import read
 from fencepost.runner.ports import Memory, Node
 from fencepost.runner.settings import Timing
 
@@ -154,10 +156,13 @@ class Loop:
         """Plan and commit one batch; return whether another turn should follow immediately."""
         self._record_progress()
         self._turning = True
-        entries = unproposed = self._queue.drain(min(owned.most, MAX_DRAINED), MAX_OP_BYTES)
+        reckoning = self._update_time(owned)
+        due_ms = owned.fire_times.due_namespaces(reckoning.now_ms + LOOKAHEAD_MS)
+        budget = owned.backlogs.take_budget(owned.most, reckoning.now_ms, due_ms)
+        entries = unproposed = self._queue.drain(min(budget, MAX_DRAINED), MAX_OP_BYTES)
         could_commit = again = False
         try:
-            found = await self._plan(owned, entries)
+            found = await self._plan(owned, entries, reckoning, budget)
             unproposed = found.put_back
             again = await self._commit(owned, found)
             could_commit = True
@@ -178,13 +183,14 @@ class Loop:
         self._wake_in(owned.next_turn_in_s(could_commit=could_commit))
         return could_commit and (again or len(self._queue) > 0 or not owned.fire_times.complete)
 
-    async def _plan(self, owned: OwnedEpoch, entries: Sequence[QueuedOp]) -> TurnBatch:
-        """Update the epoch from the clocks and checkpoint and choose this turn's ops; raise `Overtaken` if stale."""
-        reckoning = self._update_time(owned)
+    async def _plan(
+        self, owned: OwnedEpoch, entries: Sequence[QueuedOp], reckoning: TimeEstimate, budget: int
+    ) -> TurnBatch:
+        """Update the epoch from the checkpoint and choose about `budget` operations; raise `Overtaken` if stale."""
         if owned.cluster_version != self._node.cluster_version:
             # Revisit every schedule: the new version may store more about it.
             owned.cluster_version, owned.fire_times.listed = self._node.cluster_version, False
-        wants = build_query(owned, entries, reckoning.now_ms, self._timing)
+        wants = build_query(owned, entries, reckoning.now_ms, self._timing, budget)
         view = await self._node.read(lambda db: read(db, wants, self._memory))
         if (view.head.epoch, view.head.revision) != (owned.epoch, owned.revision):
             raise Overtaken(f"the checkpoint is at revision {view.head.revision}, not {owned.revision}")
@@ -197,6 +203,7 @@ class Loop:
             now_ms=reckoning.now_ms,
             stepped=reckoning.stepped,
             drained=drained,
+            budget=wants.budget,
             watching=watching,
             could_move=can_transfer(status),
             has_room=self._has_room(status),
@@ -248,6 +255,7 @@ class Loop:
             for news in answer.news:
                 _log_event(news)
         owned.moves = found.moves
+        owned.backlogs.record_turn(now_ms, found.unplanned, found.unclaimed)
         owned.claimed(found.claimed)
         return any(answer.changed for _, answer in done)
 

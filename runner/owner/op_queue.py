@@ -1,10 +1,14 @@
-"""The bounded queue of operations for the owner's next turn. Urgent ones go first; each lane is FIFO."""
+"""The bounded queue of operations for the owner's next turn.
+
+Each worker credential and each namespace has a FIFO lane, and the lanes share a turn equally.
+"""
 
 import asyncio
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Final
+from itertools import count
+from typing import Final, Literal
 
 import msgspec
 
@@ -23,6 +27,7 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.workers.registry import credential_of
 
 MAX_WAITING: Final = 10_000
 MAX_WAITING_BYTES: Final = 16 << 20
@@ -37,12 +42,32 @@ _encoder = msgspec.msgpack.Encoder()
 Outcome = OpResult | NotApplied | OutcomeUnknown
 
 
+Lane = tuple[Literal["worker", "urgent", "ordinary"], str]
+"""The class of an operation, and the credential or namespace that it counts against."""
+
+
+def lane_of(op: Op) -> Lane:
+    """Return an operation's lane. A worker's request is answered as a whole, so it is not divided by namespace."""
+    match op:
+        case ReportOp() | AdmitOp() | FenceOp() | ResumeOp():
+            return "worker", credential_of(op.worker or "")
+        case SubmitJob():
+            return "ordinary", op.spec.namespace
+        case Apply():
+            return "ordinary", op.schedules[0].namespace if op.schedules else ""
+        case SetEnabled() | Delete() | Trigger() | Backfill():
+            return "ordinary", op.namespace
+        case _:
+            return "urgent", getattr(op, "namespace", "")
+
+
 @dataclass(slots=True, eq=False)
 class QueuedOp:
     """A caller's operation and its future. Errors are set as results, so an abandoned future logs no warning."""
 
     op: Op
     size: int
+    arrival: int
     outcome: asyncio.Future[Outcome] = field(repr=False)
 
     def answer(self, outcome: Outcome) -> None:
@@ -52,17 +77,17 @@ class QueuedOp:
 
 
 class OpQueue:
-    """An urgent and an ordinary lane of operations. Closed while this voter is not the owner."""
+    """Lanes of operations, served round-robin. Closed while this voter is not the owner."""
 
     def __init__(self) -> None:
         self._open = False
         self._ordinary_closed: NotApplied | None = None
-        self._urgent: deque[QueuedOp] = deque()
-        self._ordinary: deque[QueuedOp] = deque()
-        self._bytes = 0
+        self._lanes: OrderedDict[Lane, deque[QueuedOp]] = OrderedDict()  # none is empty; the first is served next
+        self._arrivals = count()
+        self._length = self._bytes = 0
 
     def __len__(self) -> int:
-        return len(self._urgent) + len(self._ordinary)
+        return self._length
 
     def open(self) -> None:
         """Accept operations from now until `close`."""
@@ -71,19 +96,12 @@ class OpQueue:
     def close(self, why: NotApplied) -> None:
         """Stop accepting operations, and fail all queued ones with `why`."""
         self._open = False
-        for entry in (*self._urgent, *self._ordinary):
-            entry.answer(why)
-        self._urgent.clear()
-        self._ordinary.clear()
-        self._bytes = 0
+        self._fail_lanes(list(self._lanes), why)
 
     def close_ordinary(self, why: NotApplied) -> None:
         """Fail queued and new ordinary operations with `why`, until `open`."""
         self._ordinary_closed = why
-        for entry in self._ordinary:
-            entry.answer(why)
-        self._bytes -= sum(entry.size for entry in self._ordinary)
-        self._ordinary.clear()
+        self._fail_lanes([lane for lane in self._lanes if lane[0] == "ordinary"], why)
 
     def put(self, ops: Sequence[Op]) -> list[QueuedOp]:
         """Queue all of one caller's operations, or none.
@@ -104,33 +122,55 @@ class OpQueue:
         if len(self) + len(ops) > MAX_WAITING or self._bytes + sum(sizes) > MAX_WAITING_BYTES:
             raise NotApplied(Why.QUEUE_FULL, "the owner's queue is full")
         loop = asyncio.get_running_loop()
-        entries = [QueuedOp(op, size, loop.create_future()) for op, size in zip(ops, sizes, strict=True)]
+        entries = [
+            QueuedOp(op, size, next(self._arrivals), loop.create_future()) for op, size in zip(ops, sizes, strict=True)
+        ]
         for entry in entries:
             self._lane(entry).append(entry)
         self._bytes += sum(sizes)
+        self._length += len(entries)
         return entries
 
     def drain(self, max_ops: int, max_bytes: int) -> list[QueuedOp]:
-        """Dequeue operations up to the limits, urgent first, dropping cancelled ones."""
+        """Dequeue from each lane in turn up to the limits, dropping cancelled operations.
+
+        The result is in order of arrival, except that edits and new work come last.
+        """
         taken: list[QueuedOp] = []
-        room = max_bytes
-        for lane in (self._urgent, self._ordinary):
-            while lane and len(taken) < max_ops and lane[0].size <= room:
-                entry = lane.popleft()
-                self._bytes -= entry.size
-                if not entry.outcome.done():
-                    taken.append(entry)
-                    room -= entry.size
-        return taken
+        while self._lanes and len(taken) < max_ops:
+            lane, entries = next(iter(self._lanes.items()))
+            if entries[0].size > max_bytes:
+                break  # it goes first in the next turn
+            entry = entries.popleft()
+            self._bytes -= entry.size
+            self._length -= 1
+            if entries:
+                self._lanes.move_to_end(lane)
+            else:
+                del self._lanes[lane]
+            if not entry.outcome.done():
+                taken.append(entry)
+                max_bytes -= entry.size
+        return sorted(taken, key=lambda entry: (type(entry.op) in _ORDINARY, entry.arrival))
 
     def put_back(self, entries: Iterable[QueuedOp]) -> None:
         """Return drained entries, not proposed yet, to the front of their lanes in the order given."""
         for entry in reversed(tuple(entries)):
             self._lane(entry).appendleft(entry)
             self._bytes += entry.size
+            self._length += 1
 
     def _lane(self, entry: QueuedOp) -> deque[QueuedOp]:
-        return self._ordinary if type(entry.op) in _ORDINARY else self._urgent
+        """Return the entries of an operation's lane, creating it at the back of the rotation if necessary."""
+        lane = lane_of(entry.op)
+        return self._lanes.get(lane) or self._lanes.setdefault(lane, deque())
+
+    def _fail_lanes(self, lanes: Iterable[Lane], why: NotApplied) -> None:
+        """Remove these lanes and fail their operations with `why`."""
+        for entries in map(self._lanes.pop, lanes):
+            answer_all(entries, why)
+            self._bytes -= sum(entry.size for entry in entries)
+            self._length -= len(entries)
 
 
 def answer_all(entries: Iterable[QueuedOp], outcome: Outcome) -> None:

@@ -8,6 +8,7 @@ import structlog
 
 from fencepost.runner.checkpoint.ops import (
     AcceptClock,
+    AdmitOp,
     Apply,
     AttestIncarnationOp,
     AttestOp,
@@ -24,15 +25,18 @@ from fencepost.runner.checkpoint.ops import (
 )
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey
 from fencepost.runner.owner.health_watch import HealthWatch
 from fencepost.runner.owner.op_queue import WORKER_OPS
-from fencepost.runner.owner.quarantine import Quarantine
+from fencepost.runner.owner.overload import SKIP_BATCH_MS, Backlogs
+from fencepost.runner.owner.quarantine import Quarantine, plan_of
 from fencepost.runner.owner.retention import RetentionScan
 from fencepost.runner.owner.trusted_time import TimeEstimate, accepted
 from fencepost.runner.planning.due_schedules import NextFireTime
 from fencepost.runner.planning.next_fire_times import NextFireTimes
+from fencepost.runner.workers.assignment import Match
 from fencepost.runner.workers.failure_detector import Watch
 from fencepost.runner.workers.output_requests import OutputRequests
 from fencepost.runner.workers.registry import AttemptKey, ServedTime, WorkerRegistry
@@ -69,9 +73,10 @@ class OwnedEpoch:
         revision: the result of this owner's last command, which the next one expects.
         now_ms: the checkpoint's time after that command.
         served: time during which this owner could commit; timeouts are measured in it.
+        first_head: the head just before acquisition. Its cluster ID and generation hold for the whole epoch.
         fire_times: the next occurrence of each enabled schedule, as far as computed.
         quarantine: the owner's own operations that are temporarily suppressed.
-        most: the next command's limit, applied separately to callers' operations and the owner's.
+        most: the next command's operation limit.
         cluster_version: as of the current turn.
         untold: runs whose workers have not yet reported to this owner; used only just after takeover.
         walks: cursors of the scans for claimable runs.
@@ -91,6 +96,8 @@ class OwnedEpoch:
     now_ms: int
     served: ServedTime
     retention: RetentionScan
+    backlogs: Backlogs
+    first_head: Head
     workers: WorkerRegistry = field(default_factory=WorkerRegistry)
     outputs: OutputRequests = field(default_factory=OutputRequests)
     watches: dict[AttemptKey, Watch] = field(default_factory=dict)
@@ -153,8 +160,16 @@ class OwnedEpoch:
         """
         if answer.detail.get("cancelled"):  # by the overlap policy, so a worker must stop a run
             self.workers.polls.wake_all()
-        if type(op) in WORKER_OPS:
-            return
+        if type(op) is AdmitOp:
+            self.backlogs.launching.pop(op.binding.run_id, None)
+        elif self.fire_times.postponed:
+            for schedule_id in _changed_schedules(answer):  # its overlap slot may be free now
+                self.fire_times.resume(schedule_id)
+        if type(op) not in WORKER_OPS:
+            self._follow_change(op, answer, fire_times)
+
+    def _follow_change(self, op: Op, answer: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
+        """Update retention, polls, fire times and clocks after an operation of the owner or an operator."""
         self.retention.committed(op, answer, self.served.served_s)
         match op:
             case ClaimOp():
@@ -164,10 +179,11 @@ class OwnedEpoch:
             case CancelOp() | CancelJob() | AttestOp() | AttestIncarnationOp():
                 self.workers.polls.wake_all()
             case Materialise() if answer.kind == "done" and op.schedule_id in fire_times:
-                self.fire_times.reach(op.schedule_id, fire_times[op.schedule_id])
-            case Apply() | SetEnabled() | Delete() | Materialise() | PinZone() | EndPause():
-                changed = (key for key in answer.changed if key.startswith(_SCHEDULE))
-                self.fire_times.forget(key.removeprefix(_SCHEDULE) for key in changed)
+                self._advance_fire_time(op, answer, fire_times[op.schedule_id])
+            case Apply(schedules=specs):
+                self.fire_times.forget(_changed_schedules(answer), {each.schedule_id: each.namespace for each in specs})
+            case SetEnabled() | Delete() | Materialise() | PinZone() | EndPause():
+                self.fire_times.forget(_changed_schedules(answer))
             case AcceptClock() if not answer.again and self.reckoning is not None:
                 self.reckoning = accepted(self.reckoning)
                 _log.warning("clock accepted", by=op.operation.principal, median_ms=self.reckoning.median_ms)
@@ -177,15 +193,43 @@ class OwnedEpoch:
             case _:
                 pass
 
-    def claimed(self, namespaces: Iterable[str]) -> None:
-        """Move these namespaces, in order, to the back of the claim rotation."""
-        for namespace in namespaces:
-            self.last_claims[namespace] = max(self.last_claims.values(), default=0) + 1
+    def _advance_fire_time(self, op: Materialise, answer: OpResult, fire_time: NextFireTime) -> None:
+        """Store the fire time after a committed plan. Postpone a blocked schedule if its namespace skips heavily."""
+        if op.until_ms != fire_time.watermark_ms:
+            return  # the first part of a split plan: the schedule stays due until the second commits
+        self.fire_times.reach(op.schedule_id, fire_time)
+        skips = answer.detail["overlap"] + answer.detail.get("queue_full", 0)
+        if skips and fire_time.exclusive and self.backlogs.record_skips(fire_time.namespace, skips, self.now_ms):
+            self.fire_times.postpone(op.schedule_id, self.now_ms + SKIP_BATCH_MS)
+
+    def deferred_since_ms(self, row: Schedule) -> int | None:
+        """Return since when load has delayed planning a schedule; None if it has not."""
+        known = self.fire_times.known.get(row.schedule_id)
+        if known is None or known.next_ms is None:
+            return None
+        if row.schedule_id in self.fire_times.postponed.get(known.namespace, ()):
+            return known.next_ms
+        return self.backlogs.deferred_since_ms(known.namespace, known.next_ms)
+
+    def is_plan_quarantined(self, schedule_id: str) -> bool:
+        """Whether planning a schedule is temporarily suppressed."""
+        return self.quarantine.holds(plan_of(schedule_id), self.served.served_s)
+
+    def claimed(self, claims: Iterable[Match]) -> None:
+        """Move the claims' namespaces, in order, to the back of the claim rotation, and track their launches."""
+        for number, claim in enumerate(claims, max(self.last_claims.values(), default=0) + 1):
+            self.last_claims[claim.namespace] = number
+            self.backlogs.record_claim(claim.namespace, claim.op.run_id, self.now_ms)
 
     def end(self) -> None:
         """Stop proposing under this epoch, and wake the held polls: another voter answers them from now on."""
         self.ended = True
         self.workers.polls.wake_all()
+
+
+def _changed_schedules(answer: OpResult) -> list[str]:
+    """Return the IDs of the schedules whose rows an operation changed."""
+    return [key.removeprefix(_SCHEDULE) for key in answer.changed if key.startswith(_SCHEDULE)]
 
 
 def next_batch_size(most: int, held: int, took_s: float) -> int:

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.ops.results import result_of
 from fencepost.runner.checkpoint.records import Head
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.loop import Loop
+from fencepost.runner.owner.overload import Backlogs
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
 from fencepost.runner.owner.retention import RetentionScan
 from fencepost.runner.owner.successor import has_successor
@@ -155,7 +156,8 @@ class Ownership:
             raise Overtaken(f"{result.verdict}: epoch {result.epoch}, revision {result.revision}")
         # A turn comes at least once per pulse; twice that is the longest gap that still counts as served.
         served = ServedTime(most_s=2 * self._timing.pulse_s)
-        return OwnedEpoch(result.epoch, result.revision, result.now_ms, served, RetentionScan(self._timing.sweep_s))
+        retention, backlogs = RetentionScan(self._timing.sweep_s), Backlogs(inherited_ms=head.now_ms)
+        return OwnedEpoch(result.epoch, result.revision, result.now_ms, served, retention, backlogs, head)
 
     async def _drive(self, owned: OwnedEpoch) -> None:
         """Run the loop for one epoch, then transfer leadership if the loop asked for it."""

@@ -73,6 +73,10 @@ class Quarantine:
         self._until_s[subject] = served_s + for_s
         return True
 
+    def count(self, kind: type[Op], served_s: float) -> int:
+        """Count the operations of a type that are still quarantined."""
+        return sum(key[0] == kind.__name__ and until_s > served_s for key, until_s in self._until_s.items())
+
     def holds(self, subject: Subject, served_s: float) -> bool:
         """Whether a key is still quarantined."""
         return self._until_s.get(subject, 0.0) > served_s

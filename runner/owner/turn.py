@@ -1,13 +1,14 @@
-"""One turn of the owner: read the checkpoint, then choose the operations to propose.
+"""Chooses the operations that one turn of the owner proposes.
 
-Callers' operations come first, then the owner's own: deadlines, planning, claims and pruning. `plan_turn` depends only
+Callers' operations come first, then the owner's own: deadlines, planning, claims and pruning. The budget goes to
+finishing work before starting more, and namespaces share it (docs/design/fair-scheduling.md). `plan_turn` depends only
 on its arguments.
 """
 
-import sqlite3
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import chain, islice
+from itertools import islice
 from typing import Final
 
 from msgspec import structs
@@ -15,6 +16,7 @@ from msgspec import structs
 from fencepost.runner.checkpoint.ops import (
     AttestIncarnationOp,
     AttestOp,
+    ClaimOp,
     CloseOp,
     EndPause,
     ForgetOperations,
@@ -24,200 +26,53 @@ from fencepost.runner.checkpoint.ops import (
     Rerun,
     SetFrozen,
 )
-from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Pool, Schedule
-from fencepost.runner.checkpoint.tables import coverage, queries
-from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, claimable
-from fencepost.runner.checkpoint.tables.deliverable import EndpointKey, deliverable
-from fencepost.runner.checkpoint.tables.notifications import Draft, drafts
-from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
-from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
-from fencepost.runner.owner.due_jobs import DueJobs, find_due_jobs
+from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.owner.edits import edited_by, is_noop_edit
-from fencepost.runner.owner.health_watch import HealthProblem, find_problems
+from fencepost.runner.owner.health_watch import find_problems
 from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
+from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.quarantine import claim_of, plan_of, prune_of, subject_of
-from fencepost.runner.owner.retention import ScanResult, scan_expired
+from fencepost.runner.owner.turn_view import MAX_OWN, ClusterView, TurnQuery, View
 from fencepost.runner.planning import due_schedules
-from fencepost.runner.planning.due_schedules import MAX_WALKED, NextFireTime, cutoffs, due, planning_cost
-from fencepost.runner.ports import Memory
+from fencepost.runner.planning.due_schedules import (
+    MAX_WALKED,
+    Contention,
+    NextFireTime,
+    cutoffs,
+    due,
+    planning_cost,
+    split_deferred,
+)
+from fencepost.runner.schedule_spec import LATENESS_MS
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers import liveness
 from fencepost.runner.workers.assignment import (
     FRESH_POLLS,
     Match,
-    WorkerCapacity,
     match,
     predict_new_runs,
-    worker_capacities,
 )
-from fencepost.runner.workers.claim_filters import delivery_filter, run_filters
 from fencepost.runner.workers.failure_detector import has_left, is_mass_silence, overdue, watch
-from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import tenants
-from fencepost.runner.workers.target_support import TargetSupport
-from fencepost.worker.protocol.slots import Kind
 
 MAX_DRAINED: Final = 1_000
-MAX_OWN: Final = 500  # reserved for the owner's operations, so that callers cannot starve scheduling
 MAX_CATCH_UP: Final = 1_000
 FORGET_LIMIT: Final = 10_000
-MAX_CLOSING: Final = 200
+MAX_DEFERRAL_MS: Final = LATENESS_MS // 3
+"""Planning that is this late stops yielding to other work, so that occurrences do not become misfires."""
 REPORT_RECHECK_S: Final = 0.1
 """How often a new owner rechecks whether a run's worker has reported."""
 
 
-@dataclass(frozen=True, slots=True)
-class TurnQuery:
-    """Specifies the data that a turn reads.
+def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing, budget: int) -> TurnQuery:
+    """Build a turn's query: edited and due schedules, available workers, and any scans that are due.
 
-    Attributes:
-        edited: namespace and name of the schedules that queued operations edit.
-        enabled: whether to list the IDs of all enabled schedules.
-        schedules: IDs of the schedules to load.
-        roomy: latest polls of workers that may have free slots. Without any, no claimable runs are read.
-        poll_s: the workers' poll interval.
-        walks: cursors of the scans for claimable runs.
-        sent_after: the same for deliveries.
-        looks: whether a cluster health check is due.
-        retention_after: the retention scan's cursor; None to skip it.
-        ended_ms: runs that finished later are not pruned.
-        stated: runs that queued operations attest or rerun.
+    The owner gets the part of `budget` that `entries` leave, but at least an eighth, so callers cannot starve it.
     """
-
-    now_ms: int
-    edited: frozenset[tuple[str, str]]
-    enabled: bool
-    schedules: tuple[str, ...]
-    roomy: tuple[Contact, ...]
-    served_s: float
-    poll_s: float
-    walks: Mapping[Kind, ScanCursor]
-    sent_after: EndpointKey | None = None
-    looks: bool = False
-    retention_after: str | None = None
-    ended_ms: int = 0
-    stated: frozenset[str] = frozenset()
-    cluster_version: int = 1
-
-
-@dataclass(frozen=True, slots=True)
-class ClusterView:
-    """The checkpoint data for a cluster health check.
-
-    Attributes:
-        waiting: pools with waiting runs.
-        drained: when each drained worker was drained.
-        on_record: problems already recorded.
-    """
-
-    waiting: frozenset[str]
-    drained: dict[str, int]
-    on_record: frozenset[HealthProblem]
-
-
-@dataclass(frozen=True, slots=True)
-class View:
-    """A turn's data, all from one revision. Parts that were not requested are empty."""
-
-    head: Head
-    edited: dict[tuple[str, str], Schedule]
-    stated: dict[str, list[Attempt]]
-    enabled: tuple[str, ...]
-    schedules: tuple[Schedule, ...]
-    attempts: tuple[Attempt, ...]
-    claimable: tuple[Claimable, ...]
-    planned: tuple[Planned, ...]
-    walks: Mapping[Kind, ScanCursor]
-    sent_after: EndpointKey | None
-    pools: dict[str, Pool]
-    room: tuple[WorkerCapacity, ...]
-    closing: tuple[str, ...]
-    overdue: tuple[str, ...]
-    trouble: ClusterView | None
-    expired: ScanResult | None
-    resuming: tuple[str, ...] = ()
-    jobs: DueJobs = field(default_factory=DueJobs)
-    drafts: Mapping[str, Draft] = field(default_factory=dict)
-
-
-def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
-    """Read a turn's data from the checkpoint, all at one revision."""
-    head = queries.head(db)
-    by_worker = memory.open_attempts(db)
-    room = _worker_capacity(db, wants, by_worker)
-    pools = {pool.name: pool for pool in queries.pools(db)} if room else {}
-    support = TargetSupport(db, [each.contact for each in room])
-    found: list[Claimable] = []
-    walks: dict[Kind, ScanCursor] = {}
-    for kind, runs in run_filters(room, pools).items():
-        ready, walks[kind] = claimable(
-            db,
-            runs.served,
-            wants.now_ms,
-            wants.walks.get(kind, ScanCursor()),
-            runs.room,
-            does=runs.does,
-            is_taken=support.is_taken,
-            only_notices=head.frozen,
-        )
-        found += ready
-    sends = delivery_filter(room, pools)
-    deliveries, sent_after = deliverable(
-        db,
-        sends.served,
-        wants.now_ms,
-        wants.sent_after,
-        sends.by_pool,
-        is_taken=support.is_taken,
-        only_notices=head.frozen,
-    )
-    named = {name: queries.schedule_named(db, *name) for name in sorted(wants.edited)}
-    return View(
-        head=head,
-        edited={name: row for name, row in named.items() if row is not None},
-        stated={run_id: queries.attempts(db, run_id) for run_id in sorted(wants.stated)},
-        enabled=tuple(queries.enabled_ids(db)) if wants.enabled else (),
-        schedules=_load_schedules(db, wants.schedules, memory),
-        attempts=tuple(chain.from_iterable(of_worker.values() for of_worker in by_worker.values())),
-        claimable=tuple(map(support.with_extensions, (*found, *deliveries))),
-        planned=planned_work(db) if room else (),
-        walks=walks,
-        sent_after=sent_after,
-        pools=pools,
-        room=room,
-        closing=tuple(queries.closing(db, wants.now_ms, MAX_CLOSING)),
-        overdue=tuple(queries.overdue(db, wants.now_ms, MAX_CLOSING)),
-        trouble=(
-            ClusterView(queries.waiting_pools(db), queries.drained(db), queries.problems(db)) if wants.looks else None
-        ),
-        resuming=tuple(coverage.expired_pauses(db, wants.now_ms, MAX_CLOSING)),
-        drafts=drafts(db, [each.run_id for each in (*found, *deliveries)]),
-        jobs=find_due_jobs(db, wants.now_ms, wants.ended_ms),
-        expired=_scan_retention(db, wants),
-    )
-
-
-def _worker_capacity(db: sqlite3.Connection, wants: TurnQuery, attempts: ByWorker) -> tuple[WorkerCapacity, ...]:
-    lives = {(contact.worker, contact.incarnation) for contact in wants.roomy}
-    barred = {life for life in lives if queries.is_drained_or_retired(db, *life)}
-    return tuple(worker_capacities(wants.roomy, attempts, barred, served_s=wants.served_s, poll_s=wants.poll_s))
-
-
-def _scan_retention(db: sqlite3.Connection, wants: TurnQuery) -> ScanResult | None:
-    after = wants.retention_after
-    return None if after is None else scan_expired(db, after, wants.ended_ms, wants.now_ms, wants.cluster_version)
-
-
-def _load_schedules(db: sqlite3.Connection, schedule_ids: tuple[str, ...], memory: Memory) -> tuple[Schedule, ...]:
-    rows = (memory.schedule(db, schedule_id) for schedule_id in schedule_ids)
-    return tuple(row for row in rows if row is not None)
-
-
-def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing) -> TurnQuery:
-    """Build a turn's query: edited and due schedules, available workers, and any scans that are due."""
+    budget = min(max(budget - len(entries), budget // 8, MIN_SHARE_OPS), MAX_OWN)
     served_s = owned.served.served_s
     asked = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
     return TurnQuery(
@@ -225,7 +80,9 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         edited=frozenset().union(*map(edited_by, asked)),
         stated=frozenset().union(*map(_attested_runs, asked)),
         enabled=not owned.fire_times.listed,
-        schedules=owned.fire_times.wanted(now_ms, lambda one: owned.quarantine.holds(plan_of(one), served_s)),
+        schedules=owned.fire_times.wanted(now_ms, owned.is_plan_quarantined, _planning_limit(owned, now_ms, budget)),
+        budget=budget,
+        quarantined_claims=owned.quarantine.count(ClaimOp, served_s),
         roomy=tuple(one for one in owned.workers if one.slots > 0),
         served_s=served_s,
         poll_s=timing.poll_s,
@@ -236,6 +93,17 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         retention_after=owned.retention_after,
         ended_ms=now_ms - round(timing.linger_s * 1000),
     )
+
+
+def _is_planning_overdue(owned: OwnedEpoch, now_ms: int) -> bool:
+    """Whether a namespace that is behind has a schedule which has been due for `MAX_DEFERRAL_MS`."""
+    behind = owned.backlogs.behind_since_ms
+    return bool(behind) and not behind.keys().isdisjoint(owned.fire_times.due_namespaces(now_ms - MAX_DEFERRAL_MS))
+
+
+def _planning_limit(owned: OwnedEpoch, now_ms: int, budget: int) -> int:
+    """Return how many runs a turn may plan: half its budget, leaving the rest to claim them, or more if overdue."""
+    return budget * 2 if _is_planning_overdue(owned, now_ms) else budget // 2
 
 
 def update_epoch(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) -> list[tuple[str, str]]:
@@ -284,7 +152,9 @@ class TurnBatch:
         switched: the batch starts or lifts a freeze, so later edits wait for the next turn.
         moves: leadership should be transferred.
         fire_times: each planned schedule's next occurrence.
-        claimed: the namespace of each claim, in order.
+        claimed: the claims, in order.
+        unplanned: namespaces left with due schedules or many postponed ones.
+        unclaimed: namespaces left with ready runs when the budget ran out.
     """
 
     slots: list[BatchItem] = field(default_factory=list)
@@ -293,13 +163,9 @@ class TurnBatch:
     switched: bool = False
     moves: bool = False
     fire_times: dict[str, NextFireTime] = field(default_factory=dict)
-    claimed: list[str] = field(default_factory=list)
-
-    def claims(self, matches: Iterable[Match]) -> Iterator[Op]:
-        """Yield claim operations and record their namespaces."""
-        for each in matches:
-            self.claimed.append(each.namespace)
-            yield each.op
+    claimed: list[Match] = field(default_factory=list)
+    unplanned: set[str] = field(default_factory=set)
+    unclaimed: set[str] = field(default_factory=set)
 
 
 @dataclass(frozen=True, slots=True)
@@ -311,6 +177,7 @@ class TurnContext:
         stepped: the clocks are untrusted, so no runs are created or closed. An edit still records earlier occurrences,
             because it moves the watermark to `now_ms`.
         drained: the queue is empty, so no message from a silent worker is waiting in it.
+        budget: the limit on the owner's own operations.
         could_move: another voter could become the owner.
         watching: check the deadlines of open attempts.
         has_room: there is disk space for planning and claiming.
@@ -320,6 +187,7 @@ class TurnContext:
     now_ms: int
     stepped: bool
     drained: bool
+    budget: int
     could_move: bool
     watching: bool = True
     has_room: bool = True
@@ -366,11 +234,16 @@ def plan_turn(
         and now.could_move
         and is_mass_silence(owned.workers, view.attempts, served_s=owned.served.served_s, timing=timing)
     )
-    own = _owner_ops(found, view, owned, caught, now, timing, lose_silent=now.drained and not found.moves)
-    bearable = (op for op in own if not owned.quarantine.holds(subject_of(op), owned.served.served_s))
-    found.slots += [BatchItem(op) for op in islice(bearable, min(owned.most, MAX_OWN))]
+    deadlines = _deadline_ops(view, owned, now, timing, lose_silent=now.drained and not found.moves)
+    found.slots += islice(_unquarantined(deadlines, owned), now.budget)  # separate, so that they cannot starve launches
+    found.slots += _unquarantined(_owner_ops(found, view, owned, caught, now, timing), owned)
     found.slots = with_notifications(found.slots, view.drafts)
     return found
+
+
+def _unquarantined(own: Iterable[Op], owned: OwnedEpoch) -> Iterator[BatchItem]:
+    """Yield a batch item for each of the owner's operations that is not quarantined."""
+    return (BatchItem(op) for op in own if not owned.quarantine.holds(subject_of(op), owned.served.served_s))
 
 
 def _with_worker_contact(op: Op, view: View, owned: OwnedEpoch, timing: Timing) -> Op:
@@ -402,8 +275,9 @@ def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, 
             continue
         if len(found.slots) >= MAX_DRAINED + MAX_CATCH_UP or found.walked >= MAX_WALKED:
             return False
+        since_ms = owned.deferred_since_ms(row)
         due_first, reached = due_schedules.before_edit(row, view.head, now_ms, owned.cluster_version)
-        found.slots += [BatchItem(op) for op in due_first]
+        found.slots += [BatchItem(part) for op in due_first for part in split_deferred(row, op, since_ms)]
         found.walked += planning_cost(row, due_first)
         caught.add(row.schedule_id)
         if not reached:
@@ -411,17 +285,10 @@ def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, 
     return True
 
 
-def _owner_ops(
-    found: TurnBatch,
-    view: View,
-    owned: OwnedEpoch,
-    caught: set[str],
-    now: TurnContext,
-    timing: Timing,
-    *,
-    lose_silent: bool,
+def _deadline_ops(
+    view: View, owned: OwnedEpoch, now: TurnContext, timing: Timing, *, lose_silent: bool
 ) -> Iterator[Op]:
-    """Yield deadline, health, planning, claim and prune ops; record fire times and claimed namespaces in `found`."""
+    """Yield the operations for expired attempts, runs, expectations and pauses."""
     contacts, served_s = owned.workers, owned.served.served_s
     if now.watching:
         yield from overdue(
@@ -439,6 +306,13 @@ def _owner_ops(
         yield from (CloseOp(run_id) for run_id in view.closing)
         yield from (Overdue(schedule_id) for schedule_id in view.overdue)
         yield from map(EndPause, view.resuming)
+
+
+def _owner_ops(
+    found: TurnBatch, view: View, owned: OwnedEpoch, caught: set[str], now: TurnContext, timing: Timing
+) -> Iterator[Op]:
+    """Yield health, job, planning, claim and prune ops; record fire times, claims and leftover work in `found`."""
+    served_s = owned.served.served_s
     if view.trouble is not None:
         yield from _health_ops(view.trouble, owned, now, timing)
     planned: list[Materialise] = []
@@ -446,31 +320,61 @@ def _owner_ops(
     plans = begins and not now.stepped and not view.head.frozen
     yield from view.jobs.ops(may_start=plans, may_prune=owned.may_prune)
     if plans:
-        most = min(owned.most, MAX_OWN)
-        # Leave space to claim new runs in the same command, so that workers need not wait for another.
-        places = sum(max(pool.limit - pool.held, 0) for pool in view.pools.values())
-        most -= min(most // 2, places, sum(each.free for each in view.room))
         pins = due_schedules.zone_pins(view.schedules, view.head, now.now_ms, owned.cluster_version)
         yield from pins.values()
-        ready = [row for row in view.schedules if row.schedule_id not in caught and row.schedule_id not in pins]
-        for op, fire_time in due(ready, owned.fire_times.known, now.now_ms, most, cutoffs(view.head)):
-            planned.append(op)
-            if fire_time is not None:
-                found.fire_times[op.schedule_id] = fire_time
+        planned = _plan_due(found, view, owned, caught | pins.keys(), now)
         yield from planned
     if served_s >= owned.forget_at_s:
         yield ForgetOperations(now.now_ms - round(timing.operation_kept_s * 1000), FORGET_LIMIT)
     if begins:
-        rows = {row.schedule_id: row for row in view.schedules}
-        made = predict_new_runs(planned, rows, view.head.cluster_id, now.now_ms) if view.room else ()
-        offered = (one for one in (*view.claimable, *made) if not owned.quarantine.holds(claim_of(one), served_s))
-        shared = tenants(view.planned, view.attempts, contacts.get)
-        yield from found.claims(match(offered, view.room, view.pools, owned.last_claims, shared))
+        yield from _claim_ready(found, view, owned, planned, now)
     if owned.may_prune:
         before_ms = now.now_ms - round(timing.linger_s * 1000)
         yield from owned.retention.prunes(
             served_s, before_ms, lambda one: owned.quarantine.holds(prune_of(one), served_s)
         )
+
+
+def _plan_due(
+    found: TurnBatch, view: View, owned: OwnedEpoch, handled: set[str], now: TurnContext
+) -> list[Materialise]:
+    """Plan due schedules other than `handled`; record their fire times and the namespaces left behind in `found`."""
+    fire_times, is_aside = owned.fire_times, owned.is_plan_quarantined
+    rows = [row for row in view.schedules if row.schedule_id not in handled and not is_aside(row.schedule_id)]
+    claims = {} if _is_planning_overdue(owned, now.now_ms) else _claim_costs(view)
+    limit, contention = _planning_limit(owned, now.now_ms, now.budget), Contention(claims, owned.deferred_since_ms)
+    plans = due(rows, fire_times.known, now.now_ms, limit, cutoffs(view.head), contention=contention)
+    found.fire_times = {op.schedule_id: fire_time for op, fire_time in plans if fire_time is not None}
+    found.unplanned = fire_times.left_behind(now.now_ms, is_aside, handled | {op.schedule_id for op, _ in plans})
+    found.unplanned.update(name for name, blocked in fire_times.postponed.items() if len(blocked) >= MANY_SKIPS)
+    return [op for op, _ in plans]
+
+
+def _claim_costs(view: View) -> Counter[str]:
+    """Estimate each namespace's claims of existing runs, counted as new runs, which take two operations each."""
+    costs = Counter[str]()
+    for (namespace, pool), ready in Counter((run.namespace, run.pool) for run in view.claimable).items():
+        if pool in view.pools:
+            costs[namespace] += min(ready, max(view.pools[pool].limit - view.pools[pool].held, 0)) // 2
+    return costs
+
+
+def _claim_ready(
+    found: TurnBatch, view: View, owned: OwnedEpoch, planned: Sequence[Materialise], now: TurnContext
+) -> list[ClaimOp]:
+    """Claim existing and just planned runs; record the claims and the namespaces left waiting in `found`."""
+    rows, served_s = {row.schedule_id: row for row in view.schedules}, owned.served.served_s
+    made = predict_new_runs(planned, rows, view.head.cluster_id, now.now_ms) if view.room else ()
+    offered = [one for one in (*view.claimable, *made) if not owned.quarantine.holds(claim_of(one), served_s)]
+    if not offered:
+        return []
+    limit = max(now.budget - len({op.schedule_id for op in planned}), now.budget // 2)
+    shared = tenants(view.planned, view.attempts, owned.workers.get)
+    found.claimed = match(offered, view.room, view.pools, owned.last_claims, shared, limit=limit)
+    if len(found.claimed) == limit:
+        taken = {each.op.run_id for each in found.claimed}
+        found.unclaimed = {one.namespace for one in offered if one.run_id not in taken}
+    return [each.op for each in found.claimed]
 
 
 def _health_ops(view: ClusterView, owned: OwnedEpoch, now: TurnContext, timing: Timing) -> Iterator[Op]:

@@ -1,10 +1,15 @@
 """Pure functions that turn due occurrences into operations and compute next fire times."""
 
-from collections.abc import Mapping, Sequence
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from heapq import heappop, heappush
+from sys import intern
 from typing import Final, NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from fencepost.runner.calendar import (
     BadExpression,
@@ -32,6 +37,7 @@ MAX_CHAINED: Final = 2
 MAX_WALKED: Final = 5_000
 COST_PER_DAY: Final = 6  # counting one day costs as much as enumerating this many occurrences
 DAY_MS: Final = 86_400_000
+_SKIPPING: Final = frozenset({"skip", "queue_one"})  # overlap policies that skip most deferred occurrences
 
 
 class NextFireTime(Struct, frozen=True, gc=False):
@@ -40,8 +46,11 @@ class NextFireTime(Struct, frozen=True, gc=False):
     Attributes:
         next_ms: Unix time; None if it will not fire again.
         fault: why it cannot be planned, for example after a change of time zone data.
+        exclusive: its runs queue for the overlap slot.
     """
 
+    namespace: str
+    exclusive: bool
     definition_revision: int
     watermark_ms: int
     next_ms: int | None
@@ -53,6 +62,21 @@ class Planned(NamedTuple):
 
     op: Materialise
     fire_time: NextFireTime | None
+
+
+class Contention(NamedTuple):
+    """The load under which a turn plans.
+
+    Attributes:
+        claims: by namespace, the part of the limit that claims of existing runs will use.
+        deferred_since_ms: since when load has delayed planning a schedule; None if it has not.
+    """
+
+    claims: Mapping[str, int]
+    deferred_since_ms: Callable[[Schedule], int | None]
+
+
+UNCONTENDED: Final = Contention({}, lambda _: None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,14 +100,20 @@ def edit_cutoffs(head: Head, now_ms: int) -> tuple[Cutoff, ...]:
 def next_fire_time_of(row: Schedule) -> NextFireTime:
     """Compute an enabled schedule's next fire time."""
     if row.has_run_out:
-        return NextFireTime(row.definition_revision, row.watermark_ms, None)
+        return _fire_time(row, row.watermark_ms, None)
     try:
         planned = next_occurrence(
             timing_of(row.spec, row.anchor_ms, row.defined_ms, offsets=row.zone_offsets), row.watermark_ms
         )
     except BadExpression as fault:
-        return NextFireTime(row.definition_revision, row.watermark_ms, None, str(fault))
-    return NextFireTime(row.definition_revision, row.watermark_ms, planned.at_ms if planned else None)
+        return _fire_time(row, row.watermark_ms, None, str(fault))
+    return _fire_time(row, row.watermark_ms, planned.at_ms if planned else None)
+
+
+def _fire_time(row: Schedule, watermark_ms: int, next_ms: int | None, fault: str | None = None) -> NextFireTime:
+    """Build a fire time for the schedule's current definition."""
+    namespace, exclusive = intern(row.spec.namespace), row.spec.overlap != "allow"
+    return NextFireTime(namespace, exclusive, row.definition_revision, watermark_ms, next_ms, fault)
 
 
 def is_current(fire_time: NextFireTime, row: Schedule) -> bool:
@@ -112,23 +142,71 @@ def due(
     now_ms: int,
     limit: int,
     barred: Sequence[Cutoff] = (),
+    *,
+    contention: Contention = UNCONTENDED,
 ) -> list[Planned]:
-    """Plan up to `limit` due schedules, most overdue first, stopping early after `MAX_WALKED` occurrences."""
-    reached: list[tuple[int, str, Schedule]] = []
+    """Plan due schedules until about `limit` runs would start or `MAX_WALKED` occurrences were enumerated.
+
+    The namespace that has used the least of the limit goes next, with its most overdue schedule; ties follow the order
+    of `schedules`. Claims of a namespace's existing runs come before all but its first plan.
+    """
+    queues = _due_by_namespace(schedules, fire_times, now_ms)
+    claims = dict(contention.claims)
+    rotation = [(0, rank, name) for rank, name in enumerate(dict.fromkeys((*queues, *claims)))]
+    found: list[Planned] = []
+    walked = 0
+    while queues and limit > 0 and walked < MAX_WALKED:
+        used, rank, name = heappop(rotation)
+        cost = 1
+        if name in queues and not (used and claims.get(name)):
+            row = queues[name].popleft()
+            if not queues[name]:
+                del queues[name]
+            for op, fire_time in _chain(row, now_ms, 1, barred)[0]:
+                parts = split_deferred(row, op, contention.deferred_since_ms(row))
+                found += [Planned(part, fire_time) for part in parts]
+                walked += planning_cost(row, parts)
+                cost = max(len((parts[0] if row.spec.overlap in _SKIPPING else op).due), 1)
+        elif claims.get(name):
+            claims[name] -= 1
+        else:
+            continue
+        limit -= cost
+        heappush(rotation, (used + cost, rank, name))
+    return found
+
+
+def _due_by_namespace(
+    schedules: Sequence[Schedule], fire_times: Mapping[str, NextFireTime], now_ms: int
+) -> dict[str, deque[Schedule]]:
+    """Group the due schedules by namespace, in order of first appearance; each group is most overdue first."""
+    groups: dict[str, list[tuple[int, str, Schedule]]] = {}
     for row in schedules:
         fire_time = fire_times.get(row.schedule_id)
         if fire_time is not None and fire_time.next_ms is not None and fire_time.next_ms <= now_ms:
-            reached.append((fire_time.next_ms, row.schedule_id, row))
-    reached.sort(key=lambda entry: entry[:2])
-    found: list[Planned] = []
-    instants = 0
-    for _, _, row in reached[:limit]:
-        planned = _chain(row, now_ms, 1, barred)[0]
-        found += planned
-        instants += planning_cost(row, [each.op for each in planned])
-        if instants >= MAX_WALKED:
-            break
-    return found
+            groups.setdefault(row.spec.namespace, []).append((fire_time.next_ms, row.schedule_id, row))
+    return {name: deque(row for _, _, row in sorted(group)) for name, group in groups.items()}
+
+
+def split_deferred(row: Schedule, op: Materialise, since_ms: int | None) -> tuple[Materialise, ...]:
+    """Split a plan in two, so that occurrences which load has deferred since `since_ms` meet the overlap policy.
+
+    The occurrences of one plan all queue, which suits an outage but would let an overload build an unbounded backlog.
+    Those of a second plan find the slot taken, as if the first had been planned on time and its run had waited.
+    """
+    if since_ms is None or op.caught_up or row.spec.overlap == "allow" or isinstance(row.spec.target, WebhookTarget):
+        return (op,)
+    count = max(bisect_right(op.due, since_ms), 1)
+    if count >= len(op.due):
+        return (op,)
+    if row.spec.overlap == "cancel_previous":
+        count = len(op.due) - 1  # the newest supersedes all others
+    at_ms = op.due[count - 1]
+    ranges = sum(each.last_ms < at_ms for each in op.missed)
+    return (
+        replace(op, until_ms=at_ms, missed=op.missed[:ranges], due=op.due[:count], starts_ms=op.starts_ms[:count]),
+        replace(op, after_ms=at_ms, missed=op.missed[ranges:], due=op.due[count:], starts_ms=op.starts_ms[count:]),
+    )
 
 
 def planning_cost(row: Schedule, planned: Sequence[Materialise]) -> int:
@@ -193,9 +271,7 @@ def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Cutoff]) -> 
             # Only the row knows how many count toward `max_runs`. A partial plan does not know the next occurrence,
             # and a fire time with nothing due would keep the schedule ahead of all others until it next fires.
             unknown = row.spec.max_runs is not None or look.next_ms == look.until_ms
-            found.append(
-                Planned(op, None if unknown else NextFireTime(row.definition_revision, look.until_ms, look.next_ms))
-            )
+            found.append(Planned(op, None if unknown else _fire_time(row, look.until_ms, look.next_ms)))
         watermark_ms = look.until_ms
         if watermark_ms >= now_ms:
             return found, True

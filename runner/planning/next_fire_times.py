@@ -1,114 +1,165 @@
-"""An incrementally computed index of each enabled schedule's next fire time."""
+"""An incrementally computed index of each enabled schedule's next fire time, partitioned by namespace."""
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
-from heapq import heapify, heappop, heappush
-from itertools import count, islice
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+from heapq import heapify, heappop, heappush, merge
+from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.planning.due_schedules import NextFireTime, is_current, next_fire_time_of
+from fencepost.runner.planning.round_robin import round_robin
 
 # Fire times computed per turn. Each blocks the loop for about 0.1 ms, and a few milliseconds at worst.
 MAX_COMPUTED: Final = 50
-# Schedules planned in one turn, those due longest first; a plan costs as much as a fire time.
+# Schedules planned in one turn; a plan costs as much as a fire time.
 MAX_DUE: Final = 200
-# Stale entries leave the heap when they reach its top, or all at once when they outnumber the valid ones by so many.
+# Stale entries leave a heap when they reach its top, or all at once when they outnumber the valid ones by so many.
 SPARE: Final = 1_000
 
+_Entry = tuple[int, str]
+"""When to plan a schedule, and its ID."""
 
-_Entry = tuple[int, str, int, NextFireTime]
-"""A heap entry: time, schedule ID, a unique tie-breaker, and the fire time."""
+
+class _Timers:
+    """One namespace's schedules, ordered by when to plan them. The top of the heap is never stale."""
+
+    def __init__(self) -> None:
+        self.heap: list[_Entry] = []
+        self._valid: dict[str, _Entry] = {}
+
+    def set(self, schedule_id: str, at_ms: int | None) -> None:
+        """Replace a schedule's timer, or remove it if `at_ms` is None."""
+        if at_ms is None:
+            self._valid.pop(schedule_id, None)
+        else:
+            entry = self._valid[schedule_id] = (at_ms, schedule_id)
+            heappush(self.heap, entry)
+        if len(self.heap) > 2 * len(self._valid) + SPARE:
+            self.heap = list(self._valid.values())
+            heapify(self.heap)
+        while self.heap and self._valid.get(self.heap[0][1]) is not self.heap[0]:
+            heappop(self.heap)
+
+    def expiring(self, until_ms: int) -> Iterator[_Entry]:
+        """Lazily yield the timers that expire by `until_ms`, earliest first, without removing them."""
+        heap = self.heap
+        frontier = [(entry, 0) for entry in heap[:1]]
+        while frontier and frontier[0][0][0] <= until_ms:
+            entry, index = heappop(frontier)
+            if self._valid.get(entry[1]) is entry:
+                yield entry
+            for child in range(2 * index + 1, min(2 * index + 3, len(heap))):
+                heappush(frontier, (heap[child], child))
 
 
-@dataclass(slots=True, eq=False)
 class NextFireTimes:
-    """A heap of next fire times, with a queue of those still to compute. Queued schedules are late, never missed.
+    """Next fire times, with a queue of those still to compute. Queued schedules are late, never missed.
 
-    A turn's cost depends on the due and queued schedules, not on the total.
+    A turn's cost depends on the number of namespaces and on the schedules that it reads, not on all schedules.
 
     Attributes:
         known: by schedule ID; each is valid for one definition and watermark.
         listed: all enabled schedules have been queued, as happens in an epoch's first turn.
+        postponed: by namespace, the blocked schedules whose skips are being collected into one batch.
     """
 
-    known: dict[str, NextFireTime] = field(default_factory=dict)
-    listed: bool = False
-    _queue: OrderedDict[str, None] = field(default_factory=OrderedDict)  # awaiting computation, oldest first
-    _heap: list[_Entry] = field(default_factory=list)
-    _serials: "count[int]" = field(default_factory=count)
+    def __init__(self) -> None:
+        self.known: dict[str, NextFireTime] = {}
+        self.listed = False
+        self.postponed: dict[str, set[str]] = {}
+        # Namespaces in these two are in order of service: the least recently served comes first.
+        self._timers: OrderedDict[str, _Timers] = OrderedDict()
+        self._queues: OrderedDict[str, OrderedDict[str, None]] = OrderedDict()
 
     @property
     def complete(self) -> bool:
         """Whether every enabled schedule's fire time is known."""
-        return self.listed and not self._queue
+        return self.listed and not self._queues
 
     @property
     def earliest_ms(self) -> int | None:
-        """The earliest known fire time, or None."""
-        while self._heap and not self._is_valid(self._heap[0]):
-            heappop(self._heap)
-        return self._heap[0][0] if self._heap else None
+        """The earliest time at which a schedule needs planning, or None."""
+        return min((timers.heap[0][0] for timers in self._timers.values()), default=None)
+
+    def due_namespaces(self, until_ms: int) -> dict[str, int]:
+        """Return the namespaces that need planning by `until_ms`, and from when; least recently served first."""
+        return {name: timers.heap[0][0] for name, timers in self._timers.items() if timers.heap[0][0] <= until_ms}
 
     def soonest(self, until_ms: int, most: int) -> list[str]:
-        """Return up to `most` schedules that fire by `until_ms`, earliest first, without scanning the others."""
-        reached: list[_Entry] = []
-        while len(reached) < most and (next_ms := self.earliest_ms) is not None and next_ms <= until_ms:
-            reached.append(heappop(self._heap))
-        for entry in reached:
-            heappush(self._heap, entry)
-        return [schedule_id for _, schedule_id, _, _ in reached]
+        """Return up to `most` schedules that need planning by `until_ms`, earliest first."""
+        entries = merge(*(self._timers[name].expiring(until_ms) for name in self.due_namespaces(until_ms)))
+        return [schedule_id for _, schedule_id in islice(entries, most)]
 
-    def queue_all(self, schedule_ids: Iterable[str]) -> None:
-        """Queue all enabled schedules for computation in later turns."""
-        self._queue.update(dict.fromkeys(schedule_ids))
+    def queue_all(self, namespaces: Mapping[str, str]) -> None:
+        """Queue all enabled schedules for computation in later turns; `namespaces` maps their IDs to namespaces."""
+        for schedule_id, namespace in namespaces.items():
+            self._enqueue(schedule_id, namespace)
         self.listed = True
 
-    def forget(self, schedule_ids: Iterable[str]) -> None:
-        """Invalidate changed schedules' fire times and queue them for recomputation."""
+    def forget(self, schedule_ids: Iterable[str], namespaces: Mapping[str, str] | None = None) -> None:
+        """Invalidate changed schedules' fire times and queue them; `namespaces` locates new schedules by ID."""
         for schedule_id in schedule_ids:
-            self.known.pop(schedule_id, None)
-            self._queue[schedule_id] = None
+            self._enqueue(schedule_id, self._drop(schedule_id) or (namespaces or {}).get(schedule_id, ""))
 
     def reach(self, schedule_id: str, fire_time: NextFireTime) -> None:
-        """Store a schedule's next fire time after its plan has committed."""
-        self._queue.pop(schedule_id, None)
-        self._store(schedule_id, fire_time)
+        """Store a schedule's next fire time, and move its namespace to the back of the rotation."""
+        self._dequeue(schedule_id, fire_time.namespace)
+        self._drop(schedule_id)
+        self.known[schedule_id] = fire_time
+        self._set_timer(schedule_id, fire_time.namespace, fire_time.next_ms)
 
-    def wanted(self, now_ms: int, is_aside: Callable[[str], bool] = lambda _: False) -> tuple[str, ...]:
-        """Return the schedules to read in this turn: the most overdue, then the first queued.
+    def postpone(self, schedule_id: str, until_ms: int) -> None:
+        """Leave a known schedule unplanned until `until_ms` or `resume`, if it fires before then."""
+        fire_time = self.known[schedule_id]
+        if fire_time.next_ms is not None and fire_time.next_ms < until_ms:
+            self.postponed.setdefault(fire_time.namespace, set()).add(schedule_id)
+            self._set_timer(schedule_id, fire_time.namespace, until_ms)
+
+    def resume(self, schedule_id: str) -> None:
+        """Make a postponed schedule due at its fire time again. It stays in `postponed` until it is planned."""
+        fire_time = self.known.get(schedule_id)
+        if fire_time is not None and schedule_id in self.postponed.get(fire_time.namespace, ()):
+            self._timers[fire_time.namespace].set(schedule_id, fire_time.next_ms)
+
+    def wanted(
+        self, now_ms: int, is_aside: Callable[[str], bool] = lambda _: False, limit: int = MAX_DUE
+    ) -> tuple[str, ...]:
+        """Return the schedules to read in this turn: up to `limit` due ones, then queued ones.
+
+        Namespaces take turns in both parts, and each offers its most overdue schedule first.
 
         Args:
             is_aside: whether a schedule is quarantined. Those do not count toward the limit.
         """
-        in_line = tuple(islice(self._queue, MAX_COMPUTED))
-        reached: list[_Entry] = []
-        found: list[str] = []
-        while len(found) < MAX_DUE and (next_ms := self.earliest_ms) is not None and next_ms <= now_ms:
-            reached.append(heappop(self._heap))
-            if not is_aside(reached[-1][1]):
-                found.append(reached[-1][1])
-        for entry in reached:
-            heappush(self._heap, entry)  # it stays valid until its plan commits
-        return (*found, *in_line)
+        due = round_robin(self._due_in(name, now_ms, is_aside) for name in self.due_namespaces(now_ms))
+        queued = round_robin(islice(self._queues.values(), MAX_COMPUTED))
+        return tuple(dict.fromkeys((*islice(due, min(limit, MAX_DUE)), *islice(queued, MAX_COMPUTED))))
+
+    def left_behind(self, now_ms: int, is_aside: Callable[[str], bool], planned: Collection[str]) -> set[str]:
+        """Return the namespaces with a due schedule that is neither quarantined (`is_aside`) nor in `planned`."""
+        return {
+            name
+            for name in self.due_namespaces(now_ms)
+            if any(each not in planned for each in self._due_in(name, now_ms, is_aside))
+        }
 
     def take(self, rows: Iterable[Schedule]) -> list[tuple[str, str]]:
         """Dequeue rows and cache up to `MAX_COMPUTED` fire times; return (schedule ID, error) for unplannable ones."""
         faults: list[tuple[str, str]] = []
-        reckoned = 0
+        computed = 0
         for row in rows:
             if row.enabled and not self.knows(row):
-                if reckoned == MAX_COMPUTED:
+                if computed == MAX_COMPUTED:
                     break
-                reckoned += 1
+                computed += 1
                 fire_time = next_fire_time_of(row)
-                self._store(row.schedule_id, fire_time)
+                self.reach(row.schedule_id, fire_time)
                 if fire_time.fault is not None:
                     faults.append((row.schedule_id, fire_time.fault))
             elif not row.enabled:
-                self.known.pop(row.schedule_id, None)
-            self._queue.pop(row.schedule_id, None)
+                self._drop(row.schedule_id)
+            self._dequeue(row.schedule_id, row.spec.namespace)
         return faults
 
     def knows(self, row: Schedule) -> bool:
@@ -116,16 +167,38 @@ class NextFireTimes:
         known = self.known.get(row.schedule_id)
         return known is not None and is_current(known, row)
 
-    def _store(self, schedule_id: str, fire_time: NextFireTime) -> None:
-        """Cache the fire time and queue it if there is one, compacting the heap when stale entries dominate."""
-        self.known[schedule_id] = fire_time
-        if fire_time.next_ms is None:
-            return
-        heappush(self._heap, (fire_time.next_ms, schedule_id, next(self._serials), fire_time))
-        if len(self._heap) > 2 * len(self.known) + SPARE:
-            self._heap = [entry for entry in self._heap if self._is_valid(entry)]
-            heapify(self._heap)
+    def _due_in(self, namespace: str, now_ms: int, is_aside: Callable[[str], bool]) -> Iterator[str]:
+        """Yield a namespace's due schedules, most overdue first, except quarantined ones (`is_aside`)."""
+        return (each for _, each in self._timers[namespace].expiring(now_ms) if not is_aside(each))
 
-    def _is_valid(self, entry: _Entry) -> bool:
-        _, schedule_id, _, fire_time = entry
-        return self.known.get(schedule_id) is fire_time
+    def _set_timer(self, schedule_id: str, namespace: str, at_ms: int | None) -> None:
+        """Set or remove a schedule's timer, and move its namespace to the back of the rotation."""
+        timers = self._timers.pop(namespace, None) or _Timers()
+        timers.set(schedule_id, at_ms)
+        if timers.heap:
+            self._timers[namespace] = timers
+
+    def _drop(self, schedule_id: str) -> str | None:
+        """Remove a schedule's fire time, timer and postponement; return its namespace, or None if it was unknown."""
+        known = self.known.pop(schedule_id, None)
+        if known is None:
+            return None
+        self._set_timer(schedule_id, known.namespace, None)
+        if (postponed := self.postponed.get(known.namespace)) is not None:
+            postponed.discard(schedule_id)
+            if not postponed:
+                del self.postponed[known.namespace]
+        return known.namespace
+
+    def _enqueue(self, schedule_id: str, namespace: str) -> None:
+        """Queue a schedule for computation. Those of unknown namespace share the queue named ""."""
+        self._queues.setdefault(namespace, OrderedDict())[schedule_id] = None
+
+    def _dequeue(self, schedule_id: str, namespace: str) -> None:
+        """Remove a schedule from the computation queues, and move its queue to the back of the rotation."""
+        for name in (namespace, ""):
+            if schedule_id in self._queues.get(name, ()):
+                queue = self._queues.pop(name)
+                del queue[schedule_id]
+                if queue:
+                    self._queues[name] = queue

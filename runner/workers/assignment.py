@@ -106,6 +106,8 @@ def predict_new_runs(
         row = schedules[op.schedule_id]
         if isinstance(row.spec.target, WebhookTarget):
             continue  # the next turn checks the endpoint's concurrency limit
+        if op.after_ms != row.watermark_ms:
+            continue  # the first part of a split plan takes the slot
         if row.spec.overlap == ALLOW:
             first, last = op.caught_up, len(op.due)  # catch-up runs are queued
         else:
@@ -126,6 +128,8 @@ def match(
     pools: Mapping[str, Pool],
     last_claims: Mapping[str, int],
     shared: Tenants = ALONE,
+    *,
+    limit: int | None = None,
 ) -> list[Match]:
     """Assign runs, round-robin by namespace, to the eligible workers with the most free slots.
 
@@ -137,12 +141,13 @@ def match(
         claimable: in any order.
         last_claims: the sequence number of each namespace's latest claim, if any.
         shared: the namespaces with scheduled or running work.
+        limit: the maximum number of claims, if any.
     """
     left = [each.copy() for each in room]
     workers, capacity = WorkersShared(shared), pools_shared(pools, shared)
     found: list[Match] = []
     line = _namespace_queues(claimable, last_claims)
-    while line and any(each.free > 0 for each in left):
+    while line and len(found) != limit and any(each.free > 0 for each in left):
         candidates = line.popleft()
         while candidates:
             candidate = candidates.popleft()

@@ -120,11 +120,13 @@ def claimable(
     does: Collection[str] = ("",),
     is_taken: Callable[[Claimable], bool] = lambda _: True,
     only_notices: bool = False,
+    spare: int = MAX_SCHEDULES,
 ) -> tuple[tuple[Claimable, ...], ScanCursor]:
     """Return claimable runs and the cursor for the next scan. Successive scans cover all runs.
 
     `served` must list only pools with capacity. `room` is the number of free worker slots, `does` the supported
     `Run.needs` values ("" for commands), and `is_taken` a further filter. Set `only_notices` during a freeze.
+    Up to `spare` concurrent runs beyond `room` are returned, because the oldest may be quarantined.
     """
     places, more = _scopes(db, served, walk.place)
     known = "\n".join(("", *sorted(does), ""))  # a name holds no newline
@@ -140,7 +142,7 @@ def claimable(
             "does": known,
             "only_notices": only_notices,
         }
-        found.update((one.run_id, one) for one in _concurrent_runs(db, values, each, is_taken))
+        found.update((one.run_id, one) for one in _concurrent_runs(db, values, min(each, room + spare), is_taken))
         if only_notices:
             continue
         heads, end = _queue_heads(db, values, walk.within.get((pool, namespace), ""), each, is_taken)
@@ -153,7 +155,7 @@ def claimable(
 def _concurrent_runs(
     db: sqlite3.Connection, values: Mapping[str, Any], most: int, is_taken: Callable[[Claimable], bool]
 ) -> list[Claimable]:
-    """Return about `most` concurrent runs, ignoring capacity, because the oldest may be quarantined."""
+    """Return about `most` concurrent runs, oldest first."""
     found: list[Claimable] = []
     after: tuple[int, str] = (EARLIEST_MS, "")
     while len(found) < most:

@@ -78,9 +78,9 @@ def schedules(db: sqlite3.Connection) -> list[Schedule]:
     return list(map(schedule_of, db.execute(f"{_SCHEDULES} {living}")))
 
 
-def enabled_ids(db: sqlite3.Connection) -> list[str]:
-    """Return the ids of all enabled schedules, in order."""
-    return [row[0] for row in db.execute(f"SELECT schedule_id FROM schedules {_NO_JOBS} AND enabled ORDER BY 1")]
+def enabled_ids(db: sqlite3.Connection) -> dict[str, str]:
+    """Return the ids of all enabled schedules, in order, each with its namespace."""
+    return dict(db.execute(f"SELECT schedule_id, namespace FROM schedules {_NO_JOBS} AND enabled ORDER BY 1"))
 
 
 def schedule_named(db: sqlite3.Connection, namespace: str, name: str) -> Schedule | None:

@@ -40,7 +40,7 @@ def test_open_runs_go_on_with_the_target_that_they_froze_and_nothing_more_is_pla
     assert (done.kind, done.detail) == ("done", {"schedule_id": SCHEDULE, "open_runs": 2, "unchanged": False})
     book.now_ms = 3_000
     assert book.materialise(3_000).reason == "disabled"
-    assert (queries.enabled_ids(book.db), queries.schedules(book.db)) == ([], [])
+    assert (queries.enabled_ids(book.db), queries.schedules(book.db)) == ({}, [])
     book.finish(first, succeeded=False)
     book.now_ms = 4_000
     assert book.claim(first, 2).kind == "claimed"

@@ -16,7 +16,7 @@ from fencepost.runner.checkpoint.tables import rows as writing
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
 from fencepost.runner.checkpoint.tables.events import SELECT_EVENTS, SELECT_ROUTINE_EVENTS
 from fencepost.runner.checkpoint.tables.schema import HOLDING, OPEN
-from fencepost.runner.owner.turn import TurnQuery, read
+from fencepost.runner.owner.turn_view import TurnQuery, read
 from fencepost.worker.protocol import CommandTarget
 from tests.rigs import pairs
 from tests.rigs.checkpoint import OTHER_SCHEDULE, SCHEDULE, Book, owned_book, spec

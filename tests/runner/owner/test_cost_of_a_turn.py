@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.owner.turn import TurnQuery, read
+from fencepost.runner.owner.turn_view import TurnQuery, read
 from tests.rigs.checkpoint import Book, spec
 
 A_CALL = 10  # steps of SQLite's machine

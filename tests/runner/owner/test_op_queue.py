@@ -31,12 +31,12 @@ async def test_nothing_queues_unless_open() -> None:
     assert refused.value.why is Why.NOT_LEADER
 
 
-async def test_urgent_goes_before_ordinary_and_each_keeps_its_order() -> None:
+async def test_lanes_alternate_and_urgent_operations_lead_each_batch() -> None:
     inbox = opened()
     for op in (trigger("t1"), CloseOp("r1"), trigger("t2"), CloseOp("r2")):
         inbox.put([op])
-    assert words([entry.op for entry in inbox.drain(3, 1_000)]) == ["r1", "r2", "t1"]
-    assert words([entry.op for entry in inbox.drain(3, 1_000)]) == ["t2"]
+    assert words([entry.op for entry in inbox.drain(3, 1_000)]) == ["r1", "t1", "t2"]
+    assert words([entry.op for entry in inbox.drain(3, 1_000)]) == ["r2"]
     assert inbox.drain(3, 1_000) == []
 
 

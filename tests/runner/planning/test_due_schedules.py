@@ -46,13 +46,13 @@ def test_a_plan_names_the_definition_and_the_watermark_it_is_for() -> None:
 
 def test_many_schedules_that_were_down_for_long_are_planned_over_several_turns() -> None:
     rows = [schedule(f"s{n}", WALKED) for n in range(20)]
-    found = due(rows, fire_times(*rows), NOON_MS + (MAX_WALKED // 4) * MINUTE_MS, 20)
+    found = due(rows, fire_times(*rows), NOON_MS + (MAX_WALKED // 4) * MINUTE_MS, 2_000)
     assert [op.schedule_id for op, _ in found] == ["s0", "s1", "s10", "s11"]
     counted = [schedule(f"s{n}", Cron("* * * * *")) for n in range(20)]
-    found = due(counted, fire_times(*counted), NOON_MS + 99 * 24 * HOUR_MS, 20)
+    found = due(counted, fire_times(*counted), NOON_MS + 99 * 24 * HOUR_MS, 2_000)
     assert len(found) == -(-MAX_WALKED // (99 * COST_PER_DAY))
     elapsed = [schedule(f"s{n}", Every(1)) for n in range(20)]
-    found = due(elapsed, fire_times(*elapsed), NOON_MS + 100 * HOUR_MS, 20)
+    found = due(elapsed, fire_times(*elapsed), NOON_MS + 100 * HOUR_MS, 2_000)
     assert len(found) == 20, "an interval's instants are counted without walking them"
 
 

@@ -42,7 +42,7 @@ def looks(monkeypatch: pytest.MonkeyPatch) -> list[None]:
 
 def test_an_aim_is_reckoned_again_only_when_definition_or_watermark_moved(looks: list[None]) -> None:
     fire_times = NextFireTimes()
-    fire_times.queue_all(["s1"])
+    fire_times.queue_all({"s1": "demo"})
     assert not fire_times.complete
     assert fire_times.wanted(NOON_MS) == ("s1",)
     assert fire_times.take([schedule()]) == []
@@ -61,7 +61,7 @@ def test_an_aim_is_reckoned_again_only_when_definition_or_watermark_moved(looks:
 def test_a_turn_reads_those_due_longest_and_the_first_in_line() -> None:
     rows = [schedule(f"s{n:04}", Every(1 + n)) for n in range(MAX_DUE + 10)]
     fire_times = NextFireTimes()
-    fire_times.queue_all(row.schedule_id for row in rows)
+    fire_times.queue_all({row.schedule_id: "demo" for row in rows})
     for slice_ in _batches(rows):
         assert fire_times.wanted(NOON_MS) == tuple(row.schedule_id for row in slice_)
         fire_times.take(slice_)
@@ -120,14 +120,14 @@ def test_what_is_outdated_does_not_pile_up() -> None:
     for n in range(5_000):
         fire_times.forget(["s1"])
         fire_times.take([schedule("s1", Every(3_600), watermark_ms=NOON_MS + n)])
-    assert len(fire_times._heap) <= SPARE + 3
+    assert len(fire_times._timers["demo"].heap) <= SPARE + 3
     assert fire_times.wanted(NOON_MS + 7_200_000) == ("s1",)
 
 
 def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
     rows = [schedule(f"s{n}", RARE) for n in range(3 * MAX_COMPUTED)]
     fire_times = NextFireTimes()
-    fire_times.queue_all(row.schedule_id for row in rows)
+    fire_times.queue_all({row.schedule_id: "demo" for row in rows})
     for turn in range(1, 4):
         assert not fire_times.complete
         fire_times.take(rows)
@@ -138,7 +138,7 @@ def test_no_call_reckons_more_than_its_share(looks: list[None]) -> None:
 def test_a_zone_that_is_gone_is_told_once() -> None:
     bad = schedule("s2", Cron("* * * * *"), timezone="Mars/Base")
     fire_times = NextFireTimes()
-    fire_times.queue_all(["s2"])
+    fire_times.queue_all({"s2": "demo"})
     ((schedule_id, fault),) = fire_times.take([bad])
     assert schedule_id == "s2"
     assert "Mars/Base" in fault

@@ -1,6 +1,6 @@
 """Turns a plan into runs and skip ranges. Each occurrence is recorded once, however often it is proposed."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from heapq import merge
 from typing import Any
 
@@ -34,12 +34,18 @@ from fencepost.worker.protocol import WebhookTarget
 
 @dataclass(slots=True)
 class _Planning:
-    """A schedule's mutable state while one batch is written."""
+    """A schedule's mutable state while one batch is written.
+
+    Attributes:
+        blocked: consecutive occurrences that the overlap policy skipped for `blocked_reason`, not written yet.
+    """
 
     schedule: Schedule
     slot: SlotState
     tail_skip_ms: int | None
     planned_runs: int
+    blocked: list[int] = field(default_factory=list)
+    blocked_reason: str = ""
 
     @property
     def has_run_out(self) -> bool:
@@ -78,6 +84,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
         if planning.has_run_out:
             break
         if not isinstance(each, _Due):
+            _write_blocked(commit, planning)
             _skip(commit, planning, (each.first_ms, each.last_ms, each.count), each.reason)
             missed += each.count
             if each.reason == RESTORED and commit.version >= OCCURRENCE_RULES:
@@ -89,10 +96,9 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
             if place.skipped is None:
                 made.append(_create_run(commit, planning, each, place))
             else:
-                _skip(
-                    commit, planning, (each.at_ms, each.at_ms, 1), place.skipped, blocking_run(commit, op.schedule_id)
-                )
+                _collect_blocked(commit, planning, each.at_ms, place.skipped)
                 skipped[place.skipped] = skipped.get(place.skipped, 0) + 1
+    _write_blocked(commit, planning)
     commit.cache.move_schedule(
         op.schedule_id,
         watermark_ms=op.until_ms,
@@ -195,6 +201,7 @@ def _is_valid_range(missed: Missed) -> bool:
 
 def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> str:
     """Insert a pending run and return its id; count it in `planning` and end the current skip range."""
+    _write_blocked(commit, planning)
     placement = NewRunPlacement(
         skipped=None,
         holds_slot=place.holds_slot,
@@ -211,6 +218,24 @@ def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement
     planning.tail_skip_ms = None
     planning.planned_runs += 1
     return run.run_id
+
+
+def _collect_blocked(commit: Commit, planning: _Planning, at_ms: int, reason: str) -> None:
+    """Add an occurrence to `planning.blocked`, first writing any that were skipped for another reason."""
+    if reason != planning.blocked_reason:
+        _write_blocked(commit, planning)
+    planning.blocked.append(at_ms)
+    planning.blocked_reason = reason
+    if commit.version < OCCURRENCE_RULES:  # there, a range's audit event names only its first occurrence
+        _write_blocked(commit, planning)
+
+
+def _write_blocked(commit: Commit, planning: _Planning) -> None:
+    """Record the occurrences in `planning.blocked` with one write, and clear the list."""
+    if times := planning.blocked:
+        blocked_by = blocking_run(commit, planning.schedule.schedule_id)
+        _skip(commit, planning, (times[0], times[-1], len(times)), planning.blocked_reason, blocked_by)
+        times.clear()
 
 
 def _skip(

@@ -1,0 +1,99 @@
+"""Tracks the namespaces that have more work than the owner can start (docs/design/fair-scheduling.md).
+
+A namespace is *behind* while turns leave some of its due work, *busy* until shortly afterwards, and *overloaded* once
+it has been behind for `OVERLOADED_AFTER_MS`. All others are *quiet*. Times are cluster time.
+"""
+
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+OVERLOADED_AFTER_MS: Final = 2_000
+BUSY_FOR_MS: Final = 2_000
+UNCLAIMED_FOR_MS: Final = 500
+"""How long unclaimed runs keep a namespace behind. Turns without a free slot cannot see them."""
+SKIP_BATCH_MS: Final = 5_000
+"""How long a blocked schedule's skips are collected before they are recorded."""
+MANY_SKIPS: Final = 100
+"""A namespace's skips are batched above this many per second, and it is behind with this many schedules postponed."""
+MIN_SHARE_OPS: Final = 16
+"""The smallest budget for callers' operations, and for the owner's own."""
+LAUNCH_MS: Final = 250
+"""How long turns stay short for a quiet namespace's claim whose worker has not requested the permit."""
+LOOKAHEAD_MS: Final = 150
+SHORTEST_TURNS_PER_S: Final = 15
+"""Limit on turns under a third of the full size. Each pays for a commit, so a steady trickle of quiet runs would ruin throughput."""
+
+
+@dataclass(slots=True, eq=False)
+class Backlogs:
+    """The load of each namespace in one epoch.
+
+    Attributes:
+        inherited_ms: the time of the previous owner's last command.
+        behind_since_ms: for each namespace that is behind, since when.
+        launching: the deadline of each run of a quiet namespace that is claimed but has no permit yet.
+    """
+
+    inherited_ms: int = 0
+    behind_since_ms: dict[str, int] = field(default_factory=dict)
+    launching: dict[str, int] = field(default_factory=dict)
+    _busy_until_ms: dict[str, int] = field(default_factory=dict)
+    _unclaimed_until_ms: dict[str, int] = field(default_factory=dict)
+    _skips_drain_ms: dict[str, int] = field(default_factory=dict)  # leaky buckets, as the time when each is empty
+    _shortest_drain_ms: int = 0
+
+    def record_turn(self, now_ms: int, unplanned: Collection[str], unclaimed: Iterable[str]) -> None:
+        """Update which namespaces are behind and busy, given those that a turn left with unplanned or unclaimed work."""
+        self._unclaimed_until_ms = _unexpired(self._unclaimed_until_ms, now_ms)
+        self._unclaimed_until_ms.update(dict.fromkeys(unclaimed, now_ms + UNCLAIMED_FOR_MS))
+        behind = (*unplanned, *self._unclaimed_until_ms)
+        self.behind_since_ms = {name: self.behind_since_ms.get(name, now_ms) for name in behind}
+        self._busy_until_ms = _unexpired(self._busy_until_ms, now_ms) | dict.fromkeys(behind, now_ms + BUSY_FOR_MS)
+        self._skips_drain_ms = _unexpired(self._skips_drain_ms, now_ms)
+        self.launching = _unexpired(self.launching, now_ms)
+
+    def record_claim(self, namespace: str, run_id: str, now_ms: int) -> None:
+        """Add a run to `launching` if its namespace is quiet and another one is busy."""
+        if self._busy_until_ms and namespace not in self._busy_until_ms:
+            self.launching[run_id] = now_ms + LAUNCH_MS
+
+    def record_skips(self, namespace: str, count: int, now_ms: int) -> bool:
+        """Count overlap skips; return whether the namespace has so many that they should be batched."""
+        drain_ms = max(self._skips_drain_ms.get(namespace, 0), now_ms) + count * 1000 // MANY_SKIPS
+        self._skips_drain_ms[namespace] = min(drain_ms, now_ms + 2 * SKIP_BATCH_MS)
+        return drain_ms > now_ms + OVERLOADED_AFTER_MS
+
+    def overloaded(self, now_ms: int) -> dict[str, int]:
+        """Return the overloaded namespaces in order of name, each with the time when it fell behind."""
+        behind = sorted(self.behind_since_ms.items())
+        return {name: since_ms for name, since_ms in behind if now_ms - since_ms >= OVERLOADED_AFTER_MS}
+
+    def deferred_since_ms(self, namespace: str, due_ms: int) -> int | None:
+        """Return since when load, rather than an outage, has delayed a schedule due at `due_ms`; None if it has not."""
+        since_ms = self.behind_since_ms.get(namespace)
+        return due_ms if since_ms is not None and due_ms < self.inherited_ms else since_ms
+
+    def take_budget(self, most: int, now_ms: int, due_ms: Mapping[str, int]) -> int:
+        """Return this turn's operation limit, counting it against `SHORTEST_TURNS_PER_S` if it is that short.
+
+        A launch waits for several turns, so they shrink from `most` while a quiet namespace launches beside a busy one.
+
+        Args:
+            due_ms: the next fire time of each namespace that has one within `LOOKAHEAD_MS`.
+        """
+        waits_ms = [at_ms - now_ms for name, at_ms in due_ms.items() if name not in self._busy_until_ms]
+        if not self._busy_until_ms or not (waits_ms or self.launching):
+            return most
+        budget = 0 if self.launching else most * min(waits_ms) // LOOKAHEAD_MS
+        if budget < most // 3:
+            drain_ms = max(self._shortest_drain_ms, now_ms) + 1000 // SHORTEST_TURNS_PER_S
+            if drain_ms > now_ms + 1000:
+                return most // 3
+            self._shortest_drain_ms = drain_ms
+        return max(budget, MIN_SHARE_OPS)
+
+
+def _unexpired(deadlines_ms: Mapping[str, int], now_ms: int) -> dict[str, int]:
+    """Return the items whose deadline is after `now_ms`."""
+    return {key: until_ms for key, until_ms in deadlines_ms.items() if until_ms > now_ms}
