@@ -166,6 +166,11 @@ class Runner:
         owned = self._loop.owned
         return [] if owned is None else owned.fire_times.soonest(until_ms, most)
 
+    def overloaded(self) -> Mapping[str, int]:
+        """Return the overloaded namespaces, each with the Unix milliseconds when it fell behind; none on a non-owner."""
+        owned = self._loop.owned
+        return {} if owned is None or owned.reckoning is None else owned.backlogs.overloaded(owned.reckoning.now_ms)
+
     def clock_state(self) -> str:
         """Return the current `ClockState` value."""
         owned = self._loop.owned

@@ -16,7 +16,7 @@ SKIP_BATCH_MS: Final = 5_000
 """How long a blocked schedule's skips are collected before they are recorded."""
 MANY_SKIPS: Final = 100
 """A namespace's skips are batched above this many per second, and it is behind with this many schedules postponed."""
-MIN_SHARE_OPS: Final = 16
+MIN_SHARE_OPS: Final = 8
 """The smallest budget for callers' operations, and for the owner's own."""
 LAUNCH_MS: Final = 250
 """How long turns stay short for a quiet namespace's claim whose worker has not requested the permit."""

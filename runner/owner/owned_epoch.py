@@ -83,6 +83,7 @@ class OwnedEpoch:
         sent_after: the same for deliveries.
         last_claims: the sequence number of each namespace's latest claim.
         watch_at_mono_s: when to check attempt deadlines next.
+        silence_unchecked: operations were queued at the last check, so it could not declare workers lost.
         forget_at_s: served time at which to prune old idempotency keys.
         next_job_ms: the earliest due time of a one-off job that has no run.
         winding_down: this voter is shutting down and starts no new work.
@@ -112,6 +113,7 @@ class OwnedEpoch:
     troubles: HealthWatch = field(default_factory=HealthWatch)
     last_claims: dict[str, int] = field(default_factory=dict)
     watch_at_mono_s: float = 0.0
+    silence_unchecked: bool = False
     forget_at_s: float = 60.0
     next_job_ms: int | None = None
     winding_down: bool = False
@@ -145,10 +147,11 @@ class OwnedEpoch:
         """Return whether this turn should check attempt deadlines, and schedule the next check.
 
         Args:
-            drained: the queue is empty, so a worker's silence is real. Otherwise the next turn checks again.
+            drained: the queue is empty, so a worker's silence is real. Otherwise the next such turn checks again.
         """
-        due = mono_s >= self.watch_at_mono_s
-        if due and drained:
+        due = mono_s >= self.watch_at_mono_s or (drained and self.silence_unchecked)
+        if due:
+            self.silence_unchecked = not drained
             self.watch_at_mono_s = mono_s + max(WATCH_EVERY_S, len(self.watches) / MAX_CHECKS_PER_S)
         return due
 

@@ -70,9 +70,10 @@ REPORT_RECHECK_S: Final = 0.1
 def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing, budget: int) -> TurnQuery:
     """Build a turn's query: edited and due schedules, available workers, and any scans that are due.
 
-    The owner gets the part of `budget` that `entries` leave, but at least an eighth, so callers cannot starve it.
+    The owner gets half of what `entries` leave of `budget`, because its operations cost more and each launch brings a
+    permit and a report. It always gets a minimum, so callers cannot starve it.
     """
-    budget = min(max(budget - len(entries), budget // 8, MIN_SHARE_OPS), MAX_OWN)
+    budget = min(max((budget - len(entries)) // 2, budget // 16, MIN_SHARE_OPS), MAX_OWN)
     served_s = owned.served.served_s
     asked = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
     return TurnQuery(
@@ -103,7 +104,7 @@ def _is_planning_overdue(owned: OwnedEpoch, now_ms: int) -> bool:
 
 def _planning_limit(owned: OwnedEpoch, now_ms: int, budget: int) -> int:
     """Return how many runs a turn may plan: half its budget, leaving the rest to claim them, or more if overdue."""
-    return budget * 2 if _is_planning_overdue(owned, now_ms) else budget // 2
+    return budget * 3 if _is_planning_overdue(owned, now_ms) else budget // 2
 
 
 def update_epoch(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) -> list[tuple[str, str]]:

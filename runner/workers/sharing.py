@@ -51,10 +51,13 @@ def tenants(
     at_work: set[tuple[str, Kind, str, str]] = set()  # first, since many attempts share a scope
     in_pools: dict[str, set[str]] = {}
     for attempt in attempts:
+        key = (attempt.worker, attempt.kind, attempt.authority, attempt.namespace)
+        if key in at_work:
+            continue
         in_pools.setdefault(attempt.authority, set()).add(attempt.namespace)
         contact = contact_of(attempt.worker)
         if contact is not None and _occupies_slot(contact, attempt):
-            at_work.add((attempt.worker, attempt.kind, attempt.authority, attempt.namespace))
+            at_work.add(key)
     at_workers: dict[Scope, set[str]] = {}
     for worker, kind, pool, namespace in at_work:
         contact = contact_of(worker)

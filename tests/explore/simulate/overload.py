@@ -1,0 +1,194 @@
+"""Overload scenarios: commands take virtual time per operation, and a quiet namespace must stay on time."""
+
+import asyncio
+import contextlib
+import sys
+from dataclasses import dataclass
+from random import Random
+from statistics import median
+
+from fencepost.cluster.errors import NotApplied, OutcomeUnknown
+from fencepost.runner.checkpoint import ops
+from fencepost.runner.schedule_spec import PoolSpec
+from fencepost.worker.protocol import Answers, PermitRequest, PollReply, Reports
+from tests import promises
+from tests.explore.simulate.quiet import quieted
+from tests.rigs.clock import simulate
+from tests.rigs.runner import FakeWorker, operation, running, tick, voter
+
+OP_S = 0.0015
+"""The cost of one operation. A run takes four, so the cluster's capacity is under 167 runs a second."""
+LOAD_S = 9
+RECOVERY_S = 10
+SLOTS = 1_000
+
+
+@dataclass(frozen=True)
+class Load:
+    """One-second schedules spread over busy namespaces, and optionally a failover at `failover_s`."""
+
+    schedules: int = 600
+    namespaces: int = 1
+    slots: int = SLOTS
+    failover_s: float | None = None
+    version: int = ops.VERSION
+
+
+def draw_load(seed):
+    """Return a load of two to four times the cluster's capacity."""
+    random = Random(f"{seed} overload")
+    failover_s = random.choice([None, random.uniform(2, LOAD_S - 2)])
+    shape = random.randint(350, 650), random.choice([1, 2, 3]), random.choice([50, SLOTS])
+    return Load(*shape, failover_s, random.choice([1, ops.VERSION]))
+
+
+class OverloadScenario:
+    """Runs a load beside a canary, a one-second schedule with its own namespace, pool and worker.
+
+    Attributes:
+        launched_ms: when each run got its permit.
+        overloaded: the namespaces reported at the end of the load, and after recovery.
+    """
+
+    def __init__(self, load):
+        self.load = load
+        self.launched_ms = {}
+        self.overloaded = []
+        self.violations = []
+
+    def run(self):
+        """Run the scenario on virtual time, fill `violations` and return itself."""
+        with quieted():
+            simulate(self._run)
+        return self
+
+    @property
+    def admission(self):
+        """The current owner's admission service, for `FakeWorker`."""
+        return self.owner.admission
+
+    async def _run(self):
+        """Start two voters and two workers, drive the load and check the results."""
+        self.owner = voter()
+        standby = voter(self.owner.log, name="node2")
+        for each in (self.owner, standby):
+            each.node.cluster_version = self.load.version
+            _charge_per_operation(each.node)
+        async with running(self.owner, standby), asyncio.TaskGroup() as group:
+            pools = {"default": self.load.slots, "canary": 4}
+            workers = [FakeWorker(self, name, slots=slots, pools=frozenset({name})) for name, slots in pools.items()]
+            tasks = [group.create_task(self._poll(worker, group)) for worker in workers]
+            await self._drive_load(standby)
+            for task in tasks:
+                task.cancel()
+
+    async def _drive_load(self, standby):
+        """Apply the schedules, fail over if planned, disable the load and check the state after `RECOVERY_S`."""
+        load = self.load
+        specs = [
+            tick(f"s{n}", namespace=f"load{n % load.namespaces}", schedule_id=f"s{n}") for n in range(load.schedules)
+        ]
+        canary = tick("canary", namespace="vip", pool="canary", schedule_id="z-canary")
+        await self.owner.apply(*specs, canary, pools=(PoolSpec("default", SLOTS), PoolSpec("canary", 4)))
+        if load.failover_s is not None:
+            await asyncio.sleep(load.failover_s)
+            self.owner.node.depose(standby.node.name)
+            standby.node.elect()
+            self.owner = standby
+        await asyncio.sleep(LOAD_S - (load.failover_s or 0))
+        stopped_ms = self.owner.clock.wall_ms()
+        self.overloaded.append(set(self.owner.runner.overloaded()))
+        await self.owner.runner.submit_all(
+            [ops.SetEnabled(operation(each.name), each.namespace, each.name, enabled=False) for each in specs]
+        )
+        await asyncio.sleep(RECOVERY_S)
+        self.overloaded.append(set(self.owner.runner.overloaded()))
+        self.violations = [*self._check_canary(stopped_ms), *self._check_shares(stopped_ms), *self._check_records()]
+
+    async def _poll(self, worker, group):
+        """Poll until cancelled, and execute each response's claims in a task of `group`."""
+        while True:
+            reply = await self.admission.poll(worker.principal, worker.message(0.05 if worker.held else 1.0))
+            if isinstance(reply, PollReply):
+                worker.epoch = reply.epoch
+                for claim in reply.claims:
+                    worker.hold(claim)
+                if reply.claims:
+                    group.create_task(self._execute(worker, reply.claims))
+            await asyncio.sleep(0.005)
+
+    async def _execute(self, worker, claims):
+        """Request the permits, record the launches, report success and free the slots."""
+        requests = [PermitRequest(claim.binding, "x") for claim in claims]
+        answers = await _until_answered(lambda: self.admission.permits(worker.principal, worker.permits(*requests)))
+        granted = [claim for claim, answer in zip(claims, answers, strict=True) if answer.kind == "granted"]
+        self.launched_ms.update((claim.binding.run_id, self.owner.clock.wall_ms()) for claim in granted)
+        reports = Reports(1, worker.next_number(), list(map(worker.finish, granted)))
+        await _until_answered(lambda: self.admission.reports(worker.principal, reports))
+        for claim in claims:
+            worker.drop(claim)
+
+    def _rows(self, query, *values):
+        return self.owner.log.db.execute(query, values).fetchall()
+
+    def _check_canary(self, stopped_ms):
+        """Yield a violation if the canary was ever skipped, or was late during the load."""
+        if self._rows("SELECT 1 FROM skips WHERE namespace = 'vip'"):
+            yield "fairness: the canary was skipped"
+        runs = self._rows("SELECT run_id, scheduled_for_ms FROM runs WHERE namespace = 'vip'")
+        late_ms = [self.launched_ms.get(run_id, sys.maxsize) - at_ms for run_id, at_ms in runs if at_ms <= stopped_ms]
+        if len(late_ms) < LOAD_S - 1 or median(late_ms) >= 250 or max(late_ms) >= 1_000:
+            yield f"fairness: the canary was late by {late_ms} ms"
+
+    def _check_shares(self, stopped_ms):
+        """Yield a violation if equally loaded namespaces got unequal shares, or throughput collapsed."""
+        finished = "SELECT COUNT(*) FROM runs WHERE namespace = ? AND state = 'Succeeded' AND ended_ms <= ?"
+        counts = [self._rows(finished, f"load{n}", stopped_ms)[0][0] for n in range(self.load.namespaces)]
+        if min(counts) < 0.8 * max(counts):
+            yield f"fairness: equally loaded namespaces finished {counts} runs"
+        capacity = (LOAD_S - 1) / (4 * OP_S)
+        if self.load.slots == SLOTS and sum(counts) < 0.6 * capacity:
+            yield f"throughput: {sum(counts)} runs finished, of a capacity of {capacity:.0f}"
+
+    def _check_records(self):
+        """Yield a violation for a remaining backlog, and for each occurrence without exactly one run or skip."""
+        if unfinished := self._rows("SELECT 1 FROM runs WHERE namespace != 'vip' AND ended_ms IS NULL"):
+            yield f"recovery: {len(unfinished)} runs are unfinished after {RECOVERY_S} s"
+        for key, anchor_ms, watermark_ms in self._rows("SELECT schedule_id, anchor_ms, watermark_ms FROM schedules"):
+            runs = [at_ms for (at_ms,) in self._rows("SELECT scheduled_for_ms FROM runs WHERE schedule_id = ?", key)]
+            skips = self._rows("SELECT first_ms, last_ms, count FROM skips WHERE schedule_id = ?", key)
+            yield from promises.of_instants(list(range(anchor_ms + 1_000, watermark_ms + 1, 1_000)), runs, skips)
+
+
+def _charge_per_operation(node):
+    """Make each of a fake node's proposals take `OP_S` of virtual time per operation."""
+    propose = node.propose
+
+    async def propose_slowly(command, within_s, version):
+        await asyncio.sleep(OP_S * len(ops.decode(command).ops))
+        return await propose(command, within_s, version)
+
+    node.propose = propose_slowly
+
+
+async def _until_answered(send):
+    """Repeat a worker's request until an owner answers it; return the answers."""
+    while True:
+        with contextlib.suppress(NotApplied, OutcomeUnknown):
+            if isinstance(reply := await send(), Answers):
+                return reply.items
+        await asyncio.sleep(0.02)
+
+
+def main(seeds):
+    """Run each seed and print its load and first violations; return 1 if there were any."""
+    failed = False
+    for load in map(draw_load, seeds):
+        violations = OverloadScenario(load).run().violations
+        print(load, *violations[:5], sep="\n  ")
+        failed |= bool(violations)
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:] or range(10)))
