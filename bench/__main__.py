@@ -10,6 +10,7 @@ from types import FrameType
 
 from bench.peers import comparison, etcd
 from bench.scenarios import (
+    cold_start,
     commands,
     consoles,
     each_second,
@@ -49,6 +50,7 @@ OPTIONAL_SCENARIOS = (
     "each-second",
     "schedules",
     "listing",
+    "cold-start",
     "soak",
     "submissions",
     "retained",
@@ -97,6 +99,7 @@ def parse_arguments() -> Namespace:
     parser.add_argument("--no-etcd", action="store_true", help="skip etcd")
     parser.add_argument("--no-peers", action="store_true", help="path: skip all peers")
     parser.add_argument("--peers", nargs="+", choices=comparison.NAMES, default=comparison.NAMES, help="path: peers")
+    parser.add_argument("--runs", type=int, nargs="+", default=[200_000], help="cold-start: numbers of retained runs")
     parser.add_argument("--listed", type=int, default=100_000, help="listing: number of schedules")
     found = parser.parse_args()
     if not set(found.parts) <= {*DEFAULT_SCENARIOS, *OPTIONAL_SCENARIOS}:
@@ -144,6 +147,9 @@ def _measure_path(wanted: Namespace, folder: Path) -> None:
     if "submissions" in parts:
         print_line(f"\n## One-off jobs from {submissions.CLIENTS} clients")
         submissions.run(folder, wanted.pending)
+    if "cold-start" in parts:
+        print_line("\n## Cold start and voter replacement\n")
+        cold_start.run(folder, wanted.runs)
     if "tls" in parts:
         print_line("\n## TLS overhead: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots or SLOTS)

@@ -53,7 +53,7 @@ def seed(voters: Runners, runs: int) -> None:
     with closing(open_writer(source, "NORMAL", create=True)) as db:
         db.execute("PRAGMA journal_mode = MEMORY")  # a WAL would write every page twice
         filled = retained.Filled(db, Checkpoint(identity.cluster_id), first_ms)
-        retained._fill(filled, runs)  # noqa: SLF001 - shared by the two scenarios
+        retained.fill(filled, runs)
         for row in queries.schedules(db):
             filled.commit(ops.SetEnabled(filled.operation(), row.spec.namespace, row.spec.name, enabled=False))
         checkpoint_db_schema.reset_for_new_cluster(db, identity, ops.VERSION)

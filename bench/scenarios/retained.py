@@ -138,7 +138,7 @@ def run(folder: Path, many: int, rounds: int, admissions: int) -> None:
     small, large = (open_writer(folder / f"{name}.db", "NORMAL", create=True) for name in ("few", "many"))
     with closing(small), closing(large):
         pair = (Filled(small), Filled(large))
-        took_s = [_fill(each, rows) for each, rows in zip(pair, (FEW, many), strict=True)]
+        took_s = [fill(each, rows) for each, rows in zip(pair, (FEW, many), strict=True)]
         figures = [_round(pair, admissions) for _ in range(rounds + 1)][1:]  # the first is a warm-up
     print_line(f"\n### {FEW:,} and {many:,} retained runs, {SCHEDULES} schedules ({took_s[1]:.0f} s to fill)\n")
     rows = []
@@ -164,7 +164,7 @@ def _round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
     return [[*each, sum(each)] for each in steps]
 
 
-def _fill(filled: Filled, rows: int) -> float:
+def fill(filled: Filled, rows: int) -> float:
     """Replicate one real run, with its attempt and events, `rows` times; return the elapsed seconds."""
     began_s = time.perf_counter()
     filled.begin()

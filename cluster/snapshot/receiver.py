@@ -78,7 +78,7 @@ class SnapshotReceiver:
 
     def checked(self) -> Copy | None:
         """Return the verified snapshot, if any, until `done()` is called. Log and delete one that failed."""
-        if self._check is None or not all(job.done() for job in (self._check, *self._syncs)):
+        if self._check is None or not self._check.done() or not all(sync.done() for sync in self._syncs):
             return None
         try:
             for sync in self._syncs:

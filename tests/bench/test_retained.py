@@ -3,7 +3,7 @@
 from contextlib import closing
 from pathlib import Path
 
-from bench.scenarios.retained import STEPS, Filled, _fill, _round
+from bench.scenarios.retained import STEPS, Filled, _round, fill
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.records import Run, RunState
@@ -13,7 +13,7 @@ from fencepost.runner.checkpoint.tables import queries
 def test_a_filled_checkpoint_is_whole_and_goes_on(tmp_path: Path) -> None:
     with closing(open_writer(tmp_path / "a.db", "NORMAL", create=True)) as db:
         filled = Filled(db)
-        _fill(filled, 250)
+        fill(filled, 250)
         found = queries.runs(db, schedule_id=None, state=RunState.SUCCEEDED, limit=1_000)
         assert len(found) == 250
         oldest, newest = found[-1], found[0]
