@@ -6549,6 +6549,7 @@ components:
       - unheard
       - refused
       - uncalled
+      - overloaded
       - runs
       - waiting_pools
       - clock
@@ -6624,6 +6625,13 @@ components:
           - 'null'
           items:
             $ref: '#/components/schemas/UncalledForm'
+        overloaded:
+          description: see `WorkersForm`; null unless this voter is the owner.
+          type:
+          - object
+          - 'null'
+          additionalProperties:
+            type: string
         runs:
           description: number of occurrences per state.
           type: object
@@ -7152,6 +7160,7 @@ components:
       - refused
       - uncalled
       - clock
+      - overloaded
       properties:
         workers:
           description: workers that have polled this owner and still have a valid credential.
@@ -7176,6 +7185,11 @@ components:
         clock:
           description: '`ok`, `clock_stepped` or `clock_behind`.'
           type: string
+        overloaded:
+          description: namespaces with more work than the cluster can start, and since when; long lists are truncated.
+          type: object
+          additionalProperties:
+            type: string
     Problem:
       description: RFC 9457.
       type: object

@@ -85,6 +85,17 @@ tests:
         eval_time: 2m
         exp_samples: [{labels: '{alertname="FencepostDiskNearlyFull", voter="node3"}', value: 1}]
 
+  - name: A lasting overload alerts, and a burst does not.
+    interval: 15s
+    input_series:
+      - *owner
+      - {series: 'fencepost_namespace_overloaded{job="fencepost", instance="a", namespace="reports"}', values: '1x40'}
+      - {series: 'fencepost_namespace_overloaded{job="fencepost", instance="a", namespace="burst"}', values: '_x20 1x4 stale'}
+    promql_expr_test:
+      - expr: count by (alertname, namespace) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="FencepostOverloaded", namespace="reports"}', value: 1}]
+
   - name: One clock is off, then most of them jump.
     interval: 15s
     input_series:

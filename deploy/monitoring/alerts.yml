@@ -49,6 +49,17 @@ groups:
             Free space on the file system of its `data_dir` (`df -h`). Do not delete files inside `data_dir`.
             If Fencepost's own files fill the disk, lower `retention` or `keep` of the schedules that run most often: `fencepost apply -f FILE`.
 
+      - alert: FencepostOverloaded
+        expr: max without (instance) (max_over_time(fencepost_namespace_overloaded[1m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Namespace {{ $labels.namespace }} is overloaded. Its runs start late or are skipped.
+          description: >-
+            Check slot usage with `fencepost status`. If all slots are in use, add workers or raise pool limits.
+            Otherwise lengthen intervals or pause schedules. See docs/how-to/overload.md.
+
       - alert: FencepostClockDoubted
         expr: max without (instance) (fencepost_clock_stepped + fencepost_clock_behind) > 0
         for: 2m

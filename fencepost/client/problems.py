@@ -23,7 +23,7 @@ class HealthProblem(NamedTuple):
 
 
 def cluster_problems(status: StatusForm) -> Iterator[HealthProblem]:
-    """Yield the problems of voters, certificates, clocks and workers."""
+    """Yield the problems of voters, certificates, clocks, workers and load."""
     if frozen := status.frozen:
         reason = f" ({frozen.because})" if frozen.because else ""
         yield HealthProblem(
@@ -34,6 +34,13 @@ def cluster_problems(status: StatusForm) -> Iterator[HealthProblem]:
         yield HealthProblem("not_ready", f"{status.node} is not ready: {status.trouble}")
     for check in (_rejected_disks, _unreachable_voters, _certificates, _clocks, _disk_space, _workers, _pools, _tasks):
         yield from check(status)
+    if status.overloaded:
+        names = abbreviate([f"{name} (since {since})" for name, since in status.overloaded.items()])
+        yield HealthProblem(
+            "overloaded",
+            f"Overloaded namespaces: {names}. Their runs start late or are skipped. Reduce their load or add capacity;"
+            " see docs/how-to/overload.md.",
+        )
 
 
 def job_problems(status: StatusForm) -> Iterator[HealthProblem]:

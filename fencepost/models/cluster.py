@@ -127,6 +127,7 @@ class WorkersForm(Struct, frozen=True):
         refused: reason per rejected worker: its ledger belongs to another cluster or a later generation.
         uncalled: task calls that no worker can run; long lists are truncated.
         clock: `ok`, `clock_stepped` or `clock_behind`.
+        overloaded: namespaces with more work than the cluster can start, and since when; long lists are truncated.
     """
 
     workers: list[WorkerForm]
@@ -134,6 +135,7 @@ class WorkersForm(Struct, frozen=True):
     refused: dict[str, str]
     uncalled: list[UncalledForm]
     clock: str
+    overloaded: dict[str, str] = {}
 
 
 class FreezeForm(Struct, frozen=True):
@@ -163,6 +165,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
         unheard: see `WorkersForm`; null unless this voter is the owner.
         refused: see `WorkersForm`; null unless this voter is the owner.
         uncalled: see `WorkersForm`; null unless this voter is the owner.
+        overloaded: see `WorkersForm`; null unless this voter is the owner.
         runs: number of occurrences per state.
         waiting_pools: pools with a run waiting for a worker or for capacity.
         tzdata: version of this voter's time zone database.
@@ -196,6 +199,7 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     unheard: list[str] | None
     refused: dict[str, str] | None
     uncalled: list[UncalledForm] | None
+    overloaded: dict[str, str] | None = None
     runs: dict[str, int]
     waiting_pools: list[str]
     clock: str | None

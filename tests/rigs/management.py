@@ -187,6 +187,7 @@ class FakeOwner:
     ops: list[Op] = field(default_factory=list)
     epoch: int | None = 3
     clock: str = "ok"
+    overloaded_since_ms: dict[str, int] = field(default_factory=dict)
     soonest: list[tuple[int, str]] = field(default_factory=list)
     written: dict[tuple[str, str], bytes] = field(default_factory=dict)
     writing: set[str] = field(default_factory=set)
@@ -225,6 +226,9 @@ class FakeOwner:
 
     def upcoming(self, until_ms: int, most: int) -> list[str]:
         return [schedule_id for at_ms, schedule_id in self.soonest if at_ms <= until_ms][:most]
+
+    def overloaded(self) -> dict[str, int]:
+        return self.overloaded_since_ms
 
     def clock_state(self) -> str:
         return self.clock

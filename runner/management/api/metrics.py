@@ -187,6 +187,9 @@ class _StatusCollector(Collector):
                 heard[whose] = max(heard.get(whose, 0.0), self._wall_s - each.last_contact_s)
             name = "fencepost_worker_last_contact_timestamp_seconds"
             yield _labelled(name, "When a worker last polled this owner.", "worker", heard)
+        if form.overloaded is not None:
+            what = "1 for a namespace with more work than the cluster can start."
+            yield _labelled("fencepost_namespace_overloaded", what, "namespace", dict.fromkeys(form.overloaded, 1))
         if form.clock is not None:
             stepped = form.clock == ClockState.STEPPED.value
             yield _gauge("fencepost_clock_stepped", "1 while a clock step pauses planning.", float(stepped))

@@ -149,6 +149,10 @@ class Owner(Protocol):
         """Return the ids of the schedules due by `until_ms`, soonest first."""
         ...
 
+    def overloaded(self) -> Mapping[str, int]:
+        """Return the overloaded namespaces, each with the Unix milliseconds when it fell behind."""
+        ...
+
     def clock_state(self) -> str:
         """Return `ok`, `clock_stepped` or `clock_behind`."""
         ...

@@ -50,7 +50,9 @@ def workers_form(db: sqlite3.Connection, owner: Owner, principal: Principal, emp
     refused = {name: why for name, why in sorted(owner.refused().items()) if name in employed}
     unheard = sorted({*employed} - {_credential(each.name) for each in workers} - queries.drained(db).keys())
     calls = list(islice(_tasks_without_worker(db, owner, principal), MOST_TROUBLED))
-    return WorkersForm(workers, unheard, refused, calls, owner.clock_state())
+    visible = (each for each in owner.overloaded().items() if may_access(principal, each[0]))
+    overloaded = {name: instant_text(since_ms // 1000 * 1000) for name, since_ms in islice(visible, MOST_TROUBLED)}
+    return WorkersForm(workers, unheard, refused, calls, owner.clock_state(), overloaded)
 
 
 def _credential(worker: str) -> str:
@@ -172,6 +174,7 @@ def status_form(
         unheard=None if heard is None else heard.unheard,
         refused=None if heard is None else heard.refused,
         uncalled=None if heard is None else heard.uncalled,
+        overloaded=None if heard is None else heard.overloaded,
         runs=queries.counts(db),
         waiting_pools=sorted(queries.waiting_pools(db)),
         tzdata=zones.version(),

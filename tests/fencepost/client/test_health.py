@@ -91,6 +91,7 @@ def test_healthy_states(fields):
         ({"workers": [{"takes_nothing": True}], "waiting_pools": ["gpu"]}, "worker_no_capacity pool_stalled", "gpu"),
         ({"workers": [DRAINED], "waiting_pools": ["gpu"]}, "pool_stalled", "`fencepost undrain w1`"),
         ({"workers": [{"pools": ["default"]}], "waiting_pools": ["gpu"]}, "pool_stalled", "--pools gpu"),
+        ({"overloaded": {"reports": "2026-01-01T00:00:00Z"}}, "overloaded", "reports (since 2026"),
         ({"uncalled": [{}] * 7}, "no_task " * 6, "2 more"),
         ({"troubled": [{"name": "a/b", "by": "failed"}] * 7}, "unhealthy_schedules", "a/b (failed) and 2 more"),
         ({"untold": ["ops/on-call"]}, "notification", "ops/on-call"),

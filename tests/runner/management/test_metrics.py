@@ -56,6 +56,15 @@ async def test_another_voter_says_nothing_of_clocks_and_workers() -> None:
     assert not {"fencepost_clock_stepped", "fencepost_workers"} & metrics.keys()
 
 
+async def test_overload_is_reported_only_for_visible_namespaces() -> None:
+    voter, follower = cluster()
+    voter.owner.overloaded_since_ms = {"foreign": 1_500}
+    series = 'fencepost_namespace_overloaded{namespace="foreign"} 1.0'
+    assert series in (await voter.ask("GET", "/metrics")).body.decode()
+    assert decoded(await follower.ask("GET", "/v1/workers"))["overloaded"] == {"foreign": "1970-01-01T00:00:01Z"}
+    assert decoded(await voter.ask("GET", "/v1/status", principal=TENANT))["overloaded"] == {}
+
+
 async def test_a_doubted_clock_is_a_number_and_keeps_the_owner_from_being_ready() -> None:
     voter, _ = cluster()
     voter.owner.clock = "clock_stepped"

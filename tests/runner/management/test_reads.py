@@ -341,7 +341,7 @@ async def test_status_is_always_the_asked_voters(monkeypatch: pytest.MonkeyPatch
     assert set(other) == {
         "caller", "cluster_id", "generation", "cluster_version", "node", "role", "owner", "epoch", "revision", "term", "applied_index",
         "voters", "workers", "unheard", "refused", "uncalled", "runs", "waiting_pools", "clock", "now", "tzdata", "frozen", "timing", "trouble", "held_up", "uncovered_namespaces", "untold",
-        "backup",
+        "backup", "overloaded",
         "unresolved", "troubled", "certificates",
     }  # fmt: skip
     linked = {"name": "node2", "connected": True, "applied_index": 38, "disk_id": "e" * 32, "suffrage": "not_accepted"}
