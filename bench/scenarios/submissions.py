@@ -4,12 +4,11 @@ import asyncio
 import json
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Final
 
-import aiohttp
-
-from bench.support import runners
+from bench.support import runners, wire
 from bench.support.figures import MS, quantile
 from bench.support.member import leader_of
 from bench.support.processes import Failed
@@ -27,12 +26,12 @@ def run(folder: Path, jobs: int) -> None:
     """Submit `jobs` jobs that are due in a day, and print rate, latency and memory after each fifth of them."""
     with runners.running(folder / "submissions", rate_limit=100_000) as voters:
         rows, owner = [], leader_of(voters)
-        url = f"http://127.0.0.1:{voters.ports[owner]}"
+        port = voters.ports[owner]
         token = (voters.cluster / "credentials" / "operator.token").read_text("ascii").strip()
         for stage in range(STAGES):
             orders = range(jobs * stage // STAGES, jobs * (stage + 1) // STAGES)
             began_s = time.perf_counter()
-            took_ms = asyncio.run(_submit_concurrently(url, token, iter(orders)))
+            took_ms = asyncio.run(_submit_concurrently(port, token, iter(orders)))
             rate = len(took_ms) / (time.perf_counter() - began_s)
             figures = (orders.stop, rate, quantile(took_ms, 0.5), quantile(took_ms, 0.99), voters.peak_rss_mib())
             rows.append([f"{each:,.0f}" for each in figures])
@@ -42,23 +41,24 @@ def run(folder: Path, jobs: int) -> None:
         table(("voter", "role", "CPU ms per job"), roles)
 
 
-async def _submit_concurrently(url: str, token: str, orders: Iterator[int]) -> list[float]:
+async def _submit_concurrently(port: int, token: str, orders: Iterator[int]) -> list[float]:
     """Submit a job per order from `CLIENTS` clients, and return every latency in milliseconds."""
-    by_client = await asyncio.gather(*(_submit_in_sequence(url, token, orders) for _ in range(CLIENTS)))
+    by_client = await asyncio.gather(*(_submit_in_sequence(port, token, orders) for _ in range(CLIENTS)))
     return [ms for took_ms in by_client for ms in took_ms]
 
 
-async def _submit_in_sequence(url: str, token: str, orders: Iterator[int]) -> list[float]:
+async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> list[float]:
     """Submit a job for each order over one persistent connection, and return the latencies in milliseconds."""
     took_ms = []
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
-    async with aiohttp.ClientSession(url, headers=headers) as http:
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    with closing(writer):
         for order in orders:
             sent_s, key = time.perf_counter(), runners.operation_key(time.time_ns())
             target = TaskTarget("billing.charge", {"order": order})
             call = api.submit_job(JobBody("bench", f"Order-{order}", call=target, delay_ms=86_400_000))
-            async with http.post(call.target, data=call.body, headers={"Idempotency-Key": key}) as response:
-                reply = json.loads(await response.read())
+            writer.write(wire.request(call.target, call.body, {**headers, "Idempotency-Key": key}))
+            reply = json.loads((await wire.read_answer(reader)).body)
             if not reply.get("created"):
                 raise Failed(f"job {order} was not created: {reply}")
             took_ms.append(MS * (time.perf_counter() - sent_s))

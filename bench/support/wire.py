@@ -45,14 +45,19 @@ async def ask(port: int, raw: bytes) -> Answer:
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     try:
         writer.write(raw)
-        buffer = b""
-        while piece := await reader.read(_CHUNK_BYTES):
-            buffer += piece
-            if found := answer(buffer):
-                return found
+        return await read_answer(reader)
     finally:
         writer.close()
-    raise Truncated(f"{len(buffer)} bytes of an answer from port {port}")
+
+
+async def read_answer(reader: asyncio.StreamReader) -> Answer:
+    """Read the response to a connection's only outstanding request. Raises `Truncated` if it closes first."""
+    buffer = b""
+    while piece := await reader.read(_CHUNK_BYTES):
+        buffer += piece
+        if found := answer(buffer):
+            return found
+    raise Truncated(f"the connection closed after {len(buffer)} bytes of a response")
 
 
 def _chunked(status: int, rest: bytes) -> Answer | None:

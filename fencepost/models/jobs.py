@@ -9,6 +9,8 @@ from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 
 MAX_JOB_ID_CHARS: Final = 200
 DEFAULT_JOB_RETENTION_S: Final = 7 * 86_400
+ALL_JOBS: Final = "*/job:*"
+"""Stands for every one-off job among the schedules that a list of runs excludes."""
 SCHEDULED: Final = "Scheduled"
 """The state of a job whose run does not exist yet."""
 

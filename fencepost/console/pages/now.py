@@ -18,6 +18,7 @@ from fencepost.console.output import failure_lines
 from fencepost.console.pages.page import PageData
 from fencepost.console.run_rows import run_rows
 from fencepost.models.cluster import StatusForm
+from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.runs import AttemptInFull, RunForm, ShowForm, UnknownForm
 
 HOURS: Final = 12
@@ -111,9 +112,11 @@ async def _successes(ctx: PageContext, since: str) -> PageData:
         call = api.runs(state="Succeeded", since=since, exclude=sorted(frequent), limit=ROWS)
         fetched = await ctx.read(call, fresh_s=HISTORY_REFRESH_S)
         frequent |= {name for name, count in Counter(map(schedule_of, fetched.rows)).items() if count > INFREQUENT_RUNS}
+        if any("/job:" in schedule_of(run) for run in fetched.rows):
+            frequent.add(ALL_JOBS)
         if fetched.next_page is None:
             break
-    ran = [run for run in fetched.rows if schedule_of(run) not in frequent]
+    ran = [run for run in fetched.rows if schedule_of(run) not in frequent and "/job:" not in schedule_of(run)]
     return {"succeeded": fetched, "ran": ran, "newest": next(iter(newest.rows), None)}
 
 

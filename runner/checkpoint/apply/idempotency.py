@@ -24,7 +24,7 @@ _encoder = msgspec.msgpack.Encoder()
 
 def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -> OpResult:
     """Apply a change once per key, and return the stored result to retries. Refusals are stored too."""
-    kept = queries.stored_result(commit.tables, operation.key)
+    kept = queries.stored_result(commit.cache.db, operation.key)  # results are not cached, so nothing is flushed
     if kept is not None:
         digest, result = kept
         if digest != operation.digest:
@@ -42,7 +42,7 @@ def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResu
     result = change()
     # If the client's clock is ahead, retention counts from the key's own timestamp.
     row = (operation.key, operation.digest, _encoder.encode(result), max(commit.now_ms, minted_ms))
-    commit.tables.execute("INSERT INTO operations (key, digest, result, kept_from_ms) VALUES (?, ?, ?, ?)", row)
+    commit.cache.db.execute("INSERT INTO operations (key, digest, result, kept_from_ms) VALUES (?, ?, ?, ?)", row)
     return result
 
 

@@ -76,8 +76,8 @@ def submit(commit: Commit, op: SubmitJob) -> OpResult:
     payloads.store(db, job.digest, target)
     _audit(commit, job, Cause(op.operation.principal, "submit_job"), SCHEDULED)
     # Only the owner knows whether the clocks can be trusted, so it starts all other jobs.
-    if op.delay_ms == 0 and not commit.head.frozen:
-        create_run_if_due(commit, spec.schedule_id)
+    if op.delay_ms == 0 and not commit.head.frozen and create_run_if_due(commit, spec.schedule_id):
+        job = replace(job, is_scheduled=False)
     return _result(commit, job, created=True)
 
 
@@ -209,7 +209,7 @@ def _audit(commit: Commit, job: Job, cause: Cause, state: str) -> None:
 
 def _result(commit: Commit, job: Job, *, created: bool = False) -> OpResult:
     """Return a success with the fields of `JobChanged`."""
-    run = commit.cache.run(job.run_id(commit.head.cluster_id))
+    run = None if job.is_scheduled else commit.cache.run(job.run_id(commit.head.cluster_id))
     named = {"namespace": job.spec.namespace, "id": job_id(job.spec.name), "at": instant_text(job.at_ms)}
     progress = {"state": job.state(run), "run_id": None if run is None else run.run_id, "created": created}
     return OpResult("done", detail={**named, **progress})

@@ -8,6 +8,7 @@ workers add no cost. It stops once it has enough runs for the free slots.
 
 import sqlite3
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -21,10 +22,15 @@ from fencepost.worker.protocol.slots import Kind
 MAX_SCHEDULES: Final = 1_000
 """Schedules examined per scan."""
 MAX_SCOPES: Final = 200
+MAX_PASSED_OVER: Final = 100
+"""Concurrent runs that no available worker accepts, per stretch of a scan."""
 EARLIEST_MS: Final = -(1 << 63)
 
 Scope = tuple[str, str]
 """Pool and namespace."""
+RunPosition = tuple[int, str]
+"""A run's earliest start and ID."""
+_START: Final = (EARLIEST_MS, "")
 Served = Mapping[str, frozenset[str] | None]
 """Pools that workers in contact serve, each with the namespaces; None for all of them."""
 
@@ -60,16 +66,17 @@ _HEADS: Final = f"""
             < schedules.beside_limit
     WHERE heads.schedule_id IS NOT NULL"""
 _CONCURRENT: Final = f"""
-    SELECT runs.not_before_ms, runs.run_id, runs.namespace, runs.pool,
+    SELECT runs.not_before_ms, {_DONE_HERE}, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM runs
     WHERE runs.state = 'Pending' AND runs.beside = 1 AND runs.endpoint IS NULL
-        AND runs.pool = :pool AND runs.namespace = :namespace AND {_DONE_HERE}
+        AND runs.pool = :pool AND runs.namespace = :namespace
         AND (runs.not_before_ms, runs.run_id) > (:after_ms, :after)
         AND (NOT :only_notices OR runs.occurrence GLOB '{NOTICE}*')
         AND runs.not_before_ms <= :now_ms AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
         AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
-    ORDER BY runs.not_before_ms, runs.run_id LIMIT :limit"""
+    ORDER BY runs.not_before_ms, runs.run_id"""
+_NEWEST_CONCURRENT: Final = f"{_CONCURRENT.rpartition('ORDER BY')[0]}ORDER BY runs.not_before_ms DESC, runs.run_id DESC"
 
 
 class Claimable(Struct, frozen=True, gc=False):
@@ -104,10 +111,12 @@ class ScanCursor:
     Attributes:
         place: the last pool and namespace scanned; None after a complete scan.
         within: the last schedule seen in each one that has more.
+        concurrent: the position reached in each one that has many concurrent runs that no worker accepts.
     """
 
     place: Scope | None = None
     within: Mapping[Scope, str] = field(default_factory=dict)
+    concurrent: Mapping[Scope, RunPosition] = field(default_factory=dict)
 
 
 def claimable(
@@ -133,6 +142,7 @@ def claimable(
     each = max(MAX_SCHEDULES // max(len(places), 1), 1)
     found: dict[str, Claimable] = {}
     within: dict[Scope, str] = {}
+    concurrent: dict[Scope, RunPosition] = {}
     for pool, namespace in places:
         values = {
             "pool": pool,
@@ -142,30 +152,61 @@ def claimable(
             "does": known,
             "only_notices": only_notices,
         }
-        found.update((one.run_id, one) for one in _concurrent_runs(db, values, min(each, room + spare), is_taken))
+        resume = walk.concurrent.get((pool, namespace))
+        runs, resume = _concurrent_runs(db, values, min(each, room + spare), is_taken, resume)
+        found.update((one.run_id, one) for one in runs)
+        if resume is not None:
+            concurrent[pool, namespace] = resume
         if only_notices:
             continue
         heads, end = _queue_heads(db, values, walk.within.get((pool, namespace), ""), each, is_taken)
         found.update((one.run_id, one) for one in heads)
         if end is not None:
             within[pool, namespace] = end
-    return tuple(found.values()), ScanCursor(places[-1] if more else None, within)
+    return tuple(found.values()), ScanCursor(places[-1] if more else None, within, concurrent)
 
 
 def _concurrent_runs(
-    db: sqlite3.Connection, values: Mapping[str, Any], most: int, is_taken: Callable[[Claimable], bool]
-) -> list[Claimable]:
-    """Return about `most` concurrent runs, oldest first."""
+    db: sqlite3.Connection,
+    values: Mapping[str, Any],
+    most: int,
+    is_taken: Callable[[Claimable], bool],
+    resume: RunPosition | None,
+) -> tuple[list[Claimable], RunPosition | None]:
+    """Return about `most` concurrent runs, oldest first, and the next scan's `resume`.
+
+    Any number of one-off jobs may wait for a worker that accepts them. If the oldest runs are such, the scan also
+    examines a stretch from `resume`, so that every run is reached, and the newest, so that those start on time.
+    """
+    found, gave_up_at = _scan_stretch(db, _CONCURRENT, values, _START, most, is_taken)
+    if gave_up_at is None:
+        return found, None
+    start = max(resume or _START, gave_up_at)
+    middle, resume = _scan_stretch(db, _CONCURRENT, values, start, most, is_taken)
+    newest, _ = _scan_stretch(db, _NEWEST_CONCURRENT, values, gave_up_at, most, is_taken)
+    return [*found, *middle, *newest], start if len(middle) == most else resume
+
+
+def _scan_stretch(
+    db: sqlite3.Connection,
+    query: str,
+    values: Mapping[str, Any],
+    after: RunPosition,
+    most: int,
+    is_taken: Callable[[Claimable], bool],
+) -> tuple[list[Claimable], RunPosition | None]:
+    """Return up to `most` accepted runs later than `after`, and the position reached if `MAX_PASSED_OVER` were not."""
     found: list[Claimable] = []
-    after: tuple[int, str] = (EARLIEST_MS, "")
-    while len(found) < most:
-        place = {"limit": most, "after_ms": after[0], "after": after[1]}
-        rows = db.execute(_CONCURRENT, {**values, **place}).fetchall()
-        found += filter(is_taken, (Claimable(*run) for _, *run in rows))
-        if len(rows) < most:
-            break
-        after = rows[-1][:2]
-    return found
+    with closing(db.execute(query, {**values, "after_ms": after[0], "after": after[1]})) as rows:
+        for seen, (not_before_ms, is_supported, *fields) in enumerate(rows, 1):
+            run = Claimable(*fields)
+            if is_supported and is_taken(run):
+                found.append(run)
+            if len(found) >= most:
+                break
+            if seen - len(found) == MAX_PASSED_OVER:
+                return found, (not_before_ms, run.run_id)
+    return found, None
 
 
 def _queue_heads(

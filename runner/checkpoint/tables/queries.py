@@ -38,6 +38,7 @@ from fencepost.runner.checkpoint.tables.rows import (
     schedule_of,
 )
 from fencepost.runner.checkpoint.tables.schema import CHANGES, HOLDING, OPEN, RUNS_AFTER, SENDING
+from fencepost.runner.ids import JOB
 from fencepost.worker.protocol import Target
 from fencepost.worker.protocol.frozen_target import digest_of
 
@@ -337,6 +338,7 @@ def runs(
     since_ms: int | None = None,
     until_ms: int | None = None,
     without: Collection[str] = (),
+    with_jobs: bool = True,
 ) -> list[Run | SkipRange]:
     """Return a page of runs and skip ranges, newest first.
 
@@ -348,7 +350,7 @@ def runs(
     apart = namespaces is not None or schedule_id is not None
     states = tuple(RunState) if state is None and apart else (state,)
     others = [(f"schedule_id NOT IN ({', '.join('?' * len(without))})", *sorted(without))] if without else []
-    further: list[Condition] = [*others]
+    further: list[Condition] = [*others] if with_jobs else [*others, ("runs.schedule NOT GLOB ?", f"{JOB}*")]
     if before is not None:
         further.append(("runs.run_id < ?", before.first_run_id))
     if since_ms is not None:

@@ -1,43 +1,28 @@
 """One-off jobs in the state machine: deduplication, cancellation, deadlines, retention, quotas and restores."""
 
-from random import Random
-
 import pytest
 from msgspec.structs import replace
 
-from fencepost.models.jobs import JobBody
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
-from fencepost.runner.checkpoint.tables import jobs, queries, schedule_lists, watched
-from fencepost.runner.ids import job_name, uuid7
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
+from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_lists, watched
+from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources.jobs import find_job
-from fencepost.runner.management.definitions.job import job_spec
 from fencepost.runner.owner.due_jobs import find_due_jobs
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 from tests.rigs import rows
 from tests.rigs.checkpoint import HOUR_MS, delivering, spec
+from tests.rigs.jobs import CHARGE, submission, submit
 
 DAY_MS = 24 * HOUR_MS
-CHARGE = TaskTarget("charge", {"order": 42, "currency": "EUR"})
 HOOK = {"call": None, "webhook": WebhookTarget("ledger", '{"order": 42}')}
 
 
 @pytest.fixture
 def book():
     return delivering(spec())
-
-
-def submission(book, job_id="Order-42", delay_ms=0, *, bounded=False, **fields):
-    """Return a submission whose first try is now."""
-    body = JobBody(**{"namespace": "demo", "id": job_id, "call": CHARGE, "retention_s": 3_600, **fields})
-    key = uuid7(book.now_ms, Random(book.keys))
-    return SubmitJob(book.operation(key), replace(job_spec(body, 0), schedule_id=key), delay_ms, bounded)
-
-
-def submit(book, *args, **fields):
-    return book.do(submission(book, *args, **fields))
 
 
 def cancel(book):
@@ -239,3 +224,20 @@ def test_backlog_does_not_delay_another_namespace(book):
     submit(book, namespace="payouts", delay_ms=2)
     turn(book, 2)
     assert job(book, namespace="payouts").state == "Pending"
+
+
+def test_jobs_that_no_worker_accepts_neither_slow_scans_nor_block_others(book, monkeypatch):
+    monkeypatch.setattr(claimable, "MAX_PASSED_OVER", 3)
+    runs, examined, offers, cursor = [], [], [], claimable.ScanCursor()
+    for book.now_ms in range(30):
+        runs.append(submit(book, str(book.now_ms)).detail["run_id"])
+
+    def accepts(run):
+        examined.append(run)
+        return run.run_id in {runs[15], runs[-1]}
+
+    for _ in range(5):
+        found, cursor = claimable.claimable(book.db, {"default": None}, 30, cursor, does=["charge"], is_taken=accepts)
+        offers.append([run.run_id for run in found])
+    assert offers == [[runs[-1]]] * 4 + [[runs[15], runs[-1]]]
+    assert len(examined) == 5 * 9 + 6

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models import changes
+from fencepost.models.jobs import ALL_JOBS
 from fencepost.models.requests import (
     CancelBody,
     RerunBody,
@@ -151,13 +152,14 @@ def runs(
 
     Args:
         span_ms: inclusive time bounds; None for no bound.
-        without: schedules that are left out.
+        without: schedules that are left out; may include `ALL_JOBS`.
 
     Raises:
         Problem: 404: no schedule has one of these names.
     """
     schedule_id = None if named is None else visible_schedule(db, principal, named).schedule_id
-    left_out = {visible_schedule(db, principal, each).schedule_id for each in without}
+    excluded = [each for each in without if "/".join(each) != ALL_JOBS]
+    left_out = {visible_schedule(db, principal, each).schedule_id for each in excluded}
     rows = queries.runs(
         db,
         schedule_id=schedule_id,
@@ -168,6 +170,7 @@ def runs(
         since_ms=span_ms[0],
         until_ms=span_ms[1],
         without=left_out,
+        with_jobs=len(excluded) == len(without),
     )
     tried = queries.attempts_of(db, {row.run_id for row in rows if isinstance(row, Run)})
     last = rows[-1] if len(rows) == (limit if worker is None else MOST_ROWS) else None

@@ -1,0 +1,25 @@
+"""One-off jobs in the CLI and the console."""
+
+import pytest
+
+from fencepost.console.pages.now import ROWS
+from tests.rigs import night
+from tests.rigs.console import console
+from tests.rigs.jobs import submit
+
+
+@pytest.mark.slow
+async def test_jobs_do_not_displace_schedules_in_the_console():
+    book = night.a_bad_night()
+    for n in range(ROWS):
+        run_id = submit(book, str(n), namespace="ops").detail["run_id"]
+        book.launch(run_id)
+        book.finish(run_id)
+    async with console(night.voters(book.db)) as site:
+        await site.sign_in()
+        successes = (await site.get()).partition("infrequent schedules only")[2].partition("</section>")[0]
+        assert "schedules/" in successes
+        assert "job:" not in successes + await site.get("schedules")
+        run_page = await site.get(f"runs/{run_id}")
+        assert "ops/job:" in run_page
+        assert "schedules/ops/job:" not in run_page
