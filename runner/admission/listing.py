@@ -1,9 +1,11 @@
 """Builds a poll's response from new claims and stop requests, and decides how long to hold it."""
 
+import json
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from operator import itemgetter
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -14,6 +16,11 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ports import Memory
 from fencepost.runner.workers.registry import AttemptKey, PollItem
 from fencepost.worker.protocol import MAX_ITEMS, VERSION, Claim, Held, OutputWanted, PollReply, RemoteTarget, Stop
+
+# Most attempts that a poll lists but that are not open have just succeeded; filtering in SQL avoids decoding them.
+_UNKNOWN_OR_QUIESCED: Final = (
+    "run_id IN (SELECT value FROM json_each(?)) AND worker = ? AND state IN ('Unknown', 'Quiesced') ORDER BY run_id, n"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,13 +128,14 @@ def _is_monitored_by_worker(row: Held | None) -> bool:
 def _held_but_not_open(
     db: sqlite3.Connection, worker: str, held: Mapping[AttemptKey, Held], is_open: Mapping[AttemptKey, Attempt]
 ) -> Iterator[tuple[AttemptKey, Attempt]]:
-    """Yield attempts that the worker reports as unfinished but that are no longer open in the checkpoint."""
-    asked = sorted(key for key in set(held).difference(is_open) if held[key].phase != "ended")
-    attempts = queries.attempts_of(db, {run_id for run_id, _ in asked}) if asked else {}
-    for run_id, n in asked:
-        found = next((attempt for attempt in attempts[run_id] if attempt.n == n), None)
-        if found is not None and found.worker == worker:
-            yield (run_id, n), found
+    """Yield the Unknown and Quiesced attempts that the worker reports as unfinished, in key order."""
+    asked = {key for key in set(held).difference(is_open) if held[key].phase != "ended"}
+    if not asked:
+        return
+    run_ids = json.dumps([run_id for run_id, _ in sorted(asked)])
+    for attempt in queries.attempts_where(db, _UNKNOWN_OR_QUIESCED, (run_ids, worker)):
+        if (key := (attempt.run_id, attempt.n)) in asked:
+            yield key, attempt
 
 
 def _claim(db: sqlite3.Connection, memory: Memory, head: Head, attempt: Attempt) -> Claim | None:
