@@ -22,6 +22,7 @@ from bench.scenarios import (
     path,
     restart,
     retained,
+    run_cost,
     schedules,
     soak,
     submissions,
@@ -54,6 +55,7 @@ OPTIONAL_SCENARIOS = (
     "soak",
     "submissions",
     "retained",
+    "run-cost",
     "waiting",
     "task-starts",
 )
@@ -154,6 +156,9 @@ def _measure_path(wanted: Namespace, folder: Path) -> None:
         print_line("\n## TLS overhead: median (min-max) of alternating rounds")
         size = Size(burst=wanted.burst, many=0, late_s=wanted.late, slots=wanted.slots or SLOTS)
         tls.run(folder, wanted.rounds, size)
+    if "run-cost" in parts:
+        print_line("\n## Checkpoint cost per run\n")
+        run_cost.run(folder, wanted.rounds)
     if "consoles" in parts:
         print_line("\n## Console overhead: median (min-max) of alternating rounds")
         consoles.run(folder, wanted.rounds, wanted.load)
