@@ -11,6 +11,7 @@ import yaml
 from tests.rigs.processes import HANG_S, ROOT
 
 CHART = ROOT / "deploy/helm/fencepost"
+REQUIRED_VALUES = {"image": "fencepost:test", "clusterId": "75f42893-e813-4e9e-b3c4-2be26a33f70b"}
 
 
 def program(name):
@@ -30,9 +31,14 @@ def helm(kubeconfig, *words, values=None):
     )
 
 
+def allow_pods(namespace):
+    """Return an entry of `worker.pods` that lets all schedules use a Kubernetes namespace."""
+    return {"namespace": "*", "kubernetesNamespace": namespace, "serviceAccounts": ["default"]}
+
+
 def worker_rbac(kubeconfig, namespace):
     """Render the objects that let the service account `default/fencepost-worker` run pods in `namespace`."""
-    values = {"image": "fencepost:test", "worker": {"pods": {"default": {namespace: ["default"]}}}}
+    values = {**REQUIRED_VALUES, "worker": {"pods": [allow_pods(namespace)]}}
     done = helm(kubeconfig, "template", "fencepost", CHART, "--show-only=templates/rbac.yaml", values=values)
     assert done.returncode == 0, done.stderr
     return list(yaml.safe_load_all(done.stdout))

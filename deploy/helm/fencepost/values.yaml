@@ -1,3 +1,58 @@
+# See docs/how-to/kubernetes.md.
+
+# Required: your build of deploy/container/Containerfile, with a tag or digest.
+image: ""
+imagePullSecrets: []
+# Required: `cluster_id` from the files that `fencepost init` generated.
+clusterId: ""
+# An existing Secret with the files of that cluster's credentials directory.
+credentialsSecret: fencepost-credentials
+clusterDomain: cluster.local
+# Use "[::]" on IPv6 clusters.
+listenHost: 0.0.0.0
+
+voter:
+  # Kubernetes does not allow changing these after installation. An empty className selects the default class.
+  storage: {size: 10Gi, className: ""}
+  # No two voters share a value of this node label. Empty allows a single-node trial.
+  antiAffinityKey: kubernetes.io/hostname
+  # Avoid CPU limits: throttling causes elections.
+  resources:
+    requests: {cpu: 250m, memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+  priorityClassName: ""
+  # TOML added to each voter's configuration, such as `log_url` or a [timing] table.
+  extraConfig: ""
+
 worker:
-  # Kubernetes namespaces and service accounts that each Fencepost namespace may run pods in.
-  pods: {}
+  storage: {size: 5Gi, className: ""}
+  slots: 100
+  pools: [default]
+  # Commands and tasks run inside the worker's container, where they can use its Kubernetes token to bypass `pods`.
+  serves: [pod, webhook, remote]
+  # Where each Fencepost namespace may run pods. The Kubernetes namespaces and service accounts must exist.
+  #   - {namespace: billing, kubernetesNamespace: billing-jobs, serviceAccounts: [default]}
+  pods: []
+  # For each Fencepost namespace, an existing Secret whose keys jobs can use as { secret = "KEY" }.
+  secrets: {}
+  resources:
+    requests: {cpu: 100m, memory: 256Mi}
+  nodeSelector: {}
+  tolerations: []
+  podAnnotations: {}
+  priorityClassName: ""
+  # TOML added to worker.toml, such as `networks` for webhooks to services in the cluster.
+  extraConfig: ""
+
+console:
+  enabled: true
+  # An existing kubernetes.io/tls Secret. With it the console gets a Service; without it, use kubectl port-forward.
+  tlsSecret: ""
+  # The https:// URL that clients use. Required with tlsSecret, because the console rejects other host names.
+  url: ""
+  # Also serve the HTTP API under /v1.
+  api: false
+  resources:
+    requests: {cpu: 10m, memory: 96Mi}

@@ -1,23 +1,23 @@
 apiVersion: v1
 kind: ServiceAccount
-metadata:
-  name: {{ .Release.Name }}-worker
-  namespace: {{ .Release.Namespace }}
-{{- range $namespace, $_ := .Values.worker.pods.default }}
+metadata: {{- include "fencepost.metadata" (list $ "worker") | nindent 2 }}
+{{- $name := printf "%s:%s-worker" .Release.Namespace .Release.Name | quote }}
+{{- $namespaces := list }}
+{{- range .Values.worker.pods }}{{ $namespaces = append $namespaces .kubernetesNamespace }}{{ end }}
+{{- range uniq $namespaces | sortAlpha }}
+{{- if eq . $.Release.Namespace }}
+{{- fail (printf "worker.pods: jobs in %s could mount Fencepost's credentials and volumes; use another namespace" .) }}
+{{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
-metadata:
-  name: {{ $.Release.Name }}-worker
-  namespace: {{ $namespace }}
+metadata: {name: {{ $name }}, namespace: {{ quote . }}}
 rules: {{- $.Files.Get "files/worker-rules.yaml" | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
-metadata:
-  name: {{ $.Release.Name }}-worker
-  namespace: {{ $namespace }}
-roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $.Release.Name }}-worker}
+metadata: {name: {{ $name }}, namespace: {{ quote . }}}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $.Release.Name }}-worker, namespace: {{ $.Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ $.Release.Name }}-worker, namespace: {{ quote $.Release.Namespace }}}
 {{- end }}

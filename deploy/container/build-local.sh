@@ -1,0 +1,36 @@
+#!/usr/bin/env bash
+# Build and smoke-test the image without an image registry: `make image`. Needs root, mmdebstrap and buildah.
+# Arguments go to `buildah build`.
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+export BUILDAH_ISOLATION="${BUILDAH_ISOLATION:-chroot}"
+containers=()
+trap '[ ${#containers[@]} = 0 ] || buildah rm "${containers[@]}" >/dev/null' EXIT
+
+if [ ! -f build/image-base.tar ]; then
+  mkdir -p build
+  mmdebstrap --variant=essential --include=python3-pip,python3-venv,passwd bookworm build/image-base.new.tar
+  mv build/image-base.new.tar build/image-base.tar
+fi
+containers+=("$(buildah from scratch)")
+buildah add --quiet "${containers[0]}" build/image-base.tar /
+buildah config --env PATH=/usr/local/bin:/usr/sbin:/usr/bin "${containers[0]}"
+buildah commit --quiet "${containers[0]}" localhost/fencepost-base
+
+buildah build --pull-never --build-arg BASE=localhost/fencepost-base --tag localhost/fencepost \
+  --file deploy/container/Containerfile --ignorefile deploy/container/Containerfile.dockerignore "$@" .
+
+containers+=("$(buildah from --pull-never localhost/fencepost)")
+buildah run "${containers[1]}" -- sh -ec '
+  test "$(id -u)" = 7100
+  cd "$(mktemp -d)"
+  fencepost init cluster --voters 1 --host node1=127.0.0.1 --base-port 9100
+  export FENCEPOST_CONFIG=cluster/operator.toml
+  fencepost runner --config cluster/node1.toml & runner=$!
+  fencepost worker --config cluster/worker.toml & worker=$!
+  trap "kill $worker $runner; wait" EXIT
+  echo "schedule = [{ namespace = \"image\", name = \"test\", every = \"1d\", command.argv = [\"id\"] }]" > job.toml
+  fencepost apply -f job.toml
+  timeout 120 fencepost trigger image/test --wait
+'
+echo "built and tested localhost/fencepost"

@@ -1,0 +1,65 @@
+{{- $worker := list $ "worker" -}}
+# A StatefulSet, so that a restarted worker finds its ledger and two workers never share it.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{- include "fencepost.metadata" $worker | nindent 2 }}
+spec:
+  serviceName: {{ .Release.Name }}-worker
+  replicas: 1
+  ordinals: {start: 1}
+  # Lets an upgrade replace a pod that cannot start.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {{- include "fencepost.labels" $worker | nindent 6 }}
+  volumeClaimTemplates: {{- include "fencepost.claim" .Values.worker.storage | nindent 4 }}
+  template:
+    metadata:
+      labels: {{- include "fencepost.labels" $worker | nindent 8 }}
+      annotations:
+        checksum/config: {{ include (print .Template.BasePath "/worker-config.yaml") . | sha256sum | quote }}
+        {{- with .Values.worker.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      {{- include "fencepost.pod" (list $ .Values.worker) | nindent 6 }}
+      serviceAccountName: {{ .Release.Name }}-worker
+      automountServiceAccountToken: {{ not (empty .Values.worker.pods) }}
+      initContainers:
+        - name: setup
+          {{- include "fencepost.container" (list $ .Values.worker 7100) | nindent 10 }}
+          command: [python3, /mnt/chart/volumes.py, worker]
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+          volumeMounts:
+            - {name: chart, mountPath: /mnt/chart}
+            - {name: credentials, mountPath: /mnt/credentials}
+            - {name: config, mountPath: /etc/fencepost}
+            - {name: data, mountPath: /var/lib/fencepost}
+            {{- range $namespace, $_ := .Values.worker.secrets }}
+            - {name: secrets-{{ sha256sum $namespace | trunc 12 }}, mountPath: /mnt/secrets/{{ $namespace }}}
+            {{- end }}
+      containers:
+        - name: worker
+          {{- include "fencepost.container" (list $ .Values.worker 7100) | nindent 10 }}
+          command: [fencepost, worker, --config, /etc/fencepost/worker.toml]
+          {{- if not (has "command" .Values.worker.serves | or (has "task" .Values.worker.serves)) }}
+          # Pods and remote jobs outlive the container; commands and tasks would not.
+          args: [--hand-over]
+          {{- end }}
+          volumeMounts:
+            - {name: config, mountPath: /etc/fencepost, readOnly: true}
+            - {name: data, mountPath: /var/lib/fencepost}
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - {name: chart, configMap: {name: {{ .Release.Name }}-worker}}
+        - name: credentials
+          secret:
+            secretName: {{ quote .Values.credentialsSecret }}
+            items:
+              {{- range list "ca.pem" "worker1.pem" "worker1.token" }}
+              - {key: {{ . }}, path: {{ . }}}
+              {{- end }}
+        - {name: config, emptyDir: {medium: Memory}}
+        - {name: tmp, emptyDir: {}}
+        {{- range $namespace, $secret := .Values.worker.secrets }}
+        - {name: secrets-{{ sha256sum $namespace | trunc 12 }}, secret: {secretName: {{ quote $secret }}}}
+        {{- end }}
