@@ -30,7 +30,7 @@ buildah run "${containers[1]}" -- sh -ec '
   fencepost worker --config cluster/worker.toml & worker=$!
   trap "kill $worker $runner; wait" EXIT
   echo "schedule = [{ namespace = \"image\", name = \"test\", every = \"1d\", command.argv = [\"id\"] }]" > job.toml
-  fencepost apply -f job.toml
+  timeout 120 sh -c "until fencepost apply -f job.toml; do sleep 1; done"
   timeout 120 fencepost trigger image/test --wait
 '
 echo "built and tested localhost/fencepost"

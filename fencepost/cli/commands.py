@@ -198,6 +198,9 @@ def _add_import(commands: Commands) -> None:
     scope = other.add_mutually_exclusive_group()
     scope.add_argument("--system", action="store_true", help="read a crontab with a user column, or system units")
     scope.add_argument("--user", action="store_true", help="read a crontab without a user column, or user units")
+    other.add_argument(
+        "--pods", action="store_true", help="run CronJobs as Kubernetes pods, keeping their whole pod template"
+    )
     other.add_argument("--instance", metavar="NAME", action="append", help="instance of a template timer; repeatable")
     other.add_argument("--encoding", metavar="NAME", help="encoding of the input, such as latin-1 (default: UTF-8)")
     other.add_argument(

@@ -51,6 +51,7 @@ def import_jobs(arguments: Namespace) -> Exit:
         is_user=cache(host.is_user),
         is_program=cache(host.is_program),
         instances=tuple(arguments.instance or ()),
+        pods=arguments.pods,
     )
     source = files.read_source(arguments.file, system=bool(system), encoding=arguments.encoding)
     try:

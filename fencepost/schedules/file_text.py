@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from functools import cache
+from textwrap import indent
 from typing import Any, Final
 
 import msgspec
@@ -83,12 +84,16 @@ def _format_value(value: object) -> str:
             return str(value).lower()
         case msgspec.Struct():
             return _format_value(_file_fields(value))
-        case dict():
+        case dict() if value:
             return f"{{ {', '.join(f'{_format_key(name)} = {_format_value(each)}' for name, each in value.items())} }}"
         case tuple() | list():
             parts = [_format_value(each) for each in value]
             line = f"[{', '.join(parts)}]"
-            return line if len(line) <= LINE_CHARS else "\n".join(["[", *(f"  {part}," for part in parts), "]"])
+            return (
+                line
+                if len(line) <= LINE_CHARS
+                else "\n".join(["[", *(indent(f"{part},", "  ") for part in parts), "]"])
+            )
         case _:
             return str(value)
 

@@ -78,7 +78,9 @@ class Release:
         self.credentials = {path.name: path.read_text() for path in (self.local.dir / "credentials").iterdir()}
         tls = {"tls.crt": api.certificate.read_text(), "tls.key": api.key.read_text()}
         for name, data in {"fencepost-credentials": self.credentials, "tls": tls, "hooks": {"key": "s3"}}.items():
-            api.request("POST", f"/api/v1/namespaces/{namespace}/secrets", {"metadata": {"name": name}, "stringData": data})
+            api.request(
+                "POST", f"/api/v1/namespaces/{namespace}/secrets", {"metadata": {"name": name}, "stringData": data}
+            )
         values = REQUIRED_VALUES | {
             "clusterId": tomllib.loads((self.local.dir / "node1.toml").read_text())["cluster_id"],
             "voter": {"extraConfig": "[timing]\ncontact_s = 600"},
@@ -115,7 +117,9 @@ class Release:
 
     def cli(self, *words):
         """Run a command with the first voter's operator.toml and return the completed process."""
-        return self.local.cli(*map(str, words), config=self.voters[0].folder / "config/operator.toml", patience_s=HANG_S)
+        return self.local.cli(
+            *map(str, words), config=self.voters[0].folder / "config/operator.toml", patience_s=HANG_S
+        )
 
     def has_run(self, state):
         """Return whether any run is in this state."""
@@ -145,7 +149,11 @@ def test_a_release_survives_new_addresses_a_lost_volume_and_a_restore(release, t
     wait_for("the console's API", lambda: first.get_status(7501, "/v1/schedules", headers) == 200)
 
     worker.start_after_setup("worker")
-    assert {path.name for path in (worker.folder / "credentials").iterdir()} == {"ca.pem", "worker1.pem", "worker1.token"}
+    assert {path.name for path in (worker.folder / "credentials").iterdir()} == {
+        "ca.pem",
+        "worker1.pem",
+        "worker1.token",
+    }
     assert SecretFiles(worker.folder / "config/secrets").read("demo", "key") == "s3"
     command = json.dumps(["sh", "-c", f"until test -e {tmp_path}/finish; do sleep 0.2; done"])
     schedule = 'namespace = "demo"\nname = "job"\ncron = "0 0 29 2 *"\npod.image = "any"'

@@ -9,7 +9,7 @@ from fencepost.errors import Mistake
 from fencepost.models.requests import PoolBody
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL, DEFAULT_POOL_LIMIT
 from fencepost.schedules.file_text import entry_text
-from fencepost.schedules.importing import crontab, dkron, kubernetes, systemd
+from fencepost.schedules.importing import crontab, dkron, kubernetes, pod_template, systemd
 from fencepost.schedules.importing.documents import is_json, parse_documents
 from fencepost.schedules.importing.job import Defaults, Job, Rejected, Source
 from fencepost.schedules.importing.limits import MAX_LINES, check_limit
@@ -19,7 +19,7 @@ Format = Literal["crontab", "supercronic", "anacrontab", "systemd", "kubernetes"
 FORMATS: Final[tuple[Format, ...]] = get_args(Format)
 _SCHEDULERS: Final = {"crontab": "cron", "anacrontab": "anacron", "kubernetes": "Kubernetes"}
 _ADVICE: Final = """\
-# A hung job can block its schedule; set command.timeout = "1h" to limit it.
+# A hung job can block its schedule; set {target}.timeout = "1h" to limit it.
 # Also set expect = "26h" to have a [[notify]] rule report a job that has not succeeded for that long.
 # After importing again, use apply --prune to delete schedules that were removed or renamed."""
 
@@ -45,6 +45,8 @@ def schedule_files(source: Source, form: Format | None, defaults: Defaults, now_
     form = form or ("systemd" if source.timers else _detect_format(text))
     if form == "kubernetes":
         defaults = replace(defaults, host_timezone=None)  # the controller runs on another host
+    elif defaults.pods:
+        raise Mistake(f"--pods applies only to Kubernetes CronJobs, but the format is {form}; remove the option")
     found: Iterator[Job | Rejected]
     match form:
         case "crontab" | "supercronic" | "anacrontab":
@@ -52,10 +54,12 @@ def schedule_files(source: Source, form: Format | None, defaults: Defaults, now_
         case "systemd":
             differences, found = systemd.HEADER, systemd.jobs(source, defaults)
         case "kubernetes":
-            differences, found = kubernetes.HEADER, kubernetes.jobs(parse_documents(text), defaults)
+            differences = pod_template.HEADER if defaults.pods else kubernetes.HEADER
+            found = kubernetes.jobs(parse_documents(text), defaults)
         case "dkron":
             differences, found = dkron.HEADER, dkron.jobs(parse_documents(text), defaults)
-    header = [*_next_steps(_SCHEDULERS.get(form, form), defaults), differences, _ADVICE, *_describe_options(defaults)]
+    advice = _ADVICE.format(target="pod" if defaults.pods else "command")
+    header = [*_next_steps(_SCHEDULERS.get(form, form), defaults), differences, advice, *_describe_options(defaults)]
     return render("\n".join(header), found, now_ms, defaults)
 
 

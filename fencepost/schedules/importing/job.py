@@ -53,6 +53,7 @@ class Defaults:
         is_user: whether an account exists on this host.
         is_program: whether a program is on this host's PATH.
         instances: instance names for systemd template timers.
+        pods: translate CronJobs to pod targets instead of commands.
     """
 
     namespace: str | None = None
@@ -64,6 +65,7 @@ class Defaults:
     is_user: Callable[[str], bool] = lambda _: False
     is_program: Callable[[str], bool] = lambda _: False
     instances: tuple[str, ...] = ()
+    pods: bool = False
 
     def __post_init__(self) -> None:
         """Reject options that would invalidate every job."""
@@ -109,7 +111,7 @@ class Job:
     Attributes:
         origin: its location in the source.
         schedule: still has the source's job name, which may be invalid or duplicated.
-        identity: hashed to distinguish jobs with the same name; defaults to the command's argv.
+        identity: hashed to distinguish jobs with the same name; defaults to the command's argv, or a pod's origin.
     """
 
     origin: str

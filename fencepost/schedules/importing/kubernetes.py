@@ -10,13 +10,24 @@ from msgspec import Meta, Struct
 from fencepost.models.common import Overlap
 from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
-from fencepost.schedules.importing.job import MAX_CATCH_UP_S, PLACEHOLDER, Defaults, Job, Rejected, Review
+from fencepost.schedules.importing.job import (
+    MAX_CATCH_UP_S,
+    PLACEHOLDER,
+    Defaults,
+    Job,
+    Rejected,
+    Review,
+    Untranslatable,
+)
 from fencepost.schedules.importing.kubernetes_fields import review_fields
 from fencepost.schedules.importing.limits import MAX_LINE_CHARS, check_limit
+from fencepost.schedules.importing.pod_template import pod_target
 from fencepost.worker.protocol import CommandTarget, SecretName, Value
+from fencepost.worker.protocol.targets import PodTarget
 
 HEADER: Final = """\
 # Commands run on the worker's host as the worker's user, without their image. Install their programs there.
+# To run the jobs in Kubernetes with their whole pod template instead: fencepost import --pods
 # A retry may run on any worker. Missed occurrences are caught up for at most 30 days."""
 
 _DEFAULT_BACKOFF_LIMIT: Final = 6
@@ -114,8 +125,12 @@ def _translate(document: dict[str, Any], defaults: Defaults) -> Job | Rejected:
     except (msgspec.ValidationError, UnicodeEncodeError) as error:  # a YAML escape can yield a lone surrogate
         return Rejected(origin, f"invalid CronJob: {error}")
     review = Review()
-    schedule = _Translator(cronjob, defaults, review).schedule()
-    review_fields(document, cronjob, review)
+    template = document["spec"]["jobTemplate"]["spec"]["template"] if defaults.pods else None
+    try:
+        schedule = _Translator(cronjob, defaults, review).schedule(template)
+    except Untranslatable as error:
+        return Rejected(origin, str(error))
+    review_fields(document, cronjob, review, skip_template=defaults.pods)
     return Job(origin, schedule, review)
 
 
@@ -125,20 +140,32 @@ class _Translator:
     def __init__(self, cronjob: _CronJob, defaults: Defaults, review: Review) -> None:
         self._name, self._spec, self._job = cronjob.metadata.name, cronjob.spec, cronjob.spec.job_template.spec
         self._namespace = defaults.namespace or cronjob.metadata.namespace or "default"
+        self._kubernetes_namespace = cronjob.metadata.namespace
         self._timezone = cronjob.spec.time_zone or defaults.source_timezone
         self._review = review
         self._expanded_chars = 0
 
-    def schedule(self) -> ScheduleBody:
-        """Return the CronJob as a schedule, adding notes and blockers to the review."""
+    def schedule(self, template: dict[str, Any] | None) -> ScheduleBody:
+        """Return the CronJob as a schedule, adding notes and blockers to the review.
+
+        Args:
+            template: the raw pod template for a pod target, or None for a command.
+
+        Raises:
+            Untranslatable: the template is malformed.
+        """
         if self._spec.suspend:
             self._review.block("the CronJob is suspended")
         for key, count in (("completions", self._job.completions), ("parallelism", self._job.parallelism)):
             if count not in {None, 1}:
-                self._review.block(f"{key}: {count}; a schedule runs one command per occurrence")
+                self._review.block(
+                    f"{key}: {count}; a schedule runs one {'pod' if template else 'command'} per occurrence"
+                )
         overlap = _OVERLAP.get(self._spec.concurrency_policy or "Allow")
         if overlap is None:
             self._review.block(f"unknown concurrencyPolicy {self._spec.concurrency_policy!r}; set `overlap`")
+        if self._job.active_deadline_seconds is not None:
+            self._review.note("the Job's activeDeadlineSeconds limits all attempts together; timeout limits each one")
         late_s = self._spec.starting_deadline_seconds
         retries = _DEFAULT_BACKOFF_LIMIT if self._job.backoff_limit is None else self._job.backoff_limit
         return ScheduleBody(
@@ -149,8 +176,14 @@ class _Translator:
             max_concurrent=1_000 if overlap == "allow" else None,
             catch_up=CatchUpBody(window_s=MAX_CATCH_UP_S if late_s is None else min(late_s, MAX_CATCH_UP_S)),
             retry=RetryBody(retries + 1, backoff_ms=10_000, max_ms=360_000) if retries else RetryBody(),
-            command=self._command(),
+            command=None if template else self._command(),
+            pod=self._pod(template) if template else None,
         )
+
+    def _pod(self, template: dict[str, Any]) -> PodTarget:
+        """Return the template as a target with the Job's deadline, adding notes and blockers to the review."""
+        deadline_s = self._job.active_deadline_seconds
+        return pod_target(template, self._kubernetes_namespace, deadline_s and deadline_s * 1000, self._review)
 
     def _command(self) -> CommandTarget:
         """Return the first container's command, adding notes and blockers to the review."""
@@ -165,8 +198,6 @@ class _Translator:
         if not container.command:
             self._review.block(f"replace {PLACEHOLDER} in command.argv with the image's entrypoint")
         words = [*(container.command or [PLACEHOLDER]), *(container.args or [])]
-        if self._job.active_deadline_seconds is not None:
-            self._review.note("the Job's activeDeadlineSeconds limits all attempts together; timeout limits each one")
         limits = [each for each in (self._job.active_deadline_seconds, pod.active_deadline_seconds) if each is not None]
         return CommandTarget(
             argv=tuple(self._expand(word, env) for word in words),

@@ -37,15 +37,20 @@ _ADVICE: Final = {
 }
 
 
-def review_fields(document: Mapping[str, Any], parsed: Struct, review: Review) -> None:
-    """Add a note or blocker to `review` for each significant field of `document` that `parsed` lacks."""
+def review_fields(document: Mapping[str, Any], parsed: Struct, review: Review, *, skip_template: bool = False) -> None:
+    """Add a note or blocker to `review` for each significant field of `document` that `parsed` lacks.
+
+    Pass `skip_template` if the pod template was translated as a whole.
+    """
+    # The CronJob's own labels and annotations do not affect its runs.
+    skipped = {"metadata", "template"} if skip_template else {"metadata"}
     noted = []
-    for key, value in _dropped_fields(document, parsed):
+    for key, value in _dropped_fields(document, parsed, skipped):
         if key in _HARMLESS or value in (None, "", [], {}, _SERVER_DEFAULTS.get(key)):
             continue
         if key == "metadata":
             if isinstance(value, dict) and value.get("annotations"):
-                noted.append("template annotations")
+                noted.append("Job annotations" if skip_template else "template annotations")
         elif key in _NOTED or value is False:
             noted.append(key)
         else:
@@ -56,15 +61,15 @@ def review_fields(document: Mapping[str, Any], parsed: Struct, review: Review) -
         review.note(f"not translated: {', '.join(dict.fromkeys(noted))}")
 
 
-def _dropped_fields(raw: object, parsed: object) -> Iterator[tuple[str, object]]:
-    """Recursively yield the keys and values that parsing ignored, except within `metadata`."""
+def _dropped_fields(raw: object, parsed: object, skipped: set[str]) -> Iterator[tuple[str, object]]:
+    """Recursively yield the keys and values that parsing ignored, except within the `skipped` fields."""
     if isinstance(raw, list) and isinstance(parsed, list):
         for pair in zip(raw, parsed, strict=True):
-            yield from _dropped_fields(*pair)
+            yield from _dropped_fields(*pair, skipped)
     elif isinstance(raw, dict) and isinstance(parsed, Struct):
         attributes = dict(zip(parsed.__struct_encode_fields__, parsed.__struct_fields__, strict=True))
         for key, value in raw.items():
             if key not in attributes:
                 yield key, value
-            elif key != "metadata":  # the CronJob's own labels and annotations do not affect its runs
-                yield from _dropped_fields(value, getattr(parsed, attributes[key]))
+            elif key not in skipped:
+                yield from _dropped_fields(value, getattr(parsed, attributes[key]), skipped)

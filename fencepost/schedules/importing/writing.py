@@ -106,7 +106,8 @@ def _collect(found: Iterable[Job | Rejected]) -> list[Job | Rejected]:
 def _review_encoding(job: Job) -> Job:
     """Block a job whose command is not UTF-8, as conversion changes paths; return it decoded as Windows-1252."""
     command = job.schedule.command
-    assert command is not None
+    if command is None:  # pod templates are checked as they are translated
+        return job
     guessed = msgspec.structs.replace(
         command,
         argv=tuple(map(guess_legacy_bytes, command.argv)),
@@ -200,9 +201,12 @@ class _Names:
         namespace, base = job.schedule.namespace, _valid_name(job.schedule.name)
         if job.schedule.cron == PLACEHOLDER and self._uses[namespace, base]:
             base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS]}-draft"  # an @reboot twin must not rename the active job
-        elif self._uses[namespace, base] > 1 and job.schedule.command is not None:
-            job.review.note(f"the name includes a hash of the command because several jobs are named {base}")
-            digest = sha256("\0".join(job.identity or job.schedule.command.argv).encode()).hexdigest()
+        elif self._uses[namespace, base] > 1:
+            hashed, default = (
+                ("command", job.schedule.command.argv) if job.schedule.command else ("source", [job.origin])
+            )
+            job.review.note(f"the name includes a hash of the {hashed} because several jobs are named {base}")
+            digest = sha256("\0".join(job.identity or default).encode()).hexdigest()
             base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS - 1]}-{digest[:DIGEST_CHARS]}"
         name = base
         while (namespace, name) in self._assigned:

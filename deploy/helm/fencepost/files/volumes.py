@@ -5,7 +5,7 @@ an accepted disk: an empty volume either receives a directory from an operator, 
 until `fencepost voter replace`.
 """
 
-# ruff: noqa: INP001, S603, T201, TID251 - a standalone script
+# ruff: noqa: INP001, S603, T201 - a standalone script
 
 import http.client
 import os
@@ -89,7 +89,9 @@ def load_voter(name: str) -> None:
     if (DATA / name).exists():
         sys.exit(f"{name} already has data; nothing was changed")
     if cluster_has_leader(name):
-        sys.exit(f"the cluster is running, so this copy of {name} is stale; delete it and use `fencepost voter replace`")
+        sys.exit(
+            f"the cluster is running, so this copy of {name} is stale; delete it and use `fencepost voter replace`"
+        )
     with tempfile.TemporaryDirectory(prefix=".load-", dir=DATA) as temporary:
         draft = Path(temporary, name)
         try:
