@@ -5,7 +5,7 @@ READY := $(VENV)/.ready
 JOBS ?= 3
 MARKS ?= not host and not slow
 
-.PHONY: help demo test test-host check wheel deb search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
+.PHONY: help demo test test-host check wheel deb image search simulate simulate-calendar simulate-cluster simulate-crashes sweep mutants mutants-cluster storm bench lock clean
 
 help:
 	@echo "make demo               Run three voters and a worker, and kill the owner (Ctrl-C or DEMO_SECONDS=25 stops it)"
@@ -14,6 +14,7 @@ help:
 	@echo "make check              Run ruff, mypy and import-linter"
 	@echo "make wheel              Build a wheel in dist/"
 	@echo "make deb                Build a Debian package in dist/"
+	@echo "make image              Build and test the container image without a registry (root, buildah, mmdebstrap; BUILD_FLAGS=...)"
 	@echo "make search             Check every interleaving within small bounds (WALK=name, or WALK=--large for hours)"
 	@echo "make simulate           Simulate the whole product under faults (SEEDS=1000 FIRST=0)"
 	@echo "make simulate-cluster   Simulate the Raft layer under faults (SEEDS=1000 FIRST=0)"
@@ -71,6 +72,9 @@ deb: wheel
 	@cd build/deb/fencepost && PIP="$(CURDIR)/$(VENV)/bin/python $(CURDIR)/build/deb/pip/pip" dpkg-buildpackage --build=binary --no-sign --no-check-builddeps
 	@mv build/deb/*.deb dist
 	@ls dist/*.deb
+
+image: wheel
+	deploy/container/build-local.sh $(BUILD_FLAGS)
 
 search: $(READY)
 	$(VENV)/bin/python -m tests.explore.search $(WALK)
