@@ -98,6 +98,9 @@ class Invocation:
         work = await self._launch(await self._request_permit(), asked_mono_s)
         if work is None:
             return
+        if self._stopping:  # let a stop that arrived during the submission reach work that starts in `observe`
+            async with self._lock:
+                pass
         await self._store_and_report(await await_result(work, self.key, self._store_and_report))
         work.release()
 

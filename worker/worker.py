@@ -11,10 +11,12 @@ from fencepost.worker.admission.backoff import Backoff
 from fencepost.worker.admission.client import Admission
 from fencepost.worker.admission.output_sender import OutputSender
 from fencepost.worker.admission.permit_requests import PermitRequests
+from fencepost.worker.admission.pod_reconciler import PodReconciler
 from fencepost.worker.admission.poller import Poller
 from fencepost.worker.admission.pruning import LedgerPruner
 from fencepost.worker.admission.reporter import Reporter
 from fencepost.worker.engine.base import HostEngine
+from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.errors import LedgerBroken
 from fencepost.worker.invocation import Invocation, InvocationContext
 from fencepost.worker.ledger import recovery
@@ -61,6 +63,7 @@ class Worker:
         hands_over: bool = False,
         host: Host | None = None,
         output_log: OutputLog | None = None,
+        pods: PodEngine | None = None,
     ) -> None:
         """Create the worker for an open ledger, which the caller closes after `run`.
 
@@ -81,7 +84,8 @@ class Worker:
         backoff = partial(Backoff, randomness, first_s=timing.backoff_first_s, max_s=timing.backoff_most_s)
         self._permits = PermitRequests(admission, me, backoff())
         self._pruner = LedgerPruner(ledger, admission, me, clock=clock, timing=timing, forget=engine.forget)
-        self._outputs = OutputSender(ledger, engine, admission, me)
+        self._outputs = OutputSender(ledger, engine, admission, me, pods.refresh_log if pods else None)
+        self._pods = PodReconciler(pods, ledger, admission, me, clock, timing) if pods else None
         self._poller = Poller(
             occupied=self._occupied,
             pools=pools,
@@ -95,9 +99,8 @@ class Worker:
             timing=timing,
             handler=self,
         )
-        on_answered = self._poller.on_slot_freed
         self._reporter = Reporter(
-            ledger, admission, me, backoff=backoff(), clock=clock, timing=timing, answered=on_answered
+            ledger, admission, me, backoff=backoff(), clock=clock, timing=timing, answered=self._poller.on_slot_freed
         )
         self._lost_work = LostWorkMonitor(ledger, engine, host, changed=self._reporter.wake)
         self._context = InvocationContext(
@@ -129,9 +132,10 @@ class Worker:
                 self._group = group
                 for watched in list(self._live.values()):
                     self._track_task(group.create_task(self._run_and_free_slot(watched)))
-                parts = (self._poller, self._permits, self._reporter, self._pruner, self._lost_work)
+                parts = (self._poller, self._permits, self._reporter, self._pruner, self._lost_work, self._pods)
                 for part in parts:
-                    self._track_task(group.create_task(part.run()))
+                    if part is not None:
+                        self._track_task(group.create_task(part.run()))
                 await self._drain_asked.wait()
                 await self._shut_down(group)
                 for task in self._tasks:
@@ -184,7 +188,7 @@ class Worker:
             self._stop_lost_remote_job(row)
         elif row.quiet:  # the proof predates the cancellation; repeating it confirms the stop
             self._track_task(self._group.create_task(self._lost_work.repeat_stop_proof(row)))
-        else:  # affects only a fenced row; finished and lost rows are reported unchanged
+        else:  # affects only a fenced row or a lost pod; other rows are reported unchanged
             self._track_task(self._group.create_task(self._ledger.step(*key, NoteStop())))
 
     def _stop_lost_remote_job(self, row: LedgerRow) -> None:
@@ -268,7 +272,7 @@ class Worker:
                     await self._ended.wait()
 
     async def _shut_down(self, group: asyncio.TaskGroup) -> None:
-        """Fence unlaunched attempts, drain or hand over running work, and flush reports, each with a timeout."""
+        """Fence unlaunched attempts, drain or hand over work, flush reports and delete finished pods, with timeouts."""
         given_up = [group.create_task(watched.fence_if_unlaunched(_STOPPING)) for watched in list(self._live.values())]
         for task in given_up:
             self._track_task(task)
@@ -284,6 +288,8 @@ class Worker:
         with suppress(TimeoutError):
             async with asyncio.timeout(self._timing.flush_s):
                 await self._reporter.wait_flushed()
+                if self._pods is not None:
+                    await self._pods.clean_up()
         _log.info("drained", left_running=len(self._live))
 
     def _track_task(self, task: asyncio.Task[object]) -> None:

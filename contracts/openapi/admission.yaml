@@ -301,6 +301,65 @@ paths:
           $ref: '#/components/responses/Failed'
         '503':
           $ref: '#/components/responses/Unavailable'
+  /v1/scope:
+    get:
+      operationId: scope
+      summary: List the pools that the credential may serve
+      responses:
+        '200':
+          description: Success.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  pools:
+                    description: The allowed pools; null for all.
+                    type:
+                    - array
+                    - 'null'
+                    items:
+                      type: string
+                required:
+                - pools
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '503':
+          $ref: '#/components/responses/Unavailable'
+  /v1/certificate:
+    post:
+      operationId: certificate
+      summary: Renew the worker's TLS certificate
+      requestBody:
+        description: A certificate signing request.
+        required: true
+        content:
+          application/x-pem-file:
+            schema:
+              type: string
+      responses:
+        '200':
+          description: The certificate.
+          content:
+            application/x-pem-file:
+              schema:
+                type: string
+        '400':
+          $ref: '#/components/responses/BadRequest'
+        '401':
+          $ref: '#/components/responses/Unauthorized'
+        '403':
+          $ref: '#/components/responses/Forbidden'
+        '429':
+          $ref: '#/components/responses/TooManyRequests'
+        '503':
+          $ref: '#/components/responses/Unavailable'
 components:
   securitySchemes:
     bearer:
@@ -410,7 +469,7 @@ components:
             $ref: '#/components/schemas/NotOwner'
   schemas:
     Accept:
-      description: The engine accepted the work.
+      description: The engine accepted the work. For a pod, it is repeated with new `evidence` to explain a delay.
       type: object
       required:
       - kind
@@ -477,7 +536,8 @@ components:
           type: string
           maxLength: 64
         reason:
-          description: why it was denied, in snake_case; None otherwise.
+          description: why it was denied, in snake_case. With `evidence`, `resolved` means that a pod is no longer
+            needed.
           anyOf:
           - type: string
           - type: 'null'
@@ -1421,7 +1481,8 @@ components:
           maximum: 9007199254740991
           default: 0
         serves:
-          description: target kinds that it can launch (`command`, `webhook`, `task`, `remote`); None for all.
+          description: target kinds that it can launch (`command`, `webhook`, `task`, `remote`, `pod`); None for
+            all but pods.
           anyOf:
           - type: array
             items:

@@ -19,6 +19,7 @@ from fencepost.cluster.errors import Unfit
 from fencepost.cluster.http.auth import Principal, load_token, load_tokens
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.address import Address, BadAddress, is_host, is_loopback, parse_base_url, parse_listen_address
+from fencepost.config.kubernetes import KubernetesForm, load_kubernetes, served_kinds
 from fencepost.config.nearest import quoted
 from fencepost.config.proxy import ProxyForm, load_proxy
 from fencepost.config.timing import parse_timing
@@ -40,6 +41,7 @@ from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.forms.log_url import check_log_url
 from fencepost.runner.settings import Timing as RunnerTiming
+from fencepost.worker.engine.pods.settings import KubernetesSettings
 from fencepost.worker.engine.proxy import Proxy
 from fencepost.worker.protocol import GRANT_EXPIRY_S, MAX_POLL_S
 from fencepost.worker.protocol.slots import MAX_POOLS, Kind, Places
@@ -124,6 +126,7 @@ class WorkerConfig:
     log_output: bool = False
     networks: tuple[Network, ...] = ()
     proxy: Proxy | None = None
+    kubernetes: KubernetesSettings | None = None
     tls: WorkerTls | None = None
     credential: Path
 
@@ -198,6 +201,7 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     secrets: str = "secrets"
     networks: list[str] = []
     proxy: ProxyForm | None = None
+    kubernetes: KubernetesForm | None = None
     timing: dict[str, float | str] = {}
     tls: WorkerTlsForm | None = None
 
@@ -270,11 +274,8 @@ def load_worker(path: Path) -> WorkerConfig:
         raise file.mistake(("pools",), f"pools has {len(form.pools)} entries; a worker serves at most {MAX_POOLS}")
     for i, pool in enumerate(form.pools):
         _check_name(file, ("pools", i), pool)
-    if form.serves == []:
-        raise file.mistake(
-            ("serves",), 'serves is empty; name some of "command", "webhook", "task" and "remote", or leave it out'
-        )
-    places = parse_slots(file, form.slots, form.pools, form.serves)
+    serves = served_kinds(file, form.serves, form.kubernetes)
+    places = parse_slots(file, form.slots, form.pools, serves)
     timing = parse_timing(file, form.timing, WorkerTiming)
     if timing.poll_wait_s > MAX_POLL_S:
         raise file.mistake(("timing", "poll_wait_s"), f"timing.poll_wait_s must be at most {MAX_POLL_S:g}")
@@ -295,12 +296,13 @@ def load_worker(path: Path) -> WorkerConfig:
         credential=credential,
         timing=timing,
         users=frozenset(form.users),
-        serves=None if form.serves is None else tuple(form.serves),
+        serves=serves,
         copies=form.copies,
         log_output=form.log_output,
         secrets=resolve_path(file, ("secrets",), form.secrets),
         networks=tuple(_parse_network(file, ("networks", i), text) for i, text in enumerate(form.networks)),
         proxy=None if form.proxy is None else load_proxy(file, form.proxy),
+        kubernetes=None if form.kubernetes is None else load_kubernetes(file, form.kubernetes),
         tls=_worker_tls(file, form, urls),
     )
 

@@ -1,6 +1,7 @@
 """Parses `slots` in worker.toml: one number, or a table of limits by job kind and pool."""
 
 from collections.abc import Collection
+from typing import get_args
 
 from msgspec import Struct
 
@@ -16,6 +17,7 @@ class SlotsForm(Struct, forbid_unknown_fields=True):
     webhook: int | None = None
     task: int | None = None
     remote: int | None = None
+    pod: int | None = None
     other: int | None = None
     pool: dict[str, int] = {}
 
@@ -26,7 +28,7 @@ def parse_slots(
     """Validate `slots` against the worker's pools and job kinds (`serves`, None for all). Raises Mistake."""
     if isinstance(slots, int):
         return Places(_check_slot_count(file, ("slots",), slots))
-    configured: dict[Kind, int | None] = {kind: getattr(slots, kind) for kind in KINDS}
+    configured: dict[Kind, int | None] = {kind: getattr(slots, kind) for kind in get_args(Kind)}
     kinds: dict[str, int] = {
         kind: _check_slot_count(file, ("slots", kind), limit) for kind, limit in configured.items() if limit is not None
     }

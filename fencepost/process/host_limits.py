@@ -13,8 +13,8 @@ from fencepost.cluster.http.load_limits import DEFAULT_LIMITS
 from fencepost.worker.protocol.slots import Kind, Places
 
 _OWN_FILES: Final = 100  # ledger, links to the voters, log, and the interpreter's temporary descriptors
-# Per attempt: the connection to a command's keeper, or a request's IPv4 and IPv6 sockets. Tasks manage their own.
-_FILES: Final[dict[Kind, int]] = {"command": 2, "webhook": 2, "task": 0, "remote": 2}
+# Per attempt: a keeper connection, a request's IPv4 and IPv6 sockets, or a pod's log file. Tasks manage their own.
+_FILES: Final[dict[Kind, int]] = {"command": 2, "webhook": 2, "task": 0, "remote": 2, "pod": 1}
 _PROCESSES: Final[dict[Kind, int]] = {"command": 2}  # a keeper, and a command that starts no other
 _CGROUPS: Final = Path("/sys/fs/cgroup")
 _LISTENERS: Final = 3

@@ -14,11 +14,13 @@ from fencepost.config.files import WorkerConfig
 from fencepost.process.certificates import open_admission
 from fencepost.process.host_limits import check_users, ensure_limits
 from fencepost.process.ledger_upgrade import await_migrated_voters
+from fencepost.process.pod_engine import check_kubernetes_client, open_pod_engine
 from fencepost.process.shutdown import exit_now, exit_on, log_failures, on_signal
 from fencepost.process.system import SystemClock, collect_rarely, log_to_stderr
 from fencepost.process.task_modules import discover_tasks
 from fencepost.worker import errors
 from fencepost.worker.engine import cgroup, forks, host
+from fencepost.worker.engine.base import Engine
 from fencepost.worker.engine.command import CommandEngine
 from fencepost.worker.engine.engines import ISOLATED_TASK, Engines
 from fencepost.worker.engine.isolated_tasks import IsolatedTaskEngine, check_importable
@@ -64,6 +66,8 @@ def run(
     check_users(config.users)
     here = Host(host.machine(), host.boot_id(), _own_cgroup() if own_cgroup else None)
     clock, randomness = SystemClock(), SystemRandom()
+    if config.kubernetes is not None:
+        asyncio.run(check_kubernetes_client(config.kubernetes, clock))
     try:
         tasks = discover_tasks(modules) if config.serves is None or "task" in config.serves else {}
         lineage = None if config.copies else legacy_lineage(config.data_dir)
@@ -124,17 +128,17 @@ async def _work(
         async with (
             WebhookEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock) as webhooks,
             RemoteEngine(secrets, networks=config.networks, proxy=config.proxy, clock=clock, pace=pace) as remote,
+            open_pod_engine(config, ledger.id, folder, clock) as pods,
             open_admission(config, folder.name if config.copies else "", clock) as admission,
         ):
             isolated = IsolatedTaskEngine(tasks, commands, clock, folder, folder / LOCK if config.copies else None)
+            others: dict[str, Engine] = {"webhook": webhooks, "task": calls, "remote": remote, ISOLATED_TASK: isolated}
+            if pods is not None:
+                others["pod"] = pods
             worker = Worker(
                 places=config.places,
                 ledger=ledger,
-                engine=Engines(
-                    commands,
-                    {"webhook": webhooks, "task": calls, "remote": remote, ISOLATED_TASK: isolated},
-                    isolated.names,
-                ),
+                engine=Engines(commands, others, isolated.names),
                 admission=admission,
                 clock=clock,
                 randomness=randomness,
@@ -145,6 +149,7 @@ async def _work(
                 isolated_tasks=isolated.names,
                 hands_over=hands_over,
                 host=here,
+                pods=pods,
                 output_log=OutputLog(folder, ledger, clock) if config.log_output else None,
             )
             on_signal(worker.drain)

@@ -24,6 +24,7 @@ from tests.explore.simulate.engine import FOR_EVER_S, Machine, Manner, Simulated
 from tests.explore.simulate.loop import Life
 from tests.explore.simulate.plan import Plan
 from tests.rigs import commands, remote_engines
+from tests.rigs.pods import PodNamespace, pod_claim, script
 from tests.rigs.receiver import OK, delivery, receiver, webhooks
 from tests.rigs.worker import claim
 
@@ -250,6 +251,37 @@ class Remote:
         self.service.end()
 
 
+class Pods:
+    """Pods on a real API server, whose containers exit slowly on SIGTERM. The caller enters `running()`."""
+
+    run_id = "r1"
+
+    def __init__(self, folder: Path) -> None:
+        self.namespace = PodNamespace(folder)
+        self.kubelet, self.running = self.namespace.kubelet, self.namespace.running
+
+    def life(self) -> AbstractAsyncContextManager[Engine]:
+        return self.namespace.engine()
+
+    def claim(self) -> Claim:
+        return pod_claim(script(Commands.SCRIPT))
+
+    def impossible(self) -> Claim:
+        return pod_claim(script("true", resources={"limits": {"memory": "plenty"}}))
+
+    def begun(self) -> int:
+        return len(self.kubelet.starts)
+
+    async def until_begun(self) -> None:
+        await _until((self.kubelet.folder / "begun").exists)
+
+    async def is_alive(self) -> bool:
+        return self.namespace.has_live_process()
+
+    def end(self) -> None:
+        (self.kubelet.folder / "end").touch()
+
+
 class Simulated:
     """The simulator's engine, on a real clock."""
 
@@ -316,6 +348,7 @@ RIGS: Mapping[str, Callable[[Path], Rig]] = MappingProxyType(
         "tasks": Tasks,
         "blocking tasks": BlockingTasks,
         "remote": Remote,
+        "pods": Pods,
         "simulated": Simulated,
     }
 )

@@ -15,6 +15,7 @@ import threading
 import time
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import NamedTuple
 from urllib.parse import parse_qsl, urlsplit
@@ -86,6 +87,7 @@ class Kubelet:
         self.api, self.folder, self.node = api, folder, f"node-{namespace}"
         self.path = f"/api/v1/namespaces/{namespace}/pods"
         self.starts = []
+        self.log_stamps = {}
         self.unschedulable = None
         self.missing_images = set()
         self.partitioned = False
@@ -342,7 +344,10 @@ def container_status(state, container, *, final):
 
 
 class LogHandler(BaseHTTPRequestHandler):
-    """Serves /containerLogs/NAMESPACE/POD/CONTAINER with `tailLines` and `limitBytes`, and rejects other options."""
+    """Serves /containerLogs/NAMESPACE/POD/CONTAINER with `timestamps` and `sinceTime`, and rejects other options.
+
+    A line's timestamp is the time when it was first requested.
+    """
 
     def do_GET(self):
         url, kubelet = urlsplit(self.path), self.server.kubelet
@@ -351,14 +356,18 @@ class LogHandler(BaseHTTPRequestHandler):
         path = kubelet.log_file(kubelet.state(pod), container)
         if kubelet.partitioned:
             return
-        if query.keys() - {"tailLines", "limitBytes"}:
+        if query.keys() - {"timestamps", "sinceTime"}:
             status, body = 501, b"unsupported log option"
         elif not path.exists():
             status, body = 400, f'container "{container}" in pod "{pod}" is waiting to start'.encode()
         else:
             lines = path.read_bytes().splitlines(keepends=True)
-            first = max(0, len(lines) - int(query.get("tailLines", len(lines))))
-            status, body = 200, b"".join(lines[first:])[: int(query.get("limitBytes", 0)) or None]
+            stamps = kubelet.log_stamps.setdefault(path, [])
+            stamps += [datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f000Z ") for _ in lines[len(stamps) :]]
+            status, body = 200, b""
+            for stamp, line in zip(stamps, lines, strict=False):
+                if stamp >= query.get("sinceTime", "").removesuffix("Z"):
+                    body += stamp.encode() + line if "timestamps" in query else line
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()

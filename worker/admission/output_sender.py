@@ -1,7 +1,8 @@
 """Answers the owner's requests for job output. The reader repeats a request whose response is lost."""
 
+import asyncio
 from base64 import b64encode
-from collections.abc import Collection, Sequence
+from collections.abc import Awaitable, Callable, Collection, Sequence
 
 from fencepost.log import get_logger
 from fencepost.worker.admission.client import Admission, NotAnswered
@@ -16,7 +17,16 @@ _log = get_logger("worker.output")
 class OutputSender:
     """Reads stored output from the engine and sends it to the owner."""
 
-    def __init__(self, ledger: Ledger, engine: HostEngine, admission: Admission, incarnation: Incarnation) -> None:
+    def __init__(
+        self,
+        ledger: Ledger,
+        engine: HostEngine,
+        admission: Admission,
+        incarnation: Incarnation,
+        refresh: Callable[[Key], Awaitable[None]] | None = None,
+    ) -> None:
+        """`refresh` downloads the latest stdout of an attempt that runs elsewhere."""
+        self._refresh = refresh
         self._ledger = ledger
         self._engine = engine
         self._admission = admission
@@ -24,6 +34,9 @@ class OutputSender:
 
     async def send(self, wanted: Sequence[OutputWanted], live: Collection[Key]) -> None:
         """Send one chunk per request, without retrying. Attempts in `live` may still write more."""
+        if self._refresh is not None:
+            keys = {(each.run_id, each.attempt) for each in wanted if each.stream == "out"}
+            await asyncio.gather(*map(self._refresh, keys))
         pieces = [self._read_chunk(each, may_grow=(each.run_id, each.attempt) in live) for each in wanted]
         lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)
         try:

@@ -77,6 +77,12 @@ def last_report(row: LedgerRow) -> OpenReport:
     return open_reports(replace(row, answer=None))[-1]
 
 
+def status_report(row: LedgerRow, status: str) -> Accept:
+    """Return a repeated `Accept` for a pod, whose `status` the owner adds to the attempt's evidence."""
+    (accept,) = _accept_reports(replace(row, accept_answered=False))
+    return replace(accept, evidence=status[:MAX_EVIDENCE])
+
+
 def command_for_answer(report: OpenReport, answer: Answer) -> Command | None:
     """Return the ledger command that records an answer, or None if the report must be repeated."""
     if isinstance(report, Accept):

@@ -11,7 +11,7 @@ from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import Claim, RemoteTarget, StreamName
 from fencepost.worker.protocol.slots import Kind, KindName
 
-OUTLIVES_WORKER: Final = frozenset[Kind]({"command", "remote"})
+OUTLIVES_WORKER: Final = frozenset[Kind]({"command", "remote", "pod"})
 """Kinds of work that survive the worker process, so that the next incarnation can reattach."""
 ENDS_WITH_WORKER: Final = frozenset[Kind]({"webhook"})
 """Kinds of work that stop completely when the worker process exits."""
@@ -64,6 +64,7 @@ class WorkRef:
         kind: selects the engine.
         claim: for a remote job, the result of `claim_to_store`.
         consumed_ms: when the permit was consumed, UTC.
+        stop_requested: the ledger records a cancellation.
     """
 
     run_id: str
@@ -72,6 +73,7 @@ class WorkRef:
     kind: KindName = "command"
     claim: Claim | None = None
     consumed_ms: int | None = None
+    stop_requested: bool = False
 
 
 class Work(Protocol):
@@ -122,7 +124,7 @@ class Engine(Protocol):
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
         """Spend the capability, then start the work or prepare it to start in `observe`.
 
-        The work never starts after the capability's `expires_at_s`.
+        The work never starts after the capability's `expires_at_s`. For a pod, this limits its release to the scheduler.
 
         Raises:
             Refused: the work did not start.

@@ -68,6 +68,9 @@ def recheck_lost(
     proof = _proof_of_stop(row, engine, host)
     if proof is not None:
         return Lose(f"{proof}; before that: {row.evidence}", quiet=True)
+    if row.kind == "pod":  # may also be found running again, after an outage
+        now = engine.prove(work_ref(row))
+        return None if now.alive == row.alive else Lose(now.description, now.alive)
     if row.alive and scan_processes and not (now := engine.prove(work_ref(row))).alive:
         return Lose(f"the surviving processes have exited; {now.description}")
     return None
@@ -109,4 +112,5 @@ def work_ref(row: LedgerRow) -> WorkRef:
         kind=ISOLATED_TASK if row.isolated_task else row.kind,
         claim=row.claim,
         consumed_ms=row.consumed_ms,
+        stop_requested=row.stop_noted_ms is not None,
     )

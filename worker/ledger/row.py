@@ -272,8 +272,8 @@ def step(row: LedgerRow | None, command: Command, *, now_ms: int) -> tuple[Ledge
 
 def _guard(row: LedgerRow, command: Command) -> Reason | None:
     """Return the reason to deny a command that the transition table allows, if there is one."""
-    if row.state is RowState.LOST and isinstance(command, NoteStop) and row.claim is None:
-        return Reason.ILLEGAL_MOVE  # only a remote job can still be stopped
+    if row.state is RowState.LOST and isinstance(command, NoteStop) and row.claim is None and row.kind != "pod":
+        return Reason.ILLEGAL_MOVE  # only a remote job or a pod can still be stopped
     if not isinstance(command, Consume):
         return None
     if command.incarnation != row.binding.incarnation:

@@ -40,6 +40,9 @@ GRANT_EXPIRY_S: Final = 60.0
 MAX_RETRY_AFTER_MS: Final = 3_600_000
 """The cap on `Retry-After`, so that a delivery still gets many attempts before its deadline."""
 
+RESOLVED: Final = "resolved"
+"""The reason in an `evidence` answer if a pod's attempt is finished or attested, so that the pod may be deleted."""
+
 COPY_HEADER: Final = "Fencepost-Copy"
 """Identifies an instance among workers that share a credential. Each is a separate worker, `CREDENTIAL/COPY`."""
 COPY_PATTERN: Final = r"[0-9a-f]{8}"
@@ -135,7 +138,7 @@ class Poll(Struct, frozen=True):
         cluster_id: the ledger's cluster, set by the first poll reply; initially "".
         generation: highest generation that this ledger has seen, initially 0. An owner of another cluster or an earlier
             generation rejects every message with 409.
-        serves: target kinds that it can launch (`command`, `webhook`, `task`, `remote`); None for all.
+        serves: target kinds that it can launch (`command`, `webhook`, `task`, `remote`, `pod`); None for all but pods.
         tasks: its registered Python tasks; it is assigned no others.
         leaves: it is shutting down gracefully and accepts no more work.
         extensions: the target fields added after 0.1.0 that this worker supports, each as `KIND.FIELD`.
@@ -258,7 +261,7 @@ class Report(Struct, frozen=True, tag_field="kind", kw_only=True):
 
 
 class Accept(Report, frozen=True, gc=False, tag="accept", kw_only=True):
-    """The engine accepted the work."""
+    """The engine accepted the work. For a pod, it is repeated with new `evidence` to explain a delay."""
 
     execution_id: Annotated[str, Meta(max_length=256)]
     started_ms: Instant
@@ -386,7 +389,7 @@ class Answer(Struct, frozen=True, gc=False):
     Attributes:
         kind: `granted`, `denied`, `permit_exists`, `fenced`, `recorded`, `evidence` (stored without a state change) or
             `no_such_run`.
-        reason: why it was denied, in snake_case; None otherwise.
+        reason: why it was denied, in snake_case. With `evidence`, `resolved` means that a pod is no longer needed.
         token: the fencing token of a granted permit.
     """
 

@@ -30,7 +30,7 @@ from fencepost.runner.checkpoint.states.evidence import report_fact
 from fencepost.runner.checkpoint.states.run import RunHistory
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit
 from fencepost.runner.ids import instant_text
-from fencepost.worker.protocol import Accept, AnyReport, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet
+from fencepost.worker.protocol import RESOLVED, Accept, AnyReport, CannotTell, ConfirmStopped, Finish, Forfeit, Quiet
 
 AttemptReport = AnyReport | Lose | Resume
 _REASONS: Final = {Forfeit: NOT_CONSUMED, Quiet: PROVED}
@@ -99,6 +99,8 @@ def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *rep
             return OpResult("recorded", again=attempt == before)
         case Denied(reason, _):
             return OpResult("denied", reason.value, detail={"state": before.state.value})
+        case Kept() if attempt.kind == "pod" and attempt.state in attempts_of.TERMINAL:
+            return OpResult("evidence", RESOLVED)
         case Kept(why):
             return OpResult("evidence", None if why is None else why.value)
 

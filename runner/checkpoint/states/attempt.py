@@ -173,7 +173,7 @@ MOVES: Final = MappingProxyType[Pair, Row](
         (_ACCEPTED, Cancel): Move((_CANCELLING,)),
         (_UNKNOWN, Cancel): Move((_CANCELLING,)),  # unresolved at once
         (_ADMITTED, Accept): Move((_ACCEPTED,), _SAME_LEDGER),
-        (_ACCEPTED, Accept): Keep(),  # a different execution; repeats never reach the table
+        (_ACCEPTED, Accept): Keep(),  # a different execution or a pod's status; repeats never reach the table
         (_UNKNOWN, Accept): Move((_UNKNOWN,), _SAME_LEDGER_AND_EXECUTION),  # the execution id is kept
         (_CANCELLING, Accept): Move((_CANCELLING,), _SAME_LEDGER_AND_EXECUTION),
         (_ADMITTED, Finish): Move(_RESULT, _SAME_LEDGER),
@@ -311,7 +311,8 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
     state, same = attempt.state, False
     match command:
         case Accept():
-            same = attempt.execution_id == command.execution_id
+            is_status = attempt.kind == "pod" and bool(command.evidence)
+            same = attempt.execution_id == command.execution_id and not is_status
         case Finish():
             result = (_SUCCEEDED if command.succeeded else _FAILED, _failure_reason(command), command.exit_code)
             same = (state, attempt.reason, attempt.exit_code) == result and attempt.ended_ms == command.ended_ms

@@ -82,6 +82,8 @@ def describe_reports(attempt: Attempt) -> list[Fact]:
 def describe_report(report: Fact) -> Fact:
     """Return a report with its `text`."""
     text = loss_reason(report.reason) if report.code == "lost" else fill(_REPORTS.get(report.code, "report"), report)
+    if report.code == "accepted" and report.message:
+        text = "the worker reported the job's status"
     if report.same_ledger is not None:
         text += f" (from {report.worker}/{report.incarnation}{'' if report.same_ledger else ', with another ledger'})"
     return replace(_without_prefix(_with_poll_message(report)), text=text)

@@ -14,6 +14,7 @@ from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config import console_file, files
 from fencepost.config.layout import Layout
 from fencepost.runner.settings import Timing as RunnerTiming
+from fencepost.worker.engine.pods.settings import AllowRule
 from fencepost.worker.protocol.slots import MAX_PLACES
 from fencepost.worker.timing import Timing as WorkerTiming
 
@@ -29,6 +30,8 @@ FORMS = {
     "### Worker `slots`": files.SlotsForm,
     "### Worker `tls`": files.WorkerTlsForm,
     "### Worker `[proxy]`": files.ProxyForm,
+    "### Worker `[kubernetes]`": files.KubernetesForm,
+    "### Worker `[[kubernetes.allow]]`": AllowRule,
     "## `operator.toml`, `recovery.toml`": files._ClientForm,
     "### Client `tls`": files._ClientTlsForm,
     "## `console.toml`": console_file._ConsoleForm,
@@ -93,7 +96,7 @@ def test_every_timing_key_has_its_row_and_its_default(heading: str) -> None:
 def test_no_form_and_no_table_of_the_page_is_left_out() -> None:
     named = {**vars(files), **vars(console_file)}
     forms = {each for name, each in named.items() if name.endswith("Form") and issubclass(each, msgspec.Struct)}
-    assert forms == set(FORMS.values())
+    assert forms | {AllowRule} == set(FORMS.values())
     assert set(re.findall(r"^##+ .*$", PAGE, re.MULTILINE)) == FORMS.keys() | TIMINGS.keys()
     assert f"integer, 1 to {MAX_PLACES:,}" in PAGE
 

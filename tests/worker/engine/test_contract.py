@@ -1,6 +1,8 @@
 """The contract of `worker/engine/base.py`, asked of every engine: what a worker relies on, whatever runs the work."""
 
 import asyncio
+from collections.abc import AsyncIterator
+from contextlib import nullcontext
 from pathlib import Path
 
 import pytest
@@ -9,15 +11,18 @@ from fencepost.worker.capability import MINT, CapabilityMisuse, LaunchCapability
 from fencepost.worker.engine.base import OUTLIVES_WORKER, Engine, Refused, Work, WorkRef
 from fencepost.worker.outcome import Outcome, Receipt
 from fencepost.worker.protocol import kind_of
+from tests.rigs import pods
 from tests.rigs.commands import HostClock
 from tests.rigs.engines import RIGS, Rig
 
 pytestmark = [pytest.mark.processes, pytest.mark.usefixtures("kill_leftovers")]
 
 
-@pytest.fixture(params=RIGS)
-async def rig(request: pytest.FixtureRequest, folder: Path) -> Rig:
-    return RIGS[request.param](folder)
+@pytest.fixture(params=[pytest.param(name, marks=pods.MARKS if name == "pods" else []) for name in RIGS])
+async def rig(request: pytest.FixtureRequest, folder: Path) -> AsyncIterator[Rig]:
+    made = RIGS[request.param](folder)
+    async with getattr(made, "running", nullcontext)():
+        yield made
 
 
 def permission(rig: Rig, **options: float) -> LaunchCapability:
@@ -25,7 +30,7 @@ def permission(rig: Rig, **options: float) -> LaunchCapability:
 
 
 async def end_of(work: Work) -> Outcome:
-    async with asyncio.timeout(10):
+    async with asyncio.timeout(60):
         while isinstance(outcome := await work.observe(), Receipt):
             assert outcome == work.receipt
     work.release()

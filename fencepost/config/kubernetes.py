@@ -1,0 +1,74 @@
+"""The `[kubernetes]` table of worker.toml."""
+
+import re
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from fencepost.config.nearest import quoted
+from fencepost.config.toml_file import TomlFile
+from fencepost.worker.engine.pods.settings import ANY_NAMESPACE, SERVICE_ACCOUNT_DIR, AllowRule, KubernetesSettings
+from fencepost.worker.protocol import NAME_PATTERN
+from fencepost.worker.protocol.pod_rules import ACCOUNT_NAME, NAMESPACE_NAME
+from fencepost.worker.protocol.slots import KINDS, Kind
+
+
+class KubernetesForm(Struct, forbid_unknown_fields=True):
+    """The table as written."""
+
+    allow: list[AllowRule]
+    in_cluster: bool = False
+    service_account_dir: str | None = None
+    kubeconfig: str | None = None
+    context: str | None = None
+
+
+def served_kinds(file: TomlFile, serves: Sequence[Kind] | None, form: KubernetesForm | None) -> tuple[Kind, ...] | None:
+    """Validate `serves` and return the worker's kinds, or None for `KINDS`. The table adds pods to the default."""
+    if serves is None:
+        return None if form is None else (*KINDS, "pod")
+    if not serves:
+        kinds = '"command", "webhook", "task", "remote" and "pod"'
+        raise file.mistake(("serves",), f"serves is empty; name some of {kinds}, or leave it out")
+    if "pod" in serves and form is None:
+        raise file.mistake(("serves",), 'serves lists "pod", which needs a [kubernetes] table')
+    return tuple(serves)
+
+
+def load_kubernetes(file: TomlFile, form: KubernetesForm) -> KubernetesSettings:
+    """Validate the table and resolve its paths, without reading any credentials. Raises Mistake."""
+    if form.in_cluster == (form.kubeconfig is not None):
+        raise file.mistake(
+            ("kubernetes",), '[kubernetes] needs exactly one of in_cluster = true and kubeconfig = "PATH"'
+        )
+    unused, mode = ("context", "kubeconfig") if form.in_cluster else ("service_account_dir", "in_cluster")
+    if getattr(form, unused) is not None:
+        raise file.mistake(("kubernetes", unused), f"kubernetes.{unused} applies only with {mode}")
+    if not form.allow:
+        raise file.mistake(("kubernetes", "allow"), "kubernetes.allow is empty; add a [[kubernetes.allow]] entry")
+    for index, rule in enumerate(form.allow):
+        _check_rule(file, index, rule)
+    folder = file.path.absolute().parent
+    return KubernetesSettings(
+        allow=tuple(form.allow),
+        kubeconfig=None if form.kubeconfig is None else folder / form.kubeconfig,
+        context=form.context,
+        service_account_dir=folder / (form.service_account_dir or SERVICE_ACCOUNT_DIR),
+    )
+
+
+def _check_rule(file: TomlFile, index: int, rule: AllowRule) -> None:
+    """Raise Mistake if an allow rule has an invalid name or no service account."""
+    keys = ("kubernetes", "allow", index)
+    if not rule.service_accounts:
+        raise file.mistake((*keys, "service_accounts"), 'service_accounts is empty; name one, such as ["default"]')
+    names = [("kubernetes_namespace", rule.kubernetes_namespace, NAMESPACE_NAME)]
+    names += [("service_accounts", account, ACCOUNT_NAME) for account in rule.service_accounts]
+    if rule.namespace != ANY_NAMESPACE:
+        names.append(("namespace", rule.namespace, re.compile(NAME_PATTERN)))
+    for key, name, pattern in names:
+        if not pattern.fullmatch(name):
+            problem = (
+                f"kubernetes.allow: invalid name {quoted(name)} in {key}; use lowercase letters, digits and hyphens"
+            )
+            raise file.mistake((*keys, key), problem)

@@ -1,0 +1,127 @@
+"""Reconciles a worker's pods with its ledger: reports why they are stuck, and deletes those no longer needed.
+
+It keeps no durable state, so the next incarnation completes any cleanup that a crash interrupts.
+"""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from http import HTTPStatus
+from itertools import islice
+from typing import Final
+
+from fencepost.log import get_logger
+from fencepost.worker.admission.client import Admission, NotAnswered
+from fencepost.worker.admission.reports import last_report, status_report
+from fencepost.worker.engine.pods.api import ApiError
+from fencepost.worker.engine.pods.engine import PodEngine
+from fencepost.worker.engine.pods.evidence import is_running
+from fencepost.worker.engine.pods.model import FINALIZER, Pod
+from fencepost.worker.engine.pods.status_text import describe, problems
+from fencepost.worker.ledger.incarnation import Incarnation
+from fencepost.worker.ledger.ledger import Key, Ledger
+from fencepost.worker.ledger.row import LedgerRow, RowState
+from fencepost.worker.ports import Clock
+from fencepost.worker.protocol import RESOLVED, VERSION, Answer, AnyReport, FenceRequest, Reports
+from fencepost.worker.timing import Timing
+
+_INTERVAL_S: Final = 1.0
+_BATCH: Final = 200
+_PARALLEL_DELETIONS: Final = 8
+_MAX_STATUS_REPORTS: Final = 10  # per pod, because each one is replicated
+
+_log = get_logger("worker.pods")
+
+
+def may_purge(pod: Pod, row: LedgerRow | None, answer: Answer | None) -> bool:
+    """Return whether a pod is no longer needed as evidence. `answer` is the owner's latest for a lost row."""
+    if row is None:
+        return pod.is_gated  # left by a delayed create; any other pod is for an operator to examine
+    if row.answer is None:
+        return False
+    if row.state is not RowState.LOST:
+        return True
+    return answer is not None and (answer.reason == RESOLVED or (answer.kind == "no_such_run" and not is_running(pod)))
+
+
+class PodReconciler:
+    """Periodically compares the engine's cached pods with the ledger."""
+
+    def __init__(
+        self, engine: PodEngine, ledger: Ledger, admission: Admission, me: Incarnation, clock: Clock, timing: Timing
+    ) -> None:
+        self._engine, self._ledger, self._admission, self._me = engine, ledger, admission, me
+        self._clock, self._timing = clock, timing
+        self._reported: dict[Key, set[str]] = {}
+        self._lost_answers: dict[Key, Answer] = {}
+        self._failure_logged_s = float("-inf")
+
+    async def run(self) -> None:
+        """Report statuses, ask about lost attempts and delete pods, until cancelled."""
+        ask_at_s = self._clock.mono_s()
+        while True:
+            await asyncio.sleep(_INTERVAL_S)
+            self._engine.check_watches()
+            with suppress(NotAnswered):
+                await self._report_statuses()
+                if self._clock.mono_s() >= ask_at_s:
+                    await self._ask_about_lost()
+                    ask_at_s = self._clock.mono_s() + self._timing.prune_every_s
+            await self.clean_up()
+
+    async def clean_up(self) -> None:
+        """Delete the pods whose result is recorded or attested. A later call retries any failures."""
+        due = (
+            pod
+            for key, pod in list(self._engine.cache.pods.items())
+            if (FINALIZER in pod.metadata.finalizers or not pod.is_deleted)
+            and self._engine.cache.is_synced(pod.metadata.namespace)
+            and may_purge(pod, self._ledger.row(*key), self._lost_answers.get(key))
+        )
+        while batch := list(islice(due, _PARALLEL_DELETIONS)):
+            await asyncio.gather(*map(self._purge, batch))
+
+    async def _purge(self, pod: Pod) -> None:
+        """Delete a pod and its finalizer. Failures are logged, at most once per pruning interval."""
+        try:
+            await self._engine.api.purge(pod)
+        except ApiError as error:
+            now_s = self._clock.mono_s()
+            if error.status != HTTPStatus.NOT_FOUND and now_s - self._failure_logged_s >= self._timing.prune_every_s:
+                self._failure_logged_s = now_s
+                _log.warning("pod_cleanup_failed", pod=pod.qualified_name, why=str(error))
+
+    async def _report_statuses(self) -> None:
+        """Send the owner each pod's new problems, and its start if a problem preceded it."""
+        pods = self._engine.cache.pods
+        self._reported = {key: texts for key, texts in self._reported.items() if key in pods}
+        reports: dict[Key, AnyReport] = {}
+        for key, pod in pods.items():
+            row, sent = self._ledger.open_row(key), self._reported.get(key, ())
+            if row is None or row.state is not RowState.ACCEPTED:
+                continue
+            is_notable = len(sent) < _MAX_STATUS_REPORTS if any(problems(pod)) else sent and is_running(pod)
+            if is_notable and (report := status_report(row, describe(pod))).evidence not in sent:
+                reports[key] = report
+        for key in await self._send(reports):
+            self._reported.setdefault(key, set()).add(reports[key].evidence)
+
+    async def _ask_about_lost(self) -> None:
+        """Repeat the last report of each lost attempt that has a pod, and keep the answers, which show attestations."""
+        reports: dict[Key, AnyReport] = {}
+        for row in self._ledger.lost():
+            key = (row.binding.run_id, row.binding.attempt)
+            if key in self._engine.cache.pods and row.answer is not None:
+                report = last_report(row)
+                assert not isinstance(report, FenceRequest), "only fenced rows request a fence"
+                reports[key] = report
+        self._lost_answers = await self._send(reports)
+
+    async def _send(self, reports: Mapping[Key, AnyReport]) -> dict[Key, Answer]:
+        """Send reports in batches and return their answers. Raises NotAnswered."""
+        answers: list[Answer] = []
+        remaining, lineage = iter(reports.values()), self._me.lineage
+        while batch := list(islice(remaining, _BATCH)):
+            message = Reports(VERSION, self._me.next_number(), batch, lineage.cluster_id, lineage.generation)
+            answers += await self._admission.reports(message)
+        return dict(zip(reports, answers, strict=True))

@@ -1,0 +1,1 @@
+"""The Kubernetes pod engine (docs/design/pods.md)."""

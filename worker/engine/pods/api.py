@@ -1,0 +1,243 @@
+"""Requests to the Kubernetes API server. Only this module uses the optional kubernetes_asyncio package.
+
+The library provides authentication and transport. Responses are decoded into `model`, not its much larger classes.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from http import HTTPStatus
+from pathlib import Path
+from typing import Any, Final
+
+import aiohttp
+import msgspec
+
+from fencepost.worker.engine.outgoing import describe_error, read_limited
+from fencepost.worker.engine.pods.model import FINALIZER, GATE, Metadata, Pod, Resource
+from fencepost.worker.engine.pods.settings import KubernetesSettings
+from fencepost.worker.engine.webhook_response import retry_after_ms
+from fencepost.worker.ports import Clock
+
+_REQUEST_TIMEOUT_S: Final = 30.0
+_WATCH_S: Final = 60
+_RELOAD_S: Final = 300.0
+_MAX_THROTTLE_S: Final = 60.0
+_CONNECTIONS: Final = 24  # in addition to one per watch
+_PAGE_SIZE: Final = 250
+_TRANSIENT: Final = frozenset({401, 408, 409, 410, 429})
+
+
+class ApiError(Exception):
+    """A failed request. `status` is None without a response, in which case the request may still take effect."""
+
+    def __init__(self, message: str, status: int | None = None) -> None:
+        super().__init__(message)
+        self.status = status
+
+    @property
+    def is_rejection(self) -> bool:
+        """Whether the server refused the request for a reason that a retry is unlikely to change."""
+        status = self.status
+        return status is not None and status < HTTPStatus.INTERNAL_SERVER_ERROR and status not in _TRANSIENT
+
+
+class _PodList(Resource, frozen=True):
+    metadata: Metadata
+    items: list[Pod]
+
+
+class _Failure(Resource, frozen=True):
+    message: str = ""
+    code: int | None = None
+
+
+class PodApi:
+    """A client for pods. Every request raises ApiError on failure, and leaves retries to the caller."""
+
+    def __init__(self, settings: KubernetesSettings, environ: Mapping[str, str], clock: Clock) -> None:
+        """`environ` supplies the server's address for in-cluster authentication."""
+        self._settings, self._environ, self._clock = settings, environ, clock
+        self._client: Any = None
+        self._tls_files: list[bytes] = []
+        self._host = self._authorization = ""
+        self._reload_at_s = self._throttled_until_s = float("-inf")
+        self._loading = asyncio.Lock()
+
+    async def close(self) -> None:
+        """Close all connections; requests in flight fail."""
+        if self._client is not None:
+            await self._client.close()
+
+    async def create(self, manifest: Mapping[str, Any], *, dry_run: bool = False) -> Pod:
+        """Create a pod, rejecting unknown fields, and return it as admitted."""
+        query = {"fieldValidation": "Strict"} | ({"dryRun": "All"} if dry_run else {})
+        async with self._request("POST", manifest["metadata"]["namespace"], "", query, manifest) as body:
+            return msgspec.json.decode(await body.read(), type=Pod)
+
+    async def get(self, namespace: str, name: str) -> Pod | None:
+        """Return a pod's latest version, or None if it does not exist."""
+        try:
+            async with self._request("GET", namespace, f"/{name}") as body:
+                return msgspec.json.decode(await body.read(), type=Pod)
+        except ApiError as error:
+            if error.status == HTTPStatus.NOT_FOUND:
+                return None
+            raise
+
+    async def lift_gate(self, pod: Pod) -> None:
+        """Let the pod with this UID start. Idempotent; other controllers' gates remain."""
+        gates = [{"name": GATE, "$patch": "delete"}]
+        await self._change("PATCH", pod, {"metadata": {"uid": pod.metadata.uid}, "spec": {"schedulingGates": gates}})
+
+    async def delete_if_unchanged(self, pod: Pod) -> None:
+        """Request graceful deletion; fails with 409 if the pod has changed. The finalizer preserves its status."""
+        version = {"uid": pod.metadata.uid, "resourceVersion": pod.metadata.resource_version}
+        grace_s = max(1, pod.spec.termination_grace_period_seconds)  # 0 would be a force deletion
+        await self._change("DELETE", pod, {"preconditions": version, "gracePeriodSeconds": grace_s})
+
+    async def purge(self, pod: Pod) -> None:
+        """Force-delete the pod with this UID and remove Fencepost's finalizer, which discards its status."""
+        uid = {"uid": pod.metadata.uid}
+        await self._change("DELETE", pod, {"preconditions": uid, "gracePeriodSeconds": 0})
+        await self._change("PATCH", pod, {"metadata": {**uid, "$deleteFromPrimitiveList/finalizers": [FINALIZER]}})
+
+    async def list_pods(self, namespace: str, selector: str) -> tuple[list[Pod], str]:
+        """Return a consistent list of the pods that match a label selector, and the version to watch from."""
+        pods: list[Pod] = []
+        query = {"labelSelector": selector, "limit": str(_PAGE_SIZE)}
+        while True:
+            async with self._request("GET", namespace, "", query) as body:
+                page = msgspec.json.decode(await body.read(), type=_PodList)
+            pods += page.items
+            if not page.metadata.next_page:
+                return pods, page.metadata.resource_version
+            query["continue"] = page.metadata.next_page
+
+    async def watch(self, namespace: str, selector: str, version: str) -> AsyncIterator[tuple[str, Pod]]:
+        """Yield event types and pods after `version`, for about a minute. Fails with 410 if the version has expired."""
+        query = {"labelSelector": selector, "resourceVersion": version, "timeoutSeconds": str(_WATCH_S)}
+        query |= {"watch": "true", "allowWatchBookmarks": "true"}
+        async with self._request("GET", namespace, "", query, timeout_s=_WATCH_S + _REQUEST_TIMEOUT_S) as body:
+            async for line in body:
+                yield _decode_event(line)
+
+    def open_log(
+        self, pod: Pod, container: str, since: str | None
+    ) -> AbstractAsyncContextManager[aiohttp.StreamReader]:
+        """Open a container's log from the time `since` (RFC 3339). Each line starts with a timestamp and a space."""
+        query = {"container": container, "timestamps": "true"} | ({"sinceTime": since} if since else {})
+        return self._request("GET", pod.metadata.namespace, f"/{pod.metadata.name}/log", query)
+
+    async def _change(self, method: str, pod: Pod, body: object) -> None:
+        """Send a PATCH or DELETE for a pod and discard the response."""
+        async with self._request(method, pod.metadata.namespace, f"/{pod.metadata.name}", body=body) as response:
+            await response.read()
+
+    @asynccontextmanager
+    async def _request(
+        self,
+        method: str,
+        namespace: str,
+        path: str,
+        query: Mapping[str, str] | None = None,
+        body: object = None,
+        *,
+        timeout_s: float = _REQUEST_TIMEOUT_S,
+    ) -> AsyncIterator[aiohttp.StreamReader]:
+        """Yield the body of a successful response. Errors while reading or decoding it also become ApiError."""
+        if self._clock.mono_s() < self._throttled_until_s:
+            raise ApiError("the Kubernetes API is rate limiting this worker", HTTPStatus.TOO_MANY_REQUESTS)
+        await self.refresh_credentials()
+        media_type = "application/strategic-merge-patch+json" if method == "PATCH" else "application/json"
+        headers = {"Content-Type": media_type, "User-Agent": "fencepost"}
+        if self._authorization:
+            headers["Authorization"] = self._authorization
+        url = f"{self._host}/api/v1/namespaces/{namespace}/pods{path}"
+        try:
+            async with await self._client.request(
+                method, url, query, headers, body, _preload_content=False, _request_timeout=timeout_s
+            ) as response:
+                if response.status >= HTTPStatus.MULTIPLE_CHOICES:
+                    raise await self._handle_failure(response)
+                yield response.content
+        except TimeoutError:
+            raise ApiError(f"no response from the Kubernetes API within {timeout_s:g} s") from None
+        except (msgspec.MsgspecError, aiohttp.http.HttpProcessingError):
+            raise ApiError("invalid response from the Kubernetes API") from None
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            raise ApiError(f"cannot reach the Kubernetes API: {describe_error(error)}") from None
+
+    async def _handle_failure(self, response: aiohttp.ClientResponse) -> ApiError:
+        """Return the error for a response. A 401 expires the credentials, and a 429 suspends all requests."""
+        if response.status == HTTPStatus.UNAUTHORIZED:
+            self._reload_at_s = float("-inf")
+        elif response.status == HTTPStatus.TOO_MANY_REQUESTS:
+            wait_ms = retry_after_ms(response.headers.get("Retry-After"), None, now_ms=self._clock.wall_ms())
+            self._throttled_until_s = self._clock.mono_s() + min((wait_ms or 1000) / 1000, _MAX_THROTTLE_S)
+        try:
+            message = msgspec.json.decode(await read_limited(response.content, 1 << 16), type=_Failure).message
+        except msgspec.MsgspecError:
+            message = response.reason or ""
+        return ApiError(f"Kubernetes API status {response.status}: {message}", response.status)
+
+    async def refresh_credentials(self) -> None:
+        """Reload the credentials if they are old or were rejected. Does not contact the API server."""
+        try:
+            from kubernetes_asyncio.config import ConfigException  # noqa: PLC0415 - optional
+        except ImportError:
+            raise ApiError("the Kubernetes client is missing: pip install 'fencepost[kubernetes]'") from None
+        async with self._loading:
+            if self._clock.mono_s() < self._reload_at_s:
+                return
+            try:
+                async with asyncio.timeout(_REQUEST_TIMEOUT_S):
+                    await self._load_credentials()
+            except Exception as error:  # noqa: BLE001 - the library raises arbitrary errors on a malformed file
+                is_safe = isinstance(error, ConfigException | OSError)  # other messages may quote the file's secrets
+                why = (is_safe and str(error)) or f"invalid configuration ({type(error).__name__})"
+                source = self._settings.kubeconfig or self._settings.service_account_dir
+                raise ApiError(f"cannot load Kubernetes credentials from {source}: {why}") from None
+            self._reload_at_s = self._clock.mono_s() + _RELOAD_S
+
+    async def _load_credentials(self) -> None:
+        """Read the server's address and the token, and replace the connection pool if a certificate has changed."""
+        from kubernetes_asyncio import client, config  # noqa: PLC0415 - optional
+
+        settings, loaded = self._settings, client.Configuration()
+        if settings.kubeconfig is None:
+            token, ca = (str(settings.service_account_dir / name) for name in ("token", "ca.crt"))
+            config.load_incluster_config(loaded, token_filename=token, cert_filename=ca, environ=self._environ)
+        else:
+            await config.load_kube_config(str(settings.kubeconfig), settings.context, loaded, persist_config=False)
+        if not loaded.host.startswith("https://"):
+            raise config.ConfigException("the cluster's server must be an https:// URL")
+        loaded.trust_env = False  # ignore ambient proxies and .netrc; a kubeconfig can set proxy-url
+        loaded.disable_strict_ssl_verification = True  # Python 3.13 would reject cluster CAs without key identifiers
+        self._host, self._authorization = loaded.host, loaded.api_key.get("BearerToken", "").strip()
+        tls_files = [Path(name).read_bytes() for name in (loaded.ssl_ca_cert, loaded.cert_file) if name]  # noqa: ASYNC240 - small files
+        if self._client is None or tls_files != self._tls_files:
+            previous, limit = self._client, _CONNECTIONS + len(settings.allow)
+            self._client, self._tls_files = client.rest.RESTClientObject(loaded, maxsize=limit), tls_files
+            if previous is not None:
+                await previous.close()
+
+
+class _Event(Resource, frozen=True):
+    type: str
+    object: msgspec.Raw
+
+
+class _Bookmark(Resource, frozen=True):
+    metadata: Metadata
+
+
+def _decode_event(line: bytes) -> tuple[str, Pod]:
+    """Return a watch event's type and pod; a bookmark has only a version. Raises ApiError for an ERROR event."""
+    event = msgspec.json.decode(line, type=_Event)
+    if event.type == "ERROR":
+        failure = msgspec.json.decode(event.object, type=_Failure)
+        raise ApiError(f"the Kubernetes watch failed: {failure.message}", failure.code)
+    if event.type == "BOOKMARK":
+        return event.type, Pod(msgspec.json.decode(event.object, type=_Bookmark).metadata)
+    return event.type, msgspec.json.decode(event.object, type=Pod)

@@ -1,0 +1,173 @@
+"""Creates gated pods and reattaches to them. A gated pod cannot run, so creating one is always safe to repeat."""
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from math import inf
+from pathlib import Path
+from typing import Any, Final, Self
+
+from fencepost.worker.capability import LaunchCapability
+from fencepost.worker.engine.base import OutcomeUnknown, Proof, Refused, TemporarilyRefused, WorkRef
+from fencepost.worker.engine.output_folder import OutputFolder
+from fencepost.worker.engine.pods.api import ApiError, PodApi
+from fencepost.worker.engine.pods.cache import PodCache, retry_delays
+from fencepost.worker.engine.pods.evidence import is_running
+from fencepost.worker.engine.pods.job import PodContext, PodJob
+from fencepost.worker.engine.pods.logs import PodLog
+from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation, worker_label
+from fencepost.worker.engine.pods.model import AttemptKey, Pod
+from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
+from fencepost.worker.engine.pods.status_text import describe
+from fencepost.worker.outcome import Outcome
+from fencepost.worker.ports import Clock
+from fencepost.worker.protocol import Claim, PodTarget
+from fencepost.worker.protocol.pod_rules import first_violation
+from fencepost.worker.timing import Timing
+
+_CREATE_TIMEOUT_S: Final = 30.0  # half of a permit's lifetime; the rest is for lifting the gate
+_MAX_CREATIONS: Final = 8
+_MAX_DOWNLOADS: Final = 8
+
+
+class PodEngine:
+    """Runs attempts as Kubernetes pods. Implements `base.Engine`.
+
+    As an async context manager, it watches the allowed namespaces and finally closes `api`. Pods keep running.
+    """
+
+    def __init__(
+        self, api: PodApi, allow: Sequence[AllowRule], *, ledger_id: str, data_dir: Path, clock: Clock, timing: Timing
+    ) -> None:
+        self._allow, self._clock, self._worker = allow, clock, worker_label(ledger_id)
+        self.api = api
+        self.cache = PodCache(api, self._worker, (rule.kubernetes_namespace for rule in allow), self._wake_job)
+        self._jobs: dict[AttemptKey, PodJob] = {}
+        self._context = PodContext(api, self.cache, clock, timing, lambda key: self._jobs.pop(key, None))
+        self._output = OutputFolder(data_dir / "output")
+        self._creations, self._downloads = asyncio.Semaphore(_MAX_CREATIONS), asyncio.Semaphore(_MAX_DOWNLOADS)
+        self._lost: dict[AttemptKey, asyncio.Task[Outcome | None]] = {}
+
+    async def __aenter__(self) -> Self:
+        loop = asyncio.get_running_loop()
+        self._watches = [loop.create_task(self.cache.follow(namespace)) for namespace in self.cache.namespaces]
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        tasks = [*self._watches, *self._lost.values()]
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        for job in list(self._jobs.values()):
+            job.release()
+        await self.api.close()
+
+    def check_watches(self) -> None:
+        """Re-raise the unexpected error that ended a watch, which would otherwise leave the cache stale."""
+        for task in self._watches:
+            if task.done():
+                task.result()
+
+    async def submit(self, capability: LaunchCapability, claim: Claim) -> PodJob:
+        """Create a gated pod. `observe` lifts the gate, after the caller has stored the receipt (see `base.Engine`)."""
+        key, target = (claim.binding.run_id, claim.binding.attempt), claim.target
+        token = capability.spend(*key)
+        assert isinstance(target, PodTarget), "engines get targets of their kind"
+        if (violation := first_violation(target)) is not None:
+            raise Refused(f"invalid pod: {violation[1]}")
+        namespace, account = choose_identity(self._allow, claim.binding.namespace, target)
+        left_s = capability.expires_at_s - self._clock.mono_s()
+        if left_s <= 0:
+            raise TemporarilyRefused("the permit expired before the pod was created")
+        manifest = build_manifest(claim, token, worker=self._worker, namespace=namespace, account=account)
+        pod = await self._create(manifest, min(left_s, _CREATE_TIMEOUT_S))
+        if pod.is_gated:  # otherwise it may be running already, and must be followed
+            _refuse_if_unsafe(pod)
+        return self._register_job(key, pod.execution_id, self._clock.wall_ms(), capability.expires_at_s)
+
+    async def _create(self, manifest: Mapping[str, Any], timeout_s: float) -> Pod:
+        """Create a pod once a dry run shows that it will stay gated, retrying transient errors.
+
+        Raises:
+            Refused: it was rejected or not confirmed in time. A pod that appears anyway stays gated.
+        """
+        namespace, name = manifest["metadata"]["namespace"], manifest["metadata"]["name"]
+        delays, why, may_exist = retry_delays(), "the Kubernetes API is too slow", False
+        try:
+            async with asyncio.timeout(timeout_s):
+                while True:
+                    try:
+                        async with self._creations:
+                            self.cache.require_synced(namespace)
+                            if may_exist and (pod := await self.api.get(namespace, name)) is not None:
+                                return pod
+                            _refuse_if_unsafe(await self.api.create(manifest, dry_run=True))
+                            may_exist = True
+                            return await self.api.create(manifest)
+                    except ApiError as error:
+                        if error.is_rejection:
+                            raise Refused(f"the pod was rejected: {error}") from None
+                        why = str(error)
+                    await asyncio.sleep(next(delays))
+        except TimeoutError:
+            raise TemporarilyRefused(f"the pod could not be created: {why}") from None
+
+    def reattach(self, ref: WorkRef) -> PodJob:
+        """Follow an earlier incarnation's pod. If it is still gated, it is deleted instead of started."""
+        return self._register_job((ref.run_id, ref.attempt), ref.execution_id, ref.consumed_ms or self._clock.wall_ms())
+
+    def late_outcome(self, ref: WorkRef) -> Outcome | None:
+        """Return a lost pod's outcome once it is proven. Until then, enforce its timeout and stop in the background."""
+        key = (ref.run_id, ref.attempt)
+        if key in self._lost and self._lost[key].done():
+            return self._lost.pop(key).result()
+        if key not in self._jobs and (ref.execution_id is None or self._cached_pod(ref) is not None):
+            self._lost[key] = asyncio.get_running_loop().create_task(_await_late_outcome(self.reattach(ref)))
+        if ref.stop_requested and key in self._jobs:
+            self._jobs[key].stop()
+        return None
+
+    def prove(self, ref: WorkRef) -> Proof:
+        """Report whether Kubernetes currently shows the pod as running. Never proves that it has stopped."""
+        pod = self._cached_pod(ref)
+        if pod is None or not self.cache.is_synced(pod.metadata.namespace):
+            return Proof("the pod is missing or the Kubernetes API is unavailable", alive=False)
+        return Proof(describe(pod), alive=is_running(pod))
+
+    async def refresh_log(self, key: AttemptKey) -> None:
+        """Bring an unfinished pod's output files up to date. Does nothing for other attempts."""
+        if key in self._jobs:
+            await self._jobs[key].refresh_log()
+
+    def _cached_pod(self, ref: WorkRef) -> Pod | None:
+        """Return the attempt's cached pod, unless its UID differs from the receipt's."""
+        pod = self.cache.pods.get((ref.run_id, ref.attempt))
+        return pod if pod is not None and ref.execution_id in {None, pod.execution_id} else None
+
+    def _register_job(
+        self, key: AttemptKey, execution_id: str | None, began_ms: int, lift_until_s: float = -inf
+    ) -> PodJob:
+        """Return a new job that is woken whenever its pod changes, until it is released."""
+        log = PodLog(self.api, self._output, key, self._downloads)
+        job = PodJob(self._context, key, log, execution_id=execution_id, began_ms=began_ms, lift_until_s=lift_until_s)
+        self._jobs[key] = job
+        return job
+
+    def _wake_job(self, key: AttemptKey) -> None:
+        if key in self._jobs:
+            self._jobs[key].wake()
+
+
+def _refuse_if_unsafe(pod: Pod) -> None:
+    """Raise Refused if admission has made a pod unsafe to run."""
+    if (change := unsafe_mutation(pod)) is not None:
+        raise Refused(f"Kubernetes {change}; use version 1.30 or newer, and check its mutating admission webhooks")
+
+
+async def _await_late_outcome(job: PodJob) -> Outcome | None:
+    """Follow a lost pod and then release its job; return None if the pod disappears without a result."""
+    try:
+        return await job.observe(is_lost=True)
+    except OutcomeUnknown:
+        return None
+    finally:
+        job.release()

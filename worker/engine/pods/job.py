@@ -1,0 +1,208 @@
+"""Drives one attempt's pod: lifts its gate, deletes it when required, and waits for evidence of its result."""
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import dataclass
+from math import inf
+from typing import Final
+
+from msgspec.structs import replace
+
+from fencepost.worker.engine.base import OutcomeUnknown
+from fencepost.worker.engine.pods.api import ApiError, PodApi
+from fencepost.worker.engine.pods.cache import PodCache, retry_delays
+from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess
+from fencepost.worker.engine.pods.logs import PodLog
+from fencepost.worker.engine.pods.model import TIMEOUT_ANNOTATION, AttemptKey, Pod
+from fencepost.worker.engine.pods.status_text import describe
+from fencepost.worker.outcome import Outcome, Receipt, refusal
+from fencepost.worker.ports import Clock
+from fencepost.worker.timing import Timing
+
+_RECHECK_S: Final = 10.0
+_FINAL_LOG_S: Final = 20.0
+_LIVE_LOG_S: Final = 2.0
+
+
+@dataclass(frozen=True, slots=True)
+class PodContext:
+    """The dependencies that all of a worker's pods share. `released` is called when a job is no longer needed."""
+
+    api: PodApi
+    cache: PodCache
+    clock: Clock
+    timing: Timing
+    released: Callable[[AttemptKey], object]
+
+
+class PodJob:
+    """An attempt's pod. Implements `base.Work`. One task sends all its requests, so no lift follows a stop."""
+
+    def __init__(
+        self,
+        context: PodContext,
+        key: AttemptKey,
+        log: PodLog,
+        *,
+        execution_id: str | None,
+        began_ms: int,
+        lift_until_s: float = -inf,
+    ) -> None:
+        """Prepare to follow a pod.
+
+        Args:
+            execution_id: None if no receipt was stored; the pod is then looked up by its labels.
+            began_ms: the time from which the timeout counts.
+            lift_until_s: when the permit expires. A reattached job has none, and never lifts the gate.
+        """
+        self.receipt = None if execution_id is None else Receipt(execution_id, began_ms)
+        self._context, self._key, self._log = context, key, log
+        self._now_s = context.clock.mono_s
+        self._began_s = self._now_s() - max(0, context.clock.wall_ms() - began_ms) / 1000
+        self._execution_id, self._lift_until_s = execution_id, lift_until_s
+        self._last_seen: Pod | None = None
+        self._stop_requested = False
+        self._lift_rejection: str | None = None
+        self._unproven_since_s = inf
+        self._changed = asyncio.Event()
+
+    def stop(self) -> None:
+        """Make `observe` delete the pod."""
+        if not self._stop_requested:
+            self._stop_requested = True
+            self.wake()
+
+    def wake(self) -> None:
+        """Make `observe` examine the pod again."""
+        self._changed.set()
+
+    def release(self) -> None:
+        """Close the log file and unregister the job. The pod remains until the cluster has recorded its result."""
+        self._log.close()
+        self._context.released(self._key)
+
+    async def refresh_log(self) -> None:
+        """Copy the pod's new log lines, giving up silently after a short time."""
+        if self._last_seen is not None:
+            await self._log.update(self._last_seen, _LIVE_LOG_S)
+
+    async def observe(self, *, is_lost: bool = False) -> Outcome:
+        """Start, stop or time out the pod as required, and return its proven outcome (see `base.Work`).
+
+        Args:
+            is_lost: the outcome was already reported as unknown, so keep waiting for as long as the pod exists.
+        """
+        delays, failing_since_s = retry_delays(), inf
+        while True:
+            self._changed.clear()
+            try:
+                pod = await self._read_pod()
+                if pod is None:
+                    return self._outcome_without_pod()
+                verdict = assess(pod)
+                if isinstance(verdict, Exited | NeverStarted):
+                    return await self._collect_outcome(pod, verdict)
+                await self._lift_or_delete(pod)
+            except ApiError as error:
+                failing_since_s = min(failing_since_s, self._now_s())
+                if not is_lost and self._now_s() - failing_since_s >= self._context.timing.engine_silent_s:
+                    raise self._unknown(str(error)) from None
+                await self._wait_for_change(next(delays))
+                continue
+            if not is_lost:
+                await self._raise_if_unproven(verdict)
+            delays, failing_since_s = retry_delays(), inf
+            until_timeout_s = inf if pod.is_deleted else max(self._time_left_s(pod), 0.1)
+            await self._wait_for_change(min(_RECHECK_S, self._context.timing.engine_missing_s, until_timeout_s))
+
+    async def _read_pod(self) -> Pod | None:
+        """Return and remember the attempt's pod, asking the server if the cache lacks it; None if it does not exist."""
+        cache = self._context.cache
+        pod = cache.pods.get(self._key)
+        if self._execution_id is None:
+            if pod is None:
+                cache.require_synced(*cache.namespaces)
+                return None
+            self._execution_id = pod.execution_id
+        namespace, name, uid = self._execution_id.split("/")
+        cache.require_synced(namespace)
+        if pod is None or pod.metadata.uid != uid:
+            pod = await self._context.api.get(namespace, name)
+        if pod is None or pod.execution_id != self._execution_id:
+            return None
+        self._last_seen = pod
+        return pod
+
+    async def _lift_or_delete(self, pod: Pod) -> None:
+        """Delete a pod that is cancelled, timed out, or gated without a valid permit. Otherwise lift its gate."""
+        if pod.is_deleted:
+            return
+        permit_left_s = self._lift_until_s - self._now_s()
+        if self._stop_requested or self._time_left_s(pod) <= 0 or (pod.is_gated and permit_left_s <= 0):
+            await self._context.api.delete_if_unchanged(pod)
+        elif pod.is_gated:
+            try:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(permit_left_s):
+                        await self._context.api.lift_gate(pod)
+            except ApiError as error:
+                if error.is_rejection:
+                    self._lift_until_s, self._lift_rejection = -inf, str(error)
+                raise
+
+    async def _raise_if_unproven(self, verdict: Unproven | None) -> None:
+        """Track how long evidence is overdue; once it is too long, save the log and raise OutcomeUnknown."""
+        if verdict is None:
+            self._unproven_since_s = inf
+            return
+        self._unproven_since_s = min(self._unproven_since_s, self._now_s())
+        waited_s = self._now_s() - self._unproven_since_s
+        if verdict.grace_s is None or waited_s >= verdict.grace_s + self._context.timing.engine_missing_s:
+            await self.refresh_log()
+            raise self._unknown(verdict.why)
+
+    def _outcome_without_pod(self) -> Outcome:
+        """Return `not_started` if no UID was ever stored, since lifting needs one. Otherwise raise OutcomeUnknown."""
+        if self._execution_id is not None:
+            raise self._unknown("the pod disappeared without a result, and its containers may still be running")
+        return refusal("the worker exited before it started the pod", self._context.clock.wall_ms(), job_at_fault=False)
+
+    async def _collect_outcome(self, pod: Pod, verdict: Exited | NeverStarted) -> Outcome:
+        """Return the outcome of a finished pod, after saving the logs of any containers."""
+        now_ms, evidence = self._context.clock.wall_ms(), describe(pod)
+        timed_out = pod.status.reason == "DeadlineExceeded" or (pod.is_deleted and self._time_left_s(pod) <= 0)
+        if isinstance(verdict, NeverStarted):
+            why = self._lift_rejection or "the pod was deleted before it was assigned to a node"
+            outcome = refusal(why, now_ms, job_at_fault=not pod.is_gated or self._lift_rejection is not None)
+            reason = "timeout" if timed_out else outcome.reason
+            return replace(outcome, reason=reason, evidence=f"never started; {evidence}")
+        before_stop = not (self._stop_requested and pod.is_deleted)
+        log_failure = await self._log.update(pod, _FINAL_LOG_S)
+        succeeded = verdict.code == 0 and not pod.status.reason
+        return Outcome(
+            succeeded=succeeded,
+            reason=None if succeeded else "timeout" if timed_out else "exit",
+            exit_code=verdict.code,
+            ended_ms=now_ms,
+            tail="" if succeeded else self._log.tail,
+            evidence=evidence if log_failure is None else f"{evidence}; logs are incomplete: {log_failure}",
+            before_stop=before_stop,
+        )
+
+    def _unknown(self, why: str) -> OutcomeUnknown:
+        """Return the error for an unknown outcome, with the pod's last known state."""
+        return OutcomeUnknown(why if self._last_seen is None else f"{why}; {describe(self._last_seen)}")
+
+    def _time_left_s(self, pod: Pod) -> float:
+        """Return the seconds until the timeout in the pod's annotation; infinity without one."""
+        try:
+            return self._began_s + int(pod.metadata.annotations[TIMEOUT_ANNOTATION]) / 1000 - self._now_s()
+        except (KeyError, ValueError, OverflowError):
+            return inf
+
+    async def _wait_for_change(self, timeout_s: float) -> None:
+        """Sleep until `wake` is called or the timeout passes."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout_s):
+                await self._changed.wait()

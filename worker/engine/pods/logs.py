@@ -1,0 +1,88 @@
+"""Copies container logs into the attempt's output files, where `fencepost logs` reads them."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from datetime import UTC, datetime
+from typing import Final
+
+from fencepost.worker.engine.output import BoundedOutput, tail_text
+from fencepost.worker.engine.output_folder import OutputFolder
+from fencepost.worker.engine.pods.api import ApiError, PodApi
+from fencepost.worker.engine.pods.cache import retry_delays
+from fencepost.worker.engine.pods.model import AttemptKey, ContainerStatus, Pod
+
+_MAX_LINE_BYTES: Final = 256 * 1024
+
+
+class PodLog:
+    """An incremental copy of one pod's logs. Its first write replaces any earlier copy."""
+
+    def __init__(self, api: PodApi, folder: OutputFolder, key: AttemptKey, downloads: asyncio.Semaphore) -> None:
+        """`downloads` is shared between pods, so that unresponsive nodes cannot occupy every connection."""
+        self._api, self._folder, self._key, self._downloads = api, folder, key, downloads
+        self._output = BoundedOutput(str(folder.directory(*key) / "out"))
+        self._copied_until: dict[str, datetime] = {}
+        self._lock = asyncio.Lock()
+
+    @property
+    def tail(self) -> str:
+        """The last 1 KiB that was copied."""
+        return tail_text(self._output.last)
+
+    def close(self) -> None:
+        """Close the output file and discard later writes."""
+        self._output.close()
+
+    async def update(self, pod: Pod, timeout_s: float) -> str | None:
+        """Append the containers' new lines, retrying until the timeout. Return why the copy is incomplete, if it is."""
+        failure = None
+        try:
+            async with asyncio.timeout(timeout_s), self._lock:
+                for container in pod.statuses:
+                    if container.container_id:
+                        failure = await self._copy_with_retries(pod, container) or failure
+        except TimeoutError:
+            return f"the download did not finish within {timeout_s:g} s"
+        return failure
+
+    async def _copy_with_retries(self, pod: Pod, container: ContainerStatus) -> str | None:
+        """Repeat `_copy` until it succeeds or is rejected; return the rejection's message."""
+        delays = retry_delays()
+        while True:
+            try:
+                await self._copy(pod, container)
+            except ApiError as error:
+                if error.is_rejection:
+                    return str(error)
+                await asyncio.sleep(next(delays))
+            else:
+                return None
+
+    async def _copy(self, pod: Pod, container: ContainerStatus) -> None:
+        """Append a container's lines that are newer than the last copy. Timestamps, unlike offsets, survive rotation."""
+        name, after = container.name, self._copied_until.get(container.name)
+        since = None if after is None else after.strftime("%Y-%m-%dT%H:%M:%SZ")
+        prefix = f"[{name}] ".encode() if len(pod.statuses) > 1 else b""
+        async with self._downloads, self._api.open_log(pod, name, since) as body:
+            async for line in _split_lines(body.iter_any(), is_complete=container.state.running is None):
+                stamp, _, text = line.partition(b" ")
+                try:
+                    written = datetime.fromisoformat(stamp.decode()).astimezone(UTC)
+                except ValueError:  # the kubelet reports a missing log as plain text, with status 200
+                    raise ApiError(line[:200].decode(errors="replace").strip(), 404) from None
+                if after is None or written > after:
+                    if not self._copied_until:
+                        self._folder.forget(*self._key)
+                    self._output.take(prefix + text)
+                    self._copied_until[name] = max(written, self._copied_until.get(name, written))
+
+
+async def _split_lines(chunks: AsyncIterator[bytes], *, is_complete: bool) -> AsyncIterator[bytes]:
+    """Yield lines, truncating very long ones. An unterminated last line is included only if the log `is_complete`."""
+    rest = b""
+    async for chunk in chunks:
+        *lines, rest = (rest[:_MAX_LINE_BYTES] + chunk).split(b"\n")
+        for line in lines:
+            yield line[:_MAX_LINE_BYTES] + b"\n"
+    if rest and is_complete:
+        yield rest[:_MAX_LINE_BYTES] + b"\n"

@@ -1,0 +1,139 @@
+"""The fields of a Kubernetes Pod that the engine reads. Decoding drops the rest, which keeps the cache small."""
+
+from typing import Final
+
+from msgspec import Struct, field
+
+GATE: Final = "fencepost/permit"
+FINALIZER: Final = "fencepost/result"
+WORKER_LABEL: Final = "fencepost/worker"
+RUN_LABEL: Final = "fencepost/run-id"
+ATTEMPT_LABEL: Final = "fencepost/attempt"
+TIMEOUT_ANNOTATION: Final = "fencepost/timeout-ms"
+
+AttemptKey = tuple[str, int]
+
+
+class Resource(Struct, frozen=True, rename="camel"):
+    """A part of an API object, with camelCase field names."""
+
+
+class Metadata(Resource, frozen=True):
+    """The metadata of a pod or a list."""
+
+    name: str = ""
+    namespace: str = ""
+    uid: str = ""
+    resource_version: str = ""
+    labels: dict[str, str] = {}
+    annotations: dict[str, str] = {}
+    finalizers: tuple[str, ...] = ()
+    deletion_timestamp: str | None = None
+    deletion_grace_period_seconds: int | None = None
+    next_page: str = field(default="", name="continue")
+
+
+class Container(Resource, frozen=True):
+    """A container's name and restart settings. An init container with the policy `Always` is a sidecar."""
+
+    name: str
+    restart_policy: str = "Never"
+    restart_policy_rules: tuple[object, ...] = ()
+
+
+class Spec(Resource, frozen=True):
+    """A pod's spec, as stored after admission."""
+
+    containers: tuple[Container, ...] = ()
+    init_containers: tuple[Container, ...] = ()
+    node_name: str = ""
+    restart_policy: str = ""
+    scheduling_gates: tuple[dict[str, str], ...] = ()
+    termination_grace_period_seconds: int = 30
+
+
+class StateDetail(Resource, frozen=True):
+    """The details of a container state; only a terminated one has an exit code."""
+
+    reason: str = ""
+    message: str = ""
+    exit_code: int | None = None
+
+
+class ContainerState(Resource, frozen=True):
+    """A container's state; at most one field is set."""
+
+    waiting: StateDetail | None = None
+    running: StateDetail | None = None
+    terminated: StateDetail | None = None
+
+
+class ContainerStatus(Resource, frozen=True):
+    """The kubelet's report on a container. `container_id` is empty until the runtime has created it."""
+
+    name: str
+    state: ContainerState = ContainerState()
+    last_state: ContainerState = ContainerState()
+    restart_count: int = 0
+    container_id: str = field(default="", name="containerID")
+
+
+class Condition(Resource, frozen=True):
+    """A pod condition; `status` is "True", "False" or "Unknown"."""
+
+    type: str
+    status: str = "Unknown"
+    reason: str = ""
+    message: str = ""
+
+
+class Status(Resource, frozen=True):
+    """A pod's status. Controllers also write the phase and conditions, but only the kubelet reports on containers."""
+
+    phase: str = "Pending"
+    reason: str = ""
+    message: str = ""
+    conditions: tuple[Condition, ...] = ()
+    init_container_statuses: tuple[ContainerStatus, ...] = ()
+    container_statuses: tuple[ContainerStatus, ...] = ()
+
+
+class Pod(Resource, frozen=True):
+    """One version of a pod."""
+
+    metadata: Metadata
+    spec: Spec = Spec()
+    status: Status = Status()
+
+    @property
+    def qualified_name(self) -> str:
+        """NAMESPACE/NAME."""
+        return f"{self.metadata.namespace}/{self.metadata.name}"
+
+    @property
+    def execution_id(self) -> str:
+        """NAMESPACE/NAME/UID, which distinguishes the pod from a later one with the same name."""
+        return f"{self.qualified_name}/{self.metadata.uid}"
+
+    @property
+    def is_gated(self) -> bool:
+        """Whether Fencepost's scheduling gate still keeps the pod off every node."""
+        return any(gate.get("name") == GATE for gate in self.spec.scheduling_gates)
+
+    @property
+    def is_deleted(self) -> bool:
+        """Whether deletion was requested, which cannot be undone. Containers may still be running."""
+        return self.metadata.deletion_timestamp is not None
+
+    @property
+    def statuses(self) -> tuple[ContainerStatus, ...]:
+        """The statuses of all reported containers, init containers first."""
+        return self.status.init_container_statuses + self.status.container_statuses
+
+    def status_of(self, container: Container) -> ContainerStatus:
+        """Return a container's status, or an empty one if it was not reported."""
+        return next((each for each in self.statuses if each.name == container.name), ContainerStatus(container.name))
+
+    def condition(self, name: str) -> Condition:
+        """Return a condition, with the status "Unknown" if it was not reported."""
+        return next((each for each in self.status.conditions if each.type == name), Condition(name))
