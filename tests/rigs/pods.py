@@ -62,7 +62,7 @@ class PodNamespace:
         self.name = self.api.new_namespace()
         self.token = self.api.authorize_worker(self.name)
         self.kubelet = Kubelet(self.api, self.name, folder / "node")
-        self.allow = (AllowRule("*", self.name, ("default",)),)
+        self.allow = (AllowRule("*", self.name, ["default"]),)
 
     @asynccontextmanager
     async def running(self):

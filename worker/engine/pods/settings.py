@@ -20,7 +20,7 @@ class AllowRule(Struct, frozen=True, forbid_unknown_fields=True):
 
     namespace: str
     kubernetes_namespace: str
-    service_accounts: tuple[str, ...]
+    service_accounts: list[str]
 
 
 @dataclass(frozen=True, slots=True)
