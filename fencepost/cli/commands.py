@@ -13,6 +13,7 @@ from fencepost.cli.backup import add_backup
 from fencepost.cli.changes import add_changes, add_clock, add_endpoint, add_notify, add_replace
 from fencepost.cli.credentials import add_credentials, add_worker_actions
 from fencepost.cli.help import RootParser, add_examples
+from fencepost.cli.jobs import add_jobs
 from fencepost.cli.listen import add_listen
 from fencepost.cli.logs import add_logs
 from fencepost.cli.parser import Commands, Help, Parser, add_command, between
@@ -45,6 +46,7 @@ def parser() -> Parser:
     add_changes(commands)
     add_attest(commands)
     add_reads(commands)
+    add_jobs(commands)
     add_top(commands)
     add_logs(commands)
     add_endpoint(commands)

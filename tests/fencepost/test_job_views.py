@@ -8,6 +8,16 @@ from tests.rigs.console import console
 from tests.rigs.jobs import submit
 
 
+def test_cli_finds_jobs_by_the_callers_id():
+    book = night.a_bad_night()
+    run_id = submit(book, "Order/42 b", namespace="ops").detail["run_id"]
+    submit(book, "later", 1_000, namespace="ops")
+    owner, _ = night.voters(book.db)
+    _, row = night.screen(owner, ["jobs", "--state", "scheduled"]).splitlines()
+    assert row.split()[1:] == ["Scheduled", "charge", "-", "ops/later"]
+    assert f"fencepost show {run_id}" in night.screen(owner, ["job", "show", "ops/Order/42 b"])
+
+
 @pytest.mark.slow
 async def test_jobs_do_not_displace_schedules_in_the_console():
     book = night.a_bad_night()
