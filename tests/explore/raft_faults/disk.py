@@ -143,8 +143,8 @@ class Checkpoint(CheckpointStore):
         self._disk, self._point, self._has_space = disk, point, has_space
         super().__init__(disk.folder / CHECKPOINT, identity, machine, log_start)
 
-    def _open(self, void_at: tuple[int, int] | None = None) -> None:
-        super()._open(void_at)
+    def _open(self, void_at: tuple[int, int] | None = None, known=None) -> None:
+        super()._open(void_at, known)
         if self.altered:
             return  # it gives way at once
         self._disk.history.tell(StateFound(self._disk.voter, state_view(self._db)))
