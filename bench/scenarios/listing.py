@@ -23,7 +23,9 @@ OUTPUTS: Final = ("pipe", "terminal", "--json")
 def run(folder: Path, schedules: int, rounds: int) -> None:
     """Apply daily schedules to a new cluster, list them `rounds` times in each output format, and print the times."""
     with runners.running(folder / "listing") as voters:
-        Product(voters, 1, noop_tasks.WORKER).apply_schedules(list(daily_schedules(schedules)))
+        cluster, began_s = Product(voters, 1, noop_tasks.WORKER), time.monotonic()
+        cluster.apply_schedules(list(daily_schedules(schedules)))
+        print_line(f"Applied in {time.monotonic() - began_s:.1f} s.\n")
         time.sleep(CALM_S)
         rows = []
         for output in OUTPUTS:
