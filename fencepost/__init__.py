@@ -1,21 +1,67 @@
 """The command line, the configuration files and the composition roots; the only package that imports all three others.
 
-Applications register functions with `task` and run them with `serving`. Only the names in `__all__` are public.
+Applications register functions with `task`, run them with `serving` and schedule them with `Client` or `AsyncClient`.
+Only the names in `__all__` are public.
 """
 
 from importlib import import_module
 from typing import TYPE_CHECKING
 
+from fencepost.public.errors import (
+    ClientError,
+    ConfigError,
+    Conflict,
+    NotDone,
+    NotFound,
+    OutcomeUnknown,
+    Refused,
+    Unavailable,
+    WaitTimeout,
+)
 from fencepost.worker.task import Run, around_task, detached, process_setup, task
 
 if TYPE_CHECKING:
     from fencepost.process.serving import serving
+    from fencepost.public.asynchronous import AsyncClient, AsyncJob
+    from fencepost.public.blocking import Client, Job
+    from fencepost.public.keys import new_key
 
-__all__ = ["Run", "around_task", "detached", "process_setup", "serving", "task"]
+__all__ = [
+    "AsyncClient",
+    "AsyncJob",
+    "Client",
+    "ClientError",
+    "ConfigError",
+    "Conflict",
+    "Job",
+    "NotDone",
+    "NotFound",
+    "OutcomeUnknown",
+    "Refused",
+    "Run",
+    "Unavailable",
+    "WaitTimeout",
+    "around_task",
+    "detached",
+    "new_key",
+    "process_setup",
+    "serving",
+    "task",
+]
+
+_CLIENT_MODULES = {
+    "AsyncClient": "asynchronous",
+    "AsyncJob": "asynchronous",
+    "Client": "blocking",
+    "Job": "blocking",
+    "new_key": "keys",
+}
 
 
 def __getattr__(name: str) -> object:
-    """Load what a worker needs only where one is run."""
+    """Import the clients and the worker on first use."""
+    if name in _CLIENT_MODULES:
+        return getattr(import_module(f"fencepost.public.{_CLIENT_MODULES[name]}"), name)
     if name == "serving":
         import_module("structlog")  # first: `fencepost.process` would load it without the application's rich tracebacks
         from fencepost.process.serving import serving  # noqa: PLC0415 - a program that only names its tasks loads no worker

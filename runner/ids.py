@@ -7,9 +7,9 @@ from datetime import UTC, datetime, timedelta
 from functools import lru_cache
 from typing import Final
 from urllib.parse import quote, unquote
-from uuid import UUID
 
-from fencepost.cluster.ports import Randomness
+from fencepost.models.uuid7 import uuid7 as uuid7  # noqa: PLC0414 - re-export
+from fencepost.models.uuid7 import uuid7_ms as uuid7_ms  # noqa: PLC0414 - re-export
 from fencepost.worker.protocol import COPY_PATTERN, NAME_PATTERN
 
 NAME: Final = re.compile(NAME_PATTERN)
@@ -26,7 +26,6 @@ NOTICE: Final = "notice/"
 JOB: Final = "job:"
 """The prefix of the schedule names of one-off jobs. It is invalid in any other name."""
 
-_MINTED: Final = 7  # the UUID version that embeds its creation time
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 _HASH_BITS: Final = 74
 
@@ -45,21 +44,6 @@ def run_id(cluster_id: str, schedule_id: str, occurrence: str, instant_ms: int) 
     high, low = drawn >> 62, drawn & ((1 << 62) - 1)
     text = f"{instant_ms << 80 | 0x8 << 76 | high << 64 | 0b10 << 62 | low:032x}"
     return f"{text[:8]}-{text[8:12]}-{text[12:16]}-{text[16:20]}-{text[20:]}"
-
-
-def uuid7(now_ms: int, randomness: Randomness) -> str:
-    """Return a UUIDv7: Unix milliseconds, then 74 random bits (RFC 9562, 5.7)."""
-    high, low = randomness.getrandbits(12), randomness.getrandbits(62)
-    return str(UUID(int=(now_ms & (1 << 48) - 1) << 80 | _MINTED << 76 | high << 64 | 0b10 << 62 | low))
-
-
-def uuid7_ms(text: str) -> int | None:
-    """Return a canonical UUIDv7's timestamp; None for any other string."""
-    try:
-        found = UUID(text)
-    except ValueError:
-        return None
-    return found.int >> 80 if str(found) == text and found.version == _MINTED else None
 
 
 def is_named(worker: str, names: Container[str]) -> bool:

@@ -1,23 +1,14 @@
 """Bearer token authentication. Tokens are looked up by digest and never printed."""
 
 import hashlib
-import os
-import stat
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Final
 
 from fencepost.cluster.errors import Unfit
-
-MIN_TOKEN_BYTES: Final = 16
-MAX_TOKEN_BYTES: Final = 4096
-MAX_TOKENS: Final = 2
-LONGEST_SUFFIX: Final = 8
-"""Longest plausible file extension. A name without one may be a token pasted in place of a path."""
-_PRINTABLE: Final = frozenset(range(0x21, 0x7F))
-_OTHERS: Final = stat.S_IRWXG | stat.S_IRWXO
-
+from fencepost.cluster.token_file import check_token
+from fencepost.cluster.token_file import load_token as load_token  # noqa: PLC0414 - re-export
+from fencepost.cluster.token_file import load_tokens as load_tokens  # noqa: PLC0414 - re-export
 
 INVITED: Final = "invited"
 """The role of an invitation, which may only be redeemed for its credential."""
@@ -79,7 +70,7 @@ class Bearers:
         """
         holders: dict[bytes, Principal] = {}
         for principal, token in entries:
-            _check_token(token, f"the credential of principal {principal.name!r}")
+            check_token(token, f"the credential of principal {principal.name!r}")
             digest = _digest(token)
             if digest in holders:
                 raise Unfit(
@@ -131,66 +122,12 @@ def digest_of(authorization: bytes) -> bytes:
     return _digest(_token_of([authorization]))
 
 
-def load_token(path: Path) -> bytes:
-    """Return the current (first) token in a credential file. Raises like `load_tokens`."""
-    return load_tokens(path)[0]
-
-
-def load_tokens(path: Path) -> tuple[bytes, ...]:
-    """Read a credential file: the current token and, during a rotation, the previous one on a second line.
-
-    Raises:
-        Unfit: the file is unreadable, invalid or accessible to other users. The message never quotes a token.
-    """
-    what = f"credential file {path}"
-    # Non-blocking: a named pipe without a writer must not block the start.
-    try:
-        with os.fdopen(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
-            mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
-            content = file.read(2 * (MAX_TOKEN_BYTES + 2) + 1)
-    except OSError as error:
-        if _may_be_token(path):
-            folder = next(each for each in path.parents if os.path.isdir(each))  # noqa: PTH112 - unlike Path, accepts overlong names
-            raise Unfit(
-                f"a credential file in {folder} does not exist, and its name (not shown) may be a token itself; put the token "
-                "in a file, and the file's path in the configuration"
-            ) from None
-        raise Unfit(
-            f"{what} cannot be read ({error.strerror}); create it with mode 0600 or correct its path in the configuration"
-        ) from None
-    if mode & _OTHERS:
-        raise Unfit(f"{what} is accessible to other users (mode {mode:04o}); run: chmod 600 {path}")
-    tokens = tuple(line.removesuffix(b"\r") for line in content.removesuffix(b"\n").split(b"\n"))
-    for token in tokens:
-        _check_token(token, what)
-    if len(tokens) > MAX_TOKENS:
-        raise Unfit(f"{what} has more than {MAX_TOKENS} lines; keep only the new token, followed by the previous one")
-    return tuple(dict.fromkeys(tokens))
-
-
-def _may_be_token(path: Path) -> bool:
-    """Whether a nonexistent path looks like a token pasted by mistake."""
-    return (
-        len(path.name) >= MIN_TOKEN_BYTES and not 1 < len(path.suffix) <= LONGEST_SUFFIX and not os.path.lexists(path)
-    )
-
-
 def _token_of(authorization: Sequence[bytes]) -> bytes:
     """Return the token of a single `Bearer` header; otherwise an empty token, which never authenticates."""
     if len(authorization) != 1:
         return b""
     scheme, _, rest = authorization[0].partition(b" ")
     return rest.strip(b" ") if scheme.lower() == b"bearer" else b""
-
-
-def _check_token(token: bytes, what: str) -> None:
-    """Raise `Unfit`, naming the source `what`, if a token has an invalid length or characters."""
-    if not token:
-        raise Unfit(f"{what} is empty; write a random token of at least {MIN_TOKEN_BYTES} characters into it")
-    if not _PRINTABLE.issuperset(token):
-        raise Unfit(f"{what} must contain only printable ASCII without spaces; write a new random token into it")
-    if not MIN_TOKEN_BYTES <= len(token) <= MAX_TOKEN_BYTES:
-        raise Unfit(f"{what} has a length outside {MIN_TOKEN_BYTES} to {MAX_TOKEN_BYTES}; write a new random token")
 
 
 def _digest(token: bytes) -> bytes:

@@ -9,12 +9,11 @@ from typing import Final, TypeVar
 import aiohttp
 
 from fencepost.client.calls import Change, Read, Result
-from fencepost.client.failover import Request, Response, ResponseLost, Steps, change_steps, read_steps
+from fencepost.client.failover import READ_TIMEOUT_S, Request, Response, ResponseLost, Steps, change_steps, read_steps
 
 T = TypeVar("T")
 
 CONNECT_TIMEOUT_S: Final = 3.0
-READ_TIMEOUT_S: Final = 20.0
 MAX_RESPONSE_BYTES: Final = 16 << 20
 _TIMED_OUT: Final = "timed out waiting for a response; the voter may be hung"
 
@@ -69,22 +68,41 @@ class AsyncClient:
 
     async def _exchange(self, request: Request, token: bytes) -> Response | None:
         """Send one request; return None if the voter is unreachable."""
-        bearer = {"Authorization": f"Bearer {token.decode('ascii')}", "Content-Type": "application/json"}
-        url, headers = request.voter + request.target, {**request.headers, **bearer}
         try:
-            async with self.http.request(request.method, url, data=request.body or None, headers=headers) as response:
-                body = bytearray()
-                async for chunk in response.content.iter_any():
-                    body += chunk
-                    if len(body) > MAX_RESPONSE_BYTES:
-                        raise ResponseLost(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
-        except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
+            return await send_request(self.http, token, request, self.http.timeout)
+        except aiohttp.ClientSSLError:
             return None
-        except TimeoutError as error:
-            raise ResponseLost(_TIMED_OUT) from error
-        except (aiohttp.ClientError, OSError) as error:
-            raise ResponseLost(f"incomplete response ({type(error).__name__})") from error
-        return Response(response.status, {name.lower(): value for name, value in response.headers.items()}, bytes(body))
+
+
+async def send_request(
+    http: aiohttp.ClientSession, token: bytes, request: Request, limits: aiohttp.ClientTimeout
+) -> Response | None:
+    """Send one request; return None if the address is unreachable.
+
+    Raises:
+        ClientSSLError: the TLS handshake failed, so nothing was sent.
+        ResponseLost: the request may have been sent.
+    """
+    bearer = {"Authorization": f"Bearer {token.decode('ascii')}", "Content-Type": "application/json"}
+    url, headers = request.voter + request.target, {**request.headers, **bearer}
+    try:
+        async with http.request(
+            request.method, url, data=request.body or None, headers=headers, timeout=limits, allow_redirects=False
+        ) as response:
+            body = bytearray()
+            async for chunk in response.content.iter_any():
+                body += chunk
+                if len(body) > MAX_RESPONSE_BYTES:
+                    raise ResponseLost(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
+    except aiohttp.ClientSSLError:
+        raise
+    except (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError):
+        return None
+    except TimeoutError as error:
+        raise ResponseLost(_TIMED_OUT) from error
+    except (aiohttp.ClientError, OSError) as error:
+        raise ResponseLost(f"incomplete response ({type(error).__name__})") from error
+    return Response(response.status, {name.lower(): value for name, value in response.headers.items()}, bytes(body))
 
 
 @asynccontextmanager

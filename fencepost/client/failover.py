@@ -21,6 +21,8 @@ T = TypeVar("T")
 
 STALE: Final = "fencepost-stale"
 NEXT: Final = "fencepost-next"
+RELAYED: Final = "fencepost-relayed"
+READ_TIMEOUT_S: Final = 20.0
 TOTAL_S: Final = 10.0
 """How long a change that was definitely not done is retried, for example during an election."""
 STEP_S: Final = 0.3
@@ -40,6 +42,7 @@ class Problem(msgspec.Struct):
     certainty: str = ""
     code: str | None = None
     summary: str | None = None
+    again: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,6 +54,7 @@ class Request:
     target: str
     headers: Mapping[str, str] = field(repr=False)
     body: bytes = field(repr=False)
+    timeout_s: float = READ_TIMEOUT_S
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,8 +115,8 @@ def read_steps(voters: Sequence[str], call: Read[T], key: str | None = None) -> 
         if response is None:
             continue
         if response.status < HTTPStatus.BAD_REQUEST:
-            return _result(call, response, invalid=Failure(f"{voter}: the response is not JSON"))
-        error = _refusal(voter, response)
+            return parse_result(call, response, invalid=Failure(f"{voter}: the response is not JSON"))
+        error = refusal_error(voter, response)
         if response.status < HTTPStatus.INTERNAL_SERVER_ERROR and not _is_transient(response):
             raise error
     raise error or Unanswered(_unreachable_message(voters))
@@ -157,13 +161,13 @@ def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[R
         if response is None:
             continue
         if response.status < HTTPStatus.BAD_REQUEST:
-            return _result(call, response, invalid=Uncertain(key, f"{voter}: the response is not JSON"))
-        if _is_uncertain(response):
+            return parse_result(call, response, invalid=Uncertain(key, f"{voter}: the response is not JSON"))
+        if is_uncertain(response):
             raise Uncertain(key, response.error_message(voter))
         if not _is_transient(response):
-            raise _refusal(voter, response)
+            raise refusal_error(voter, response)
         if response.status == HTTPStatus.UNAUTHORIZED:
-            unauthorized = unauthorized or _refusal(voter, response)
+            unauthorized = unauthorized or refusal_error(voter, response)
         else:
             last = voter, response
     if last is None and unauthorized is not None:
@@ -178,7 +182,7 @@ def _unreachable_message(voters: Sequence[str]) -> str:
     )
 
 
-def _result(call: Call[T], response: Response, invalid: Exception) -> Result[T]:
+def parse_result(call: Call[T], response: Response, invalid: Exception) -> Result[T]:
     """Parse a successful response. Raises `invalid` if it is not JSON, and therefore not from a voter."""
     try:
         body = json.loads(response.body)
@@ -187,7 +191,7 @@ def _result(call: Call[T], response: Response, invalid: Exception) -> Result[T]:
     return Result(body, call.model, response.headers.get(STALE), response.headers.get(NEXT))
 
 
-def _refusal(voter: str, response: Response) -> Failure:
+def refusal_error(voter: str, response: Response) -> Failure:
     """Return, without raising it, the exception that corresponds to an error response."""
     if response.status == HTTPStatus.UNAUTHORIZED:  # the server gives unauthenticated callers no details
         return Unrecognised(
@@ -198,7 +202,7 @@ def _refusal(voter: str, response: Response) -> Failure:
     return error(response.error_message(voter), code=problem.code, summary=problem.summary or problem.detail)
 
 
-def _is_uncertain(response: Response) -> bool:
+def is_uncertain(response: Response) -> bool:
     """Return whether a change may have been applied despite this error. Without `certainty`, only 4xx rules that out."""
     certainty = response.problem.certainty
     return certainty == "unknown" or (not certainty and response.status >= HTTPStatus.INTERNAL_SERVER_ERROR)

@@ -16,8 +16,10 @@ import msgspec
 from fencepost.client import api
 from fencepost.client.calls import Change, Read, Result
 from fencepost.client.failover import (
+    READ_TIMEOUT_S,
     STEP_S,
     TOTAL_S,
+    Request,
     Response,
     ResponseLost,
     Steps,
@@ -30,7 +32,6 @@ from fencepost.models.cluster import StatusForm
 T = TypeVar("T")
 
 CONNECT_TIMEOUT_S: Final = 3.0
-READ_TIMEOUT_S: Final = 20.0
 DOWNLOAD_TIMEOUT_S: Final = 600.0
 """A voter copies its whole database before it sends the first byte."""
 MAX_RESPONSE_BYTES: Final = 64 << 20
@@ -178,55 +179,61 @@ def http_client(
 
 def _connect(url: str, config: Settings, tls: ssl.SSLContext | None, sink: FileSink | None) -> Exchange | None:
     """Open a connection; return None if the voter is unreachable. Raises Failure if the TLS handshake fails."""
-    parts = urlsplit(url)
-    assert parts.hostname is not None  # the configuration was checked
-    if parts.scheme == "https":
-        connection: http.client.HTTPConnection = http.client.HTTPSConnection(
-            parts.hostname, parts.port, timeout=CONNECT_TIMEOUT_S, context=tls
-        )
-    else:
-        connection = http.client.HTTPConnection(parts.hostname, parts.port, timeout=CONNECT_TIMEOUT_S)
     try:
-        connection.connect()
+        connection = open_connection(url, tls, CONNECT_TIMEOUT_S)
     except ssl.SSLError as error:
         from fencepost.tls.faults import describe_tls_error  # noqa: PLC0415 - loads aiohttp, which is slow
 
-        connection.close()
         raise Failure(f"{url}: {describe_tls_error(error)}") from error
-    except OSError:
-        connection.close()
+    if connection is None:
         return None
-    assert connection.sock is not None
     connection.sock.settimeout(READ_TIMEOUT_S if sink is None else DOWNLOAD_TIMEOUT_S)
-    return partial(_exchange, connection, config, sink)
+
+    def exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
+        """Send one request and close the connection."""
+        with closing(connection):
+            return send_request(connection, config.token, Request(url, method, target, headers, body), sink)
+
+    return exchange
 
 
-def _exchange(
-    connection: http.client.HTTPConnection,
-    config: Settings,
-    sink: FileSink | None,
-    method: str,
-    target: str,
-    body: bytes,
-    headers: Mapping[str, str],
+def open_connection(url: str, tls: ssl.SSLContext | None, timeout_s: float) -> http.client.HTTPConnection | None:
+    """Connect to a validated base URL; return None if it is unreachable. Raises SSLError if the handshake fails."""
+    parts = urlsplit(url)
+    connection = (
+        http.client.HTTPSConnection(parts.netloc, timeout=timeout_s, context=tls)
+        if parts.scheme == "https"
+        else http.client.HTTPConnection(parts.netloc, timeout=timeout_s)
+    )
+    try:
+        connection.connect()
+    except OSError as error:
+        connection.close()
+        if isinstance(error, ssl.SSLError):
+            raise
+        return None
+    return connection
+
+
+def send_request(
+    connection: http.client.HTTPConnection, token: bytes, request: Request, sink: FileSink | None = None
 ) -> Response:
-    """Send one request and close the connection. After any failure here, the request may have been sent."""
-    bearer = {"Authorization": f"Bearer {config.token.decode('ascii')}", "Content-Type": "application/json"}
-    with closing(connection):
-        try:
-            connection.request(method, target, body or None, {**headers, **bearer})
-            response = connection.getresponse()
-        except (OSError, http.client.HTTPException) as error:
-            raise ResponseLost(f"incomplete response ({type(error).__name__})") from error
-        received = {name.lower(): value for name, value in response.getheaders()}
-        if sink is not None and response.status < http.HTTPStatus.BAD_REQUEST:
-            sink(received, _chunks(response))
-            return Response(response.status, received, msgspec.json.encode(received))
-        content = bytearray()
-        for chunk in _chunks(response):
-            content += chunk
-            if len(content) > MAX_RESPONSE_BYTES:
-                raise ResponseLost(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
+    """Send one request and read its response, into `sink` if it succeeds. Raises ResponseLost on any I/O failure."""
+    bearer = {"Authorization": f"Bearer {token.decode('ascii')}", "Content-Type": "application/json"}
+    try:
+        connection.request(request.method, request.target, request.body or None, {**request.headers, **bearer})
+        response = connection.getresponse()
+    except (OSError, http.client.HTTPException) as error:
+        raise ResponseLost(f"incomplete response ({type(error).__name__})") from error
+    received = {name.lower(): value for name, value in response.getheaders()}
+    if sink is not None and response.status < http.HTTPStatus.BAD_REQUEST:
+        sink(received, _chunks(response))
+        return Response(response.status, received, msgspec.json.encode(received))
+    content = bytearray()
+    for chunk in _chunks(response):
+        content += chunk
+        if len(content) > MAX_RESPONSE_BYTES:
+            raise ResponseLost(f"the response is longer than {MAX_RESPONSE_BYTES} bytes")
     return Response(response.status, received, bytes(content))
 
 

@@ -73,7 +73,7 @@ def read_pem(path: Path, *, secret: bool = False) -> bytes:
         Unfit: it is unreadable, or secret and accessible to other users. The message includes no contents.
     """
     try:
-        with os.fdopen(os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK), "rb") as file:
+        with os.fdopen(os.open(path, os.O_RDONLY | getattr(os, "O_NONBLOCK", 0)), "rb") as file:
             mode = stat.S_IMODE(os.fstat(file.fileno()).st_mode)
             content = file.read(MAX_PEM_BYTES)
     except OSError as fault:

@@ -3,6 +3,7 @@
 import os
 import secrets
 import subprocess
+import sys
 
 import pytest
 
@@ -13,6 +14,13 @@ pytestmark = [pytest.mark.processes, pytest.mark.host, pytest.mark.timeout(240)]
 
 SERVER, CLIENT = "10.0.0.1", "10.0.0.2"
 SCHEDULE = '[[schedule]]\nnamespace = "shop"\nname = "report"\nevery = "1d"\n'
+APPLICATION = """
+import asyncio, fencepost
+with fencepost.Client.from_config("app/app.toml") as client:
+    client.submit("billing.charge", namespace="shop", id="Order-42", delay=1800)
+job = fencepost.AsyncClient.from_config("app/app.toml").job("Order-42", namespace="shop")
+print(asyncio.run(job.cancel()).state)
+"""
 
 
 @pytest.fixture
@@ -76,6 +84,7 @@ def test_an_issued_token_works_from_another_host_and_only_within_its_scope(tmp_p
         run(client, "apply -f task.toml --prune --yes")
         assert "limited to some targets" in run(client, "apply -f command.toml", 1)
         assert "not available remotely" in run(client, "credentials", 1)
+        assert run(client, "", program=[sys.executable, "-c", APPLICATION]) == "Cancelled\n"
         run(server, "credential revoke shop")
         assert "revoked" in run(client, "trigger shop/report", 1)
     finally:

@@ -18,6 +18,10 @@ MOST_CHARS: Final = 500
 """Maximum length of `because`."""
 SKEW_MS: Final = 3_600_000
 """How far a client's clock may be ahead. Keys are retained until 7 days after their timestamp."""
+HOW_TO_GENERATE: Final = (
+    "Its timestamp guards against repeats after a restore. Generate one with"
+    " `python -c 'import fencepost; print(fencepost.new_key())'` or any UUIDv7 library; fencepost.Client does so itself."
+)
 
 
 def operation_of(request: Request) -> Operation:
@@ -30,9 +34,9 @@ def operation_of(request: Request) -> Operation:
     """
     key = request.headers.get("idempotency-key")
     if key is None:
-        raise _refused("A change requires an Idempotency-Key header with a new UUIDv7.")
+        raise _refused(f"A change requires an Idempotency-Key header with a new UUIDv7. {HOW_TO_GENERATE}")
     if uuid7_ms(key) is None:
-        raise _refused("Idempotency-Key is not a UUIDv7 in lower-case hex with hyphens; generate a new one.")
+        raise _refused(f"Idempotency-Key is not a UUIDv7 in lower-case hex with hyphens. {HOW_TO_GENERATE}")
     because = request.query.get(BECAUSE)
     if because is not None and not (because.strip() and len(because) <= MOST_CHARS and is_one_plain_line(because)):
         raise _refused(f"because must be one plain line of 1 to {MOST_CHARS} characters.")

@@ -17,6 +17,7 @@ from fencepost.runner.management.forms.refusal_text import explain_refusal, with
 
 STALE: Final = "Fencepost-Stale"
 NEXT: Final = "Fencepost-Next"
+RELAYED: Final = "Fencepost-Relayed"
 RETRY_S: Final = 1
 DISKS_LOW: Final = (
     "the disks of most voters are nearly full, so no new run starts, but delete, disable, cancel and attest still"

@@ -6,7 +6,7 @@ Other voters relay a request once, with the caller's bearer token. The outcome o
 import asyncio
 import sqlite3
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Final
 from urllib.parse import urlencode
@@ -32,6 +32,7 @@ from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.ports import Member, Owner, Relay, Terms
 from fencepost.runner.management.api.reader import Reader
 from fencepost.runner.management.api.replies import (
+    RELAYED,
     STALE,
     not_applied,
     outcome_unknown,
@@ -253,7 +254,7 @@ class Management:
         return change, op
 
     async def _relay(self, request: Request) -> Reply:
-        """Relay a request to the owner, once, and return the owner's answer."""
+        """Relay a request to the owner, once, and mark the response so that clients can look for the owner."""
         owner = self._other_owner()
         if owner is None:
             trouble = self.node.status().trouble
@@ -265,11 +266,12 @@ class Management:
                 f"repeat it with --config FILE, or on the standard input of {owner}"
             )
         try:
-            return await self.relay.relay(owner, _relayed(request))
+            reply = await self.relay.relay(owner, _relayed(request))
         except Unreachable as fault:
             raise unavailable(f"The owner {owner} cannot be reached from {self.name}; try another voter") from fault
         except ReplyLost as fault:
             raise outcome_unknown(f"The response of the owner {owner} was lost") from fault
+        return replace(reply, headers={**reply.headers, RELAYED: "true"})
 
     def _other_owner(self) -> str | None:
         owner = self.owner.owner()

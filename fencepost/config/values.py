@@ -1,0 +1,28 @@
+"""Validates the paths and URLs in configuration files."""
+
+from pathlib import Path
+
+from fencepost.config.address import BadAddress, parse_base_url
+from fencepost.config.toml_file import TomlFile
+from fencepost.config.toml_lines import Keys
+
+
+def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
+    """Resolve a path value relative to the file's folder. `keys` locates the value for error messages."""
+    if not text or "\0" in text:
+        raise file.mistake(keys, f"{keys[-1]} is not a path")
+    return file.path.parent / text
+
+
+def parse_url(file: TomlFile, keys: Keys, text: str) -> str:
+    try:
+        return parse_base_url(text)
+    except BadAddress as fault:
+        raise file.mistake(keys, f"{'.'.join(str(key) for key in keys)}: {fault}") from None
+
+
+def parse_urls(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
+    """Validate a list of base URLs. Raises Mistake if it is empty or one is invalid."""
+    if not texts:
+        raise file.mistake(keys, f"{keys[-1]} is empty; name at least one")
+    return tuple(parse_url(file, (*keys, i), text) for i, text in enumerate(texts))

@@ -1,0 +1,57 @@
+"""Converts Python arguments to their API form. Invalid ones raise TypeError or ValueError before anything is sent."""
+
+import json
+import math
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from typing import TypeAlias
+
+import msgspec
+
+Duration: TypeAlias = timedelta | float
+"""A timedelta or a number of seconds."""
+
+
+def to_seconds(name: str, duration: Duration) -> float:
+    """Return the argument `name` in seconds; it must be finite and not negative."""
+    seconds: object = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if isinstance(seconds, bool) or not isinstance(seconds, int | float):
+        raise TypeError(f"{name} must be a timedelta or a number of seconds, not {type(duration).__name__}")
+    if not 0 <= seconds < math.inf:
+        raise ValueError(f"{name} must be finite and not negative, but is {seconds} seconds")
+    return float(seconds)
+
+
+def to_whole_units(name: str, duration: Duration | None, *, per_second: int = 1) -> int | None:
+    """Round an optional duration up to whole seconds, or to `per_second` parts of a second."""
+    return None if duration is None else math.ceil(round(to_seconds(name, duration) * per_second, 6))
+
+
+def to_timestamp(name: str, moment: object) -> str | None:
+    """Format an optional datetime in RFC 3339; it must have a time zone."""
+    if moment is None:
+        return None
+    if not isinstance(moment, datetime):
+        raise TypeError(f"{name} must be a datetime, not {type(moment).__name__}")
+    if moment.utcoffset() is None:
+        raise ValueError(f"{name} has no time zone; pass tzinfo, as in datetime.now(UTC)")
+    return moment.astimezone(UTC).isoformat(timespec="milliseconds")
+
+
+def split_name(schedule: str) -> tuple[str, str]:
+    """Split `NAMESPACE/NAME`."""
+    namespace, _, name = schedule.partition("/")
+    if not (namespace and name):
+        raise ValueError(f"invalid schedule name {schedule!r}; use NAMESPACE/NAME, such as 'shop/report'")
+    return namespace, name
+
+
+def to_json(value: object) -> str:
+    """Encode equal values identically in every process. Unlike msgspec, this rejects NaN instead of sending null."""
+    plain = msgspec.to_builtins(value, str_keys=True, order="deterministic")
+    return json.dumps(plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+
+
+def without_none(fields: Mapping[str, object]) -> dict[str, object]:
+    """Return the fields that are set."""
+    return {name: value for name, value in fields.items() if value is not None}

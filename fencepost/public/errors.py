@@ -1,0 +1,57 @@
+"""Exceptions of the public client. `NotDone` and `OutcomeUnknown` never overlap."""
+
+
+class ClientError(Exception):
+    """Base class of the client's errors.
+
+    Attributes:
+        code: the server's error code, such as `job_conflict`, if it sent one.
+        status: the HTTP status of the response that caused the error, if any.
+    """
+
+    def __init__(self, message: str, *, code: str | None = None, status: int | None = None) -> None:
+        super().__init__(message)
+        self.code = code
+        self.status = status
+
+
+class ConfigError(ClientError, ValueError):
+    """The configuration file, a URL, the token or the CA file is invalid."""
+
+
+class NotDone(ClientError):
+    """The call definitely had no effect."""
+
+
+class Unavailable(NotDone):
+    """The cluster was unreachable, had no owner or limited the request rate until the timeout."""
+
+
+class Refused(NotDone):
+    """The server rejected the request or its credential."""
+
+
+class NotFound(Refused):
+    """The job, run or schedule does not exist, or the credential cannot see it."""
+
+
+class Conflict(Refused):
+    """The request conflicts with the current state, such as a job ID in use with other arguments."""
+
+
+class OutcomeUnknown(ClientError):
+    """A change may have taken effect or may still do so, or an awaited run is in the state Unknown.
+
+    Attributes:
+        key: pass it as `key`, with the same arguments, to repeat the change safely; None if raised by `wait`.
+    """
+
+    def __init__(
+        self, message: str, *, key: str | None = None, code: str | None = None, status: int | None = None
+    ) -> None:
+        super().__init__(message, code=code, status=status)
+        self.key = key
+
+
+class WaitTimeout(ClientError, TimeoutError):
+    """The job or run was not seen to finish in time. It has not been cancelled."""
