@@ -32,7 +32,7 @@ from fencepost.runner.owner.health_watch import find_problems
 from fencepost.runner.owner.notification_claims import with_notifications
 from fencepost.runner.owner.op_queue import WORKER_OPS, QueuedOp
 from fencepost.runner.owner.overload import MANY_SKIPS, MIN_SHARE_OPS
-from fencepost.runner.owner.owned_epoch import OwnedEpoch
+from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS, OwnedEpoch
 from fencepost.runner.owner.proposer import BatchItem
 from fencepost.runner.owner.quarantine import claim_of, plan_of, prune_of, subject_of
 from fencepost.runner.owner.turn_view import MAX_OWN, ClusterView, TurnQuery, View
@@ -70,10 +70,9 @@ REPORT_RECHECK_S: Final = 0.1
 def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, timing: Timing, budget: int) -> TurnQuery:
     """Build a turn's query: edited and due schedules, available workers, and any scans that are due.
 
-    The owner gets half of what `entries` leave of `budget`, because its operations cost more and each launch brings a
-    permit and a report. It always gets a minimum, so callers cannot starve it.
+    `budget` is the turn's operation limit, including `entries`.
     """
-    budget = min(max((budget - len(entries)) // 2, budget // 16, MIN_SHARE_OPS), MAX_OWN)
+    budget = _owner_budget(budget, len(entries))
     served_s = owned.served.served_s
     asked = [entry.op for entry in entries if type(entry.op) not in WORKER_OPS]
     return TurnQuery(
@@ -94,6 +93,17 @@ def build_query(owned: OwnedEpoch, entries: Sequence[QueuedOp], now_ms: int, tim
         retention_after=owned.retention_after,
         ended_ms=now_ms - round(timing.linger_s * 1000),
     )
+
+
+def _owner_budget(budget: int, queued: int) -> int:
+    """Return the limit on the owner's own operations in a turn of `budget` that has `queued` from callers.
+
+    The owner gets half of the remainder, because its operations cost more and each launch brings a permit and a report.
+    The minimum keeps callers from starving it, and keeps batches useful when slow commits have shrunk the budget.
+    """
+    spare = budget - queued
+    least = max(min(spare, MIN_BATCH_OPS), min(budget, MIN_BATCH_OPS) // 2, MIN_SHARE_OPS)
+    return min(max(spare // 2, least), MAX_OWN)
 
 
 def _is_planning_overdue(owned: OwnedEpoch, now_ms: int) -> bool:
