@@ -1,6 +1,7 @@
 """Fixtures for the pod engine: a namespace on the real API server, and a proxy that injects faults."""
 
 import asyncio
+import re
 import ssl
 from contextlib import asynccontextmanager, suppress
 
@@ -18,7 +19,7 @@ from fencepost.worker.timing import Timing
 from tests.rigs.commands import HostClock
 from tests.rigs.kube_api import shared_api_server
 from tests.rigs.kubelet import Kubelet
-from tests.rigs.processes import HANG_S
+from tests.rigs.processes import HANG_S, Cluster
 from tests.rigs.worker import claim
 
 MARKS = [pytest.mark.host, pytest.mark.xdist_group("kubernetes")]  # one process, to share its API server
@@ -166,3 +167,19 @@ class FaultProxy:
                         return response
         transport.abort()
         return web.Response()
+
+
+def pod_cluster(kube, voters, slots, url=None):
+    """Return a cluster, not yet started, whose worker runs pods in the namespace `kube`."""
+    cluster = Cluster(kube.folder, voters)
+    config = cluster.dir / "worker.toml"
+    settings = f'slots = {slots}\nserves = ["pod"]\ntiming.prune_every_s = 1'
+    config.write_text(re.sub(r"slots = \d+", settings, config.read_text()) + kube.worker_table(url))
+    return cluster
+
+
+def one_run(name, command):
+    """Return a schedule that runs a shell command in a pod, once and immediately."""
+    timing = 'every = "1s"\nmax_runs = 1\ncatch_up.window = "1h"'
+    pod = f'pod = {{ image = "debian:13", command = ["sh", "-c", "{command}"] }}'
+    return f'[[schedule]]\nnamespace = "demo"\nname = "{name}"\n{timing}\n{pod}\n'

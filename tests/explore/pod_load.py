@@ -1,0 +1,53 @@
+"""Benchmark: one worker follows 1,000 running pods. Run `python -m tests.explore.pod_load [COUNT]`."""
+
+import os
+import re
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+from tests.rigs.pods import PodNamespace, one_run, pod_cluster
+from tests.rigs.processes import running_cluster, wait_for
+
+IDLE_S = 20
+LIMIT_MIB = 256
+
+
+def usage(process):
+    """Return a process's CPU seconds and peak resident MiB."""
+    fields = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()
+    peak_kib = Path(f"/proc/{process.pid}/status").read_text().partition("VmHWM:")[2].split()[0]
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK"), int(peak_kib) / 1024
+
+
+def worker_watches(api):
+    """Return the API server's count of open pod watches below cluster scope, less the stand-in kubelet's."""
+    pattern = r'apiserver_longrunning_requests\{.*resource="pods",scope="(?:namespace|resource)".*"WATCH".* (\d+)'
+    return sum(map(int, re.findall(pattern, api.request("GET", "/metrics")))) - 1
+
+
+def measure(folder, count):
+    """Start `count` pods, print the worker's cost, and fail if it exceeds the memory limit or one watch."""
+    kube = PodNamespace(folder)
+    with kube.kubelet, running_cluster(folder, made=pod_cluster(kube, 1, count)) as cluster:
+        cluster.apply(f'[[pool]]\nname = "default"\nlimit = {count}')
+        for first in range(0, count, 250):
+            cluster.apply("".join(one_run(f"job{n}", "exec sleep 900") for n in range(first, min(count, first + 250))))
+        wait_for("all pods to start", lambda: len(kube.kubelet.starts) >= count, 600)
+        time.sleep(5)
+        start_s, _ = usage(cluster.processes["worker"])
+        time.sleep(IDLE_S)
+        total_s, peak_mib = usage(cluster.processes["worker"])
+        watches = wait_for("the watch", lambda: worker_watches(kube.api))
+        assert len(cluster.runs("--state", "Active")) == min(count, 1000)
+        cluster.kill("worker")
+    print(f"{count} pods: {peak_mib:.0f} MiB peak, watches: {watches}")
+    print(f"CPU: {start_s:.1f} s to start, then {(total_s - start_s) / IDLE_S:.1%} of a core")
+    assert peak_mib < LIMIT_MIB
+    assert watches == 1
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as temporary:
+        measure(Path(temporary), int(sys.argv[1]) if sys.argv[1:] else 1000)

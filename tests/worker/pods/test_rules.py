@@ -1,0 +1,211 @@
+"""The pod engine's safety rules, without an API server. Statuses have the shapes that Kubernetes components write."""
+
+import asyncio
+from contextlib import suppress
+from unittest.mock import AsyncMock, Mock
+
+import msgspec
+import pytest
+
+from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
+from fencepost.worker.admission.pod_reconciler import may_purge
+from fencepost.worker.engine.base import OutcomeUnknown, Refused, WorkRef
+from fencepost.worker.engine.pods.api import PodApi
+from fencepost.worker.engine.pods.engine import PodEngine
+from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess
+from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation
+from fencepost.worker.engine.pods.model import Pod
+from fencepost.worker.engine.pods.settings import AllowRule, choose_identity
+from fencepost.worker.ledger.row import LedgerRow, RowState
+from fencepost.worker.protocol import Answer, PodTarget
+from fencepost.worker.timing import Timing
+from tests.rigs.pods import KEY, pod_claim, ref_of, script, submit
+from tests.rigs.rows import attempt
+from tests.rigs.worker import Work
+
+TARGET = script("true")
+DELETED = {"deletionTimestamp": "2026-01-01T00:00:00Z", "deletionGracePeriodSeconds": 0}
+RUNNING = {"state": {"running": {}}, "containerID": "containerd://1"}
+WAITING = {"state": {"waiting": {"reason": "PodInitializing"}}}
+
+
+def exited(code, reason="Error", **fields):
+    return {"state": {"terminated": {"exitCode": code, "reason": reason}}, "containerID": "containerd://1", **fields}
+
+
+LOST = exited(137, "ContainerStatusUnknown")
+
+
+def created(metadata=(), status=(), **spec):
+    """Return the engine's pod as first stored, with some fields replaced."""
+    manifest = build_manifest(pod_claim(TARGET), 7, worker="w", namespace="jobs", account="default")
+    manifest["metadata"] |= {"uid": "u1", **dict(metadata)}
+    return msgspec.convert({**manifest, "spec": manifest["spec"] | spec, "status": dict(status)}, Pod)
+
+
+def bound(phase, *main, init=(), metadata=(), init_policy="Never"):
+    """Return a pod on a node, with one container for each status."""
+    main = [{"name": f"main{n}", **each} for n, each in enumerate(main)]
+    init = [{"name": f"init{n}", "restartPolicy": init_policy, **each} for n, each in enumerate(init)]
+    status = {"phase": phase, "containerStatuses": main, "initContainerStatuses": init}
+    return created(metadata, status, nodeName="n1", schedulingGates=[], containers=main, initContainers=init)
+
+
+def test_evidence_finishes_an_attempt():
+    assert assess(bound("Succeeded", exited(0))) == Exited(0)
+    assert assess(bound("Failed", exited(0), exited(3))) == Exited(3)
+    assert assess(bound("Failed", exited(0), metadata=DELETED)) == Exited(0)
+    assert assess(bound("Failed", WAITING, init=[exited(0), exited(2)])) == Exited(2)
+    assert assess(bound("Succeeded", exited(0), init=[exited(143)], init_policy="Always")) == Exited(0)
+    assert assess(created(DELETED)) == NeverStarted()
+
+
+def test_unfinished_pods_prove_nothing():
+    for pod in (
+        created(),
+        created(schedulingGates=[]),
+        bound("Pending", WAITING),
+        bound("Running", exited(1), RUNNING),
+    ):
+        assert assess(pod) is None
+
+
+def test_missing_evidence_is_unknown():
+    cases = {
+        "garbage collected": bound("Failed", RUNNING),
+        "collected before its first report": bound("Failed", WAITING),
+        "rejected by a possibly restarted kubelet": bound("Failed", {}),
+        "container not found": bound("Failed", LOST),
+        "one of two not found": bound("Failed", exited(1), LOST),
+        "node rebooted": bound("Failed", exited(255, "Unknown")),
+        "not from the runtime": bound("Failed", exited(1, containerID="")),
+        "restarted": bound("Failed", exited(1, restartCount=1)),
+        "force-deleted": bound("Pending", WAITING, metadata=DELETED),
+        "sidecar running": bound("Failed", exited(1), init=[RUNNING], init_policy="Always"),
+        "only a sidecar failed": bound("Failed", WAITING, init=[exited(1)], init_policy="Always"),
+        "init container rerun": bound("Failed", {**WAITING, "lastState": LOST["state"]}, init=[exited(1)]),
+    }
+    assert [name for name, pod in cases.items() if not isinstance(assess(pod), Unproven)] == []
+
+
+def test_unsafe_admission_changes_are_detected():
+    always = [{"name": "a", "restartPolicy": "Always"}]
+    assert unsafe_mutation(created()) is None
+    assert unsafe_mutation(created(initContainers=always)) is None
+    assert unsafe_mutation(created(schedulingGates=[]))
+    assert unsafe_mutation(created({"finalizers": []}))
+    assert unsafe_mutation(created({"labels": {}}))
+    assert unsafe_mutation(created(restartPolicy="OnFailure"))
+    assert unsafe_mutation(created(containers=always))
+
+
+def test_only_allowed_identities_are_used():
+    rules = [AllowRule("billing", "money", ["payer", "reader"]), AllowRule("*", "shared", ["default"])]
+    assert choose_identity(rules, "billing", TARGET) == ("money", "payer")
+    assert choose_identity(rules, "billing", PodTarget(service_account="reader")) == ("money", "reader")
+    assert choose_identity(rules, "web", TARGET) == ("shared", "default")
+    for target in (
+        PodTarget(namespace="money"),
+        PodTarget(service_account="payer"),
+        PodTarget(spec={"serviceAccountName": "payer"}),
+        PodTarget(spec={"serviceAccount": "payer"}),
+    ):
+        with pytest.raises(Refused, match="web may not run pods"):
+            choose_identity(rules, "web", target)
+
+
+def test_pods_are_kept_until_recorded_or_attested():
+    def row(state, answer=None):
+        return LedgerRow(binding=pod_claim(TARGET).binding, reservation="r", reserved_ms=0, state=state, answer=answer)
+
+    running, lost = bound("Running", RUNNING), row(RowState.LOST, "recorded")
+    assert not may_purge(running, row(RowState.ACCEPTED), None)
+    assert not may_purge(running, row(RowState.ENDED), None)
+    assert not may_purge(running, None, None)
+    for answer in (None, Answer("recorded"), Answer("evidence"), Answer("no_such_run")):
+        assert not may_purge(running, lost, answer)
+    assert may_purge(running, lost, Answer("evidence", "resolved"))
+    assert may_purge(bound("Failed", LOST), lost, Answer("no_such_run"))
+    assert may_purge(created(), row(RowState.ENDED, "recorded"), None)
+    assert may_purge(created(), None, None)
+
+
+def test_an_accepted_pod_cannot_be_attested_while_its_permit_is_valid():
+    assert permit_expiry_ms(attempt(kind="pod", execution_id="jobs/a/u1", admitted_ms=1_000)) >= 61_000
+
+
+@pytest.fixture
+async def engine(tmp_path):
+    """An engine with a stopped clock, whose mock API holds one gated pod."""
+    api, clock = AsyncMock(PodApi), Mock(mono_s=lambda: 0.0, wall_ms=lambda: 0)
+    api.create.return_value = api.get.return_value = created()
+    api.list_pods.return_value = ([], "1")
+    rules = [AllowRule("*", "jobs", ["default"])]
+    made = PodEngine(api, rules, ledger_id="l", data_dir=tmp_path, clock=clock, timing=Timing())
+    await made.cache._relist("jobs")
+    return made
+
+
+async def observe_one_step(job):
+    """Run `observe` until it first waits; return its outcome or raise its error if it finishes instead."""
+    task = asyncio.ensure_future(job.observe())
+    await asyncio.sleep(0)
+    task.cancel()
+    with suppress(asyncio.CancelledError):
+        return await task
+
+
+@pytest.mark.parametrize("event", [None, "stop", "restart", "expiry"])
+async def test_the_gate_is_lifted_only_under_a_live_permit(engine, event):
+    job = await submit(engine, TARGET)
+    assert not engine.api.lift_gate.called
+    if event == "stop":
+        job.stop()
+    elif event == "restart":
+        job = engine.reattach(ref_of(job))
+    elif event == "expiry":
+        job._now_s = lambda: 1e12
+    assert await observe_one_step(job) is None
+    assert (engine.api.lift_gate.called, engine.api.delete_if_unchanged.called) == (event is None, event is not None)
+
+
+async def test_a_vanished_or_replaced_pod_is_unknown(engine):
+    job = await submit(engine, TARGET)
+    for engine.api.get.return_value in (None, created({"uid": "u2"})):
+        with pytest.raises(OutcomeUnknown, match="disappeared"):
+            await observe_one_step(job)
+
+
+async def test_no_receipt_and_no_pod_means_not_started(engine):
+    assert (await observe_one_step(engine.reattach(WorkRef(*KEY, None, "pod")))).reason == "not_started"
+
+
+async def test_nothing_is_created_if_admission_drops_the_gate(engine):
+    engine.api.create.return_value = created(schedulingGates=[])
+    with pytest.raises(Refused, match="removed the pod's scheduling gate"):
+        await submit(engine, TARGET)
+    assert [call.kwargs for call in engine.api.create.call_args_list] == [{"dry_run": True}]
+
+
+async def test_the_lift_is_conditional_on_the_uid():
+    api = AsyncMock(PodApi)
+    await PodApi.lift_gate(api, created())
+    assert api._change.call_args.args[2]["metadata"] == {"uid": "u1"}
+
+
+def test_a_stop_during_submission_precedes_observation(loop, world, monkeypatch):
+    calls = Mock()
+    for name in ("stop", "observe"):
+        getattr(calls, name).side_effect = getattr(Work, name)
+        monkeypatch.setattr(Work, name, lambda work, name=name: getattr(calls, name)(work))
+    world.owner.ready = [KEY]
+    world.work_s, world.submit_takes_s = 100.0, 3.0
+
+    async def cancel_while_submitting():
+        life = asyncio.ensure_future(world.life())
+        await world.holds(lambda: "before submit" in world.fuse.passed)
+        world.owner.cancel(KEY)
+        await life
+
+    loop.run_until_complete(cancel_while_submitting())
+    assert [name for name, *_ in calls.mock_calls] == ["stop", "observe"]
