@@ -1,12 +1,26 @@
 """The Helm chart, installed into a real API server, with its containers run as local processes."""
 
+import json
+import os
+import shutil
+import subprocess
+import tomllib
+from contextlib import ExitStack
+from functools import partial
+
 import pytest
 import yaml
 
+from fencepost.worker.engine.secret_files import SecretFiles
+from tests.rigs.chart_pods import ChartPod
 from tests.rigs.helm import CHART, REQUIRED_VALUES, allow_pods, helm
 from tests.rigs.kube_api import shared_api_server
+from tests.rigs.kubelet import Kubelet
+from tests.rigs.pods import MARKS
+from tests.rigs.processes import HANG_S, Cluster, wait_for
+from tests.rigs.system_calls import skip_unless_ci
 
-pytestmark = [pytest.mark.host, pytest.mark.timeout(600)]
+pytestmark = [*MARKS, pytest.mark.timeout(600)]
 
 LOAD = "python3 /mnt/chart/volumes.py load"
 
@@ -53,3 +67,139 @@ def test_an_upgrade_restarts_only_the_pods_whose_configuration_changed():
         for values in ({}, {"worker": {"slots": 5}})
     )
     assert [each["metadata"]["name"] for each in after if each not in before] == ["fencepost-worker"]
+
+
+class Release:
+    """An installation of the chart with empty volumes and no container started. `cleanup` stops its processes."""
+
+    def __init__(self, folder, cleanup):
+        api = shared_api_server()
+        namespace, jobs = api.new_namespace(), api.new_namespace()
+        self.local = Cluster(folder, tls=True)
+        self.credentials = {path.name: path.read_text() for path in (self.local.dir / "credentials").iterdir()}
+        tls = {"tls.crt": api.certificate.read_text(), "tls.key": api.key.read_text()}
+        for name, data in {"fencepost-credentials": self.credentials, "tls": tls, "hooks": {"key": "s3"}}.items():
+            api.request(
+                "POST", f"/api/v1/namespaces/{namespace}/secrets", {"metadata": {"name": name}, "stringData": data}
+            )
+        values = REQUIRED_VALUES | {
+            "clusterId": tomllib.loads((self.local.dir / "node1.toml").read_text())["cluster_id"],
+            "voter": {"extraConfig": "[timing]\ncontact_s = 600"},
+            "worker": {"pods": [allow_pods(jobs)], "secrets": {"demo": "hooks"}},
+            "console": {"tlsSecret": "tls", "url": "https://jobs.example.org", "api": True},
+        }
+        done = helm(api.admin_kubeconfig, "install", "fencepost", CHART, f"--namespace={namespace}", values=values)
+        assert done.returncode == 0, done.stderr
+        assert LOAD in done.stdout
+        *self.voters, self.worker = (
+            ChartPod(api, each, each["spec"]["ordinals"]["start"] + index, folder)
+            for each in api.request("GET", f"/apis/apps/v1/namespaces/{namespace}/statefulsets")["items"]
+            for index in range(each["spec"]["replicas"])
+        )
+        self.kubelet = cleanup.enter_context(Kubelet(api, jobs, folder / "jobs"))
+        for pod in (*self.voters, self.worker):
+            cleanup.callback(pod.kill)
+
+    def archive(self, name):
+        """Return a tar archive of a voter's local data directory."""
+        return subprocess.check_output(["tar", "-C", self.local.dir / "data", "-c", name])
+
+    def load_and_start_voters(self):
+        """Load the local data directories, start the voters and wait for readiness."""
+        for name, pod in zip(self.local.voters, self.voters, strict=True):
+            done = pod.exec("setup", LOAD, self.archive(name))
+            assert done.returncode == 0, done.stderr
+            pod.start_after_setup("voter")
+        self.wait_until_ready()
+
+    def wait_until_ready(self):
+        """Wait for the readiness probes of all voters."""
+        wait_for("ready voters", lambda: all(pod.probe() for pod in self.voters))
+
+    def cli(self, *words):
+        """Run a command with the first voter's operator.toml and return the completed process."""
+        return self.local.cli(
+            *map(str, words), config=self.voters[0].folder / "config/operator.toml", patience_s=HANG_S
+        )
+
+    def has_run(self, state):
+        """Return whether any run is in this state."""
+        return "demo/job" in self.cli("runs", "--state", state).stdout
+
+
+@pytest.fixture
+def release(tmp_path):
+    if os.geteuid() != 0:
+        skip_unless_ci("needs root, for mount namespaces")
+    with ExitStack() as cleanup:
+        yield Release(tmp_path, cleanup)
+
+
+def test_a_release_survives_new_addresses_a_lost_volume_and_a_restore(release, tmp_path):
+    (first, second, third), worker = release.voters, release.worker
+    first.start("setup")
+    wait_for("the instructions", lambda: "node1 has no data" in first.log("setup"))
+    for invalid in (b"", release.archive("node2"), release.archive("node1")[:5000]):
+        done = first.exec("setup", LOAD, invalid)
+        assert (done.returncode, done.stderr.count(b"\n"), list(first.data.iterdir())) == (1, 1, [])
+    release.load_and_start_voters()
+    assert b"already has data" in first.exec("setup", LOAD, release.archive("node1")).stderr
+
+    first.start("console")
+    headers = {"Host": "jobs.example.org", "Authorization": f"Bearer {release.credentials['operator.token'].strip()}"}
+    wait_for("the console's API", lambda: first.get_status(7501, "/v1/schedules", headers) == 200)
+
+    worker.start_after_setup("worker")
+    assert {path.name for path in (worker.folder / "credentials").iterdir()} == {
+        "ca.pem",
+        "worker1.pem",
+        "worker1.token",
+    }
+    assert SecretFiles(worker.folder / "config/secrets").read("demo", "key") == "s3"
+    command = json.dumps(["sh", "-c", f"until test -e {tmp_path}/finish; do sleep 0.2; done"])
+    schedule = 'namespace = "demo"\nname = "job"\ncron = "0 0 29 2 *"\npod.image = "any"'
+    (tmp_path / "job.toml").write_text(f"[[schedule]]\n{schedule}\npod.command = {command}\n")
+    wait_for("cluster version 2", lambda: release.cli("apply", "-f", tmp_path / "job.toml").returncode == 0)
+    release.cli("trigger", "demo/job").check_returncode()
+    wait_for("the job to start", lambda: release.kubelet.starts and release.has_run("Active"))
+
+    # Replaced pods keep their volumes, including a renewed certificate, but change their addresses.
+    renewed = release.credentials["worker1.pem"] + "\n"
+    (worker.data / "worker1.pem").write_text(renewed)
+    for pod, container in ((second, "voter"), (worker, "worker")):
+        pod.processes[container].terminate()
+        assert pod.processes[container].wait(HANG_S) == 0
+        pod.recreate()
+        pod.start_after_setup(container)
+    release.wait_until_ready()
+    assert (worker.data / "worker1.pem").read_text() == renewed
+
+    # A voter with a lost volume refuses `load` and does not vote until an operator accepts the new disk.
+    third.kill()
+    shutil.rmtree(third.data)
+    third.recreate()
+    wait_for("the refusal", lambda: b"the cluster is running" in third.exec("setup", LOAD, b"").stderr)
+    third.start_after_setup("voter")
+    wait_for("the new disk", partial(third.probe, "livenessProbe"))
+    assert not third.probe()
+    disk = third.log("setup").split("--disk ")[1].split()[0]
+    assert disk.encode() not in release.archive("node3")
+    wait_for("the replacement", lambda: release.cli("voter", "replace", "node3", "--disk", disk).returncode == 0)
+    release.wait_until_ready()
+
+    (tmp_path / "finish").touch()
+    wait_for("the job to finish", partial(release.has_run, "Succeeded"))
+    assert len(release.kubelet.starts) == 1
+
+    release.cli("backup", "--into", tmp_path).check_returncode()
+    for pod in release.voters:
+        pod.kill()
+        shutil.rmtree(pod.data)
+        pod.recreate()
+    for name in release.local.voters:
+        shutil.rmtree(release.local.dir / "data" / name)
+    attestation = ["--attester=test", "--statement=The voters are stopped", "--evidence=volumes deleted"]
+    done = release.cli("restore", *tmp_path.glob("*.backup"), release.local.dir, "--generation=2", *attestation)
+    assert done.returncode == 0, done.stderr
+    release.load_and_start_voters()
+    assert "demo/job" in release.cli("schedules").stdout
