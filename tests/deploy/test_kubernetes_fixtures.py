@@ -6,9 +6,10 @@ import pytest
 
 from tests.rigs.kube_api import ApiError, shared_api_server
 from tests.rigs.kubelet import Kubelet
+from tests.rigs.pods import MARKS
 from tests.rigs.processes import wait_for
 
-pytestmark = pytest.mark.host
+pytestmark = MARKS
 
 
 def test_a_gated_pod_runs_only_when_released_and_stops_gracefully(tmp_path):
