@@ -29,7 +29,7 @@ def test_a_gated_pod_runs_only_when_released_and_stops_gracefully(tmp_path):
         path = f"{kubelet.path}/released"
         request("PATCH", path, {"spec": {"schedulingGates": None}})
         wait_for("the start", lambda: request("GET", path)["status"]["phase"] == "Running")
-        wait_for("the output", lambda: request("GET", f"{path}/log?tailLines=5") == "up\n")
+        wait_for("the output", lambda: request("GET", f"{path}/log") == "up\n")
         request("DELETE", path)
         wait_for("the deletion", lambda: request("GET", path)["metadata"]["deletionGracePeriodSeconds"] == 0)
         assert request("GET", path)["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 7
