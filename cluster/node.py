@@ -384,6 +384,7 @@ class Node:
         future: asyncio.Future[Applied] = asyncio.get_running_loop().create_future()
 
         def answer(outcome: Outcome) -> None:
+            """Resolve the caller's future with the result or the error, unless it is already done or cancelled."""
             if future.done():
                 return  # the caller was cancelled
             if isinstance(outcome, Applied):

@@ -86,6 +86,7 @@ def _body(draft: Draft) -> dict[str, object]:
 
 
 def _lines(draft: Draft) -> list[str]:
+    """Return one line per event of a notification, and a note on any events that were left out."""
     return [*map(event_text, draft.news), *_overflow(draft)]
 
 

@@ -142,6 +142,7 @@ class RelayClient:
         return self._session
 
     def _headers_for(self, request: RelayRequest) -> dict[str, str]:
+        """Return the relay headers: this voter's token, and the caller's credential, path and idempotency key."""
         headers = {
             "Authorization": f"Bearer {self.token.decode('ascii')}",
             CALLER: request.caller.decode("ascii"),
@@ -161,6 +162,7 @@ def relay_handler_of(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Calla
     """
 
     async def handle(request: Request) -> Reply:
+        """Serve a request that another voter relayed, and mark the reply as relayed, even an error reply."""
         path = request.headers.get(TARGET.lower(), "")
         if not path.startswith("/") or not path.isascii():
             raise Problem(400, "Bad Request", f"{TARGET} must be a path, such as /v1/runs.", "not_done")

@@ -53,12 +53,15 @@ def cluster_routes(
     """
 
     async def status(_request: Request) -> Reply:
+        """Return this voter's Raft status and `program` as JSON."""
         return Reply(body=msgspec.json.encode({**msgspec.to_builtins(node.status()), "program": program}))
 
     async def table(request: Request) -> Reply:
+        """Return one page of the checkpoint table named in the path."""
         return await _serve_table_page(node, table_names, request)
 
     async def refused(request: Request) -> Reply:
+        """Pass the posted report of refused requests to `refusals`, and return an empty reply."""
         await refusals(request.body)
         return Reply()
 
@@ -72,12 +75,14 @@ def cluster_routes(
 
 
 async def _serve_table_page(node: Readable, table_names: Collection[str], request: Request) -> Reply:
+    """Return a JSON page of this voter's copy of a table; raise Problem for a bad request or during shutdown."""
     name = request.params["table"]
     if name not in table_names:
         raise Problem(404, "Not Found", f"Unknown table {name!r}; known: {', '.join(sorted(table_names))}.", "not_done")
     limit = _parse_limit(request)
 
     def query(db: sqlite3.Connection) -> tuple[int, Page]:
+        """Return the applied index and the requested page, read at the same moment."""
         # Read both without yielding, so that the index matches the rows.
         return node.status().applied_index, read_page(db, name, after=request.query.get("after"), limit=limit)
 
@@ -101,6 +106,7 @@ async def _serve_table_page(node: Readable, table_names: Collection[str], reques
 
 
 def _parse_limit(request: Request) -> int:
+    """Return the `limit` query parameter or its default; raise a 400 Problem unless it is 1 to MAX_ROWS."""
     text = request.query.get("limit", str(DEFAULT_ROWS))
     if not (text.isascii() and text.isdigit() and len(text) <= len(str(MAX_ROWS)) and 1 <= int(text) <= MAX_ROWS):
         raise Problem(400, "Bad Request", f"`limit` must be a number from 1 to {MAX_ROWS}.", "not_done")
@@ -108,4 +114,5 @@ def _parse_limit(request: Request) -> int:
 
 
 def _json_value(value: Value) -> int | str | float | dict[str, str] | None:
+    """Return a column value for JSON: a blob becomes `{"hex": ...}`, and other values are unchanged."""
     return {"hex": value.hex()} if isinstance(value, bytes) else value

@@ -87,6 +87,7 @@ def _encode_cursor(key: Sequence[Value]) -> str:
 
 
 def _decode_cursor(cursor: str, length: int) -> tuple[Value, ...]:
+    """Return the primary key in a cursor; raise BadCursor unless it is valid and has `length` columns."""
     if len(cursor) > MAX_CURSOR_CHARS:
         raise BadCursor("too long")
     try:

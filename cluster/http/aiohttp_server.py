@@ -255,6 +255,7 @@ class GuardedConnection(web.RequestHandler):
             self.force_close()
 
     def connection_lost(self, exc: BaseException | None) -> None:
+        """Wake the tasks that wait for the disconnect, and release the connection's slot."""
         self._gone.set()
         self.release_slot()
         super().connection_lost(exc)
@@ -322,6 +323,7 @@ class GuardedConnection(web.RequestHandler):
 
 
 def _raw_response(problem: Problem) -> bytes:
+    """Serialize a problem as a complete HTTP/1.1 response with `Connection: close`."""
     body = problem.body()
     head = [f"HTTP/1.1 {problem.status} {problem.title}", f"Content-Type: {CONTENT_TYPE}"]
     head += [f"{name}: {value}" for name, value in problem.headers.items()]
@@ -340,6 +342,7 @@ class _LingeringResponse(web.Response):
         self.force_close()
 
     async def write_eof(self, data: bytes = b"") -> None:
+        """Finish the response, then await `linger` before the connection closes."""
         await super().write_eof(data)
         await self._linger()
 

@@ -329,6 +329,7 @@ def _routed_method(request: web.BaseRequest) -> str:
 
 
 def _request(request: web.BaseRequest, params: Mapping[str, str], principal: Principal, body: bytes) -> Request:
+    """Convert an authenticated aiohttp request to the Request that route handlers take."""
     return Request(
         method=_routed_method(request),
         path=request.path,

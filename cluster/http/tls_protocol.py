@@ -44,6 +44,7 @@ class _TlsProtocol(SSLProtocol):
         loop: asyncio.AbstractEventLoop,
         note: Callable[[str, str], None],
     ) -> None:
+        """Set up server-side TLS for `connection`; a failed handshake is reported through `note`."""
         self._guarded = connection
         self._note = note
         self._address = "?"
@@ -70,6 +71,7 @@ class _TlsProtocol(SSLProtocol):
             transport.abort()
 
     def buffer_updated(self, nbytes: int) -> None:
+        """Record that the client has sent data, then process the bytes as usual."""
         self._received_data = True
         super().buffer_updated(nbytes)
 

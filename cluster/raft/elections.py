@@ -173,6 +173,7 @@ class Elections:
         return ElectionStep(float("-inf"), pre_vote, by_leader_transfer)
 
     def _may_become_candidate(self, view: VoterView) -> bool:
+        """Return whether a majority granted pre-votes for the next term, or the leader asked for a transfer."""
         backed = self._pre_vote_term == view.term + 1 and 1 + len(self._pre_votes) >= self._majority
         return backed or self._transfer_term == view.term
 
@@ -184,6 +185,7 @@ class Elections:
         return view.now_s + (PRE_VOTE_RETRY_S if hurried else self._timeout_s())
 
     def _answer_pre_vote(self, view: VoterView, asked_term: int, asking: PreVote) -> tuple[WouldVote | Alive, ...]:
+        """Return the reply to send: Alive for a stale term, WouldVote to grant the pre-vote, none to deny it."""
         if asked_term <= view.term:
             return (Alive(),)  # informs the sender of our newer term
         would = view.entitled and not (_behind(asking, view) or self.keeps_leader(view))

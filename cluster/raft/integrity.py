@@ -127,6 +127,7 @@ class IntegrityMonitor:
             proposals.offer_comparison()
 
     def _reschedule_comparison(self) -> None:
+        """Record now as the time of the last comparison, and schedule the next in COMPARE_EVERY_S."""
         self._compared_s = self._now_s()
         self._compare_due_s = self._compared_s + COMPARE_EVERY_S
 

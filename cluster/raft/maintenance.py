@@ -41,6 +41,7 @@ PERIOD_S: Final = 0.1  # between WAL checks, since a reader may pin a WAL for a 
 
 
 def _is_still_open(made: Future[OpenCopy]) -> bool:
+    """Return whether a finished backup copy succeeded and its file has not been closed yet."""
     return not made.cancelled() and made.exception() is None and not made.result().file.closed
 
 
@@ -66,6 +67,7 @@ class Maintenance:
         peers: Peers,
         trust: IntegrityMonitor,
     ) -> None:
+        """Set up snapshot transfer, and delete any temporary backup copy left by an earlier process."""
         self.installed = 0
         self._log, self._checkpoint, self._voter = log, checkpoint, voter
         self._post, self._executor, self._bounds = post, executor, bounds
@@ -112,6 +114,7 @@ class Maintenance:
                 self._compact_log()
 
     def _compact_log(self) -> None:
+        """Drop old log entries within the bounds, keeping those not yet durably applied or pinned by a snapshot."""
         pin = self._sender.pin
         durable = self._checkpoint.durable_index
         start = start_of_log(self._log.entries, durable if pin is None else min(pin, durable), self._bounds)
@@ -242,6 +245,7 @@ class Maintenance:
             self._trust.mark_corrupt(self._sender.altered)
 
     def _wal_checkpoint_due(self) -> bool:
+        """Return whether enough entries or WAL bytes have accumulated, and the disk has space to copy them."""
         sizes = wal.size(self._log_path), wal.size(self._checkpoint.path)
         if not self._disk_space.has(sum(sizes) - MOVABLE_BYTES):
             return False
@@ -249,5 +253,6 @@ class Maintenance:
         return behind >= self._bounds.every_entries or max(sizes) >= self._bounds.wal_bytes
 
     def _copy_wals(self) -> None:
+        """Copy the WALs of the Raft log and of the checkpoint into their database files."""
         wal.backfill(self._log_path)
         self._checkpoint.copy_wal()

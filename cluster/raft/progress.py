@@ -149,6 +149,7 @@ class Followers:
         progress.linked(last_index)
 
     def link_down(self, peer: str) -> None:
+        """Mark a follower as disconnected, in its replication progress too."""
         self._linked.discard(peer)
         self._progress[peer].unlinked()
 

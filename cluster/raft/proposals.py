@@ -191,6 +191,7 @@ class Proposals:
                 answer(outcome())
 
     def _record_outcome(self, proposal: Proposal, outcome: Callable[[], Outcome]) -> None:
+        """Release a proposal's bytes from the queue limit, and queue its outcome for later delivery."""
         self._bytes -= len(proposal.command)
         self._settled.append((proposal, outcome))
 
@@ -209,6 +210,7 @@ def append_queued(proposals: Proposals, log: LogStore, checkpoint: CheckpointSto
     """
 
     def append(proposal: Proposal) -> None:
+        """Append a proposal to the log in this term, and track it as pending at its index."""
         index = log.last_index + 1
         log.append(proposal.command, index, term)
         proposals.appended(proposal, index, term)

@@ -80,6 +80,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         SyncObj._SyncObj__onBecomeLeader(self)
 
     def _draw_timeout_s(self) -> float:
+        """Return a new random election timeout."""
         timeout_s: float = self._SyncObj__generateRaftTimeout()
         return timeout_s
 
@@ -118,6 +119,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         self._become_leader()
 
     def _SyncObj__applyLogEntries(self) -> bool:
+        """Apply committed entries in place of PySyncObj; False tells it that no extra send is needed."""
         self._apply_committed()
         return False  # nothing is to be sent because of it
 
@@ -125,6 +127,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         self._send_entries()
 
     def _checkCommandsToApply(self) -> None:
+        """Append queued proposals to the log, in place of PySyncObj's own command queue."""
         self._append_proposals()
 
     def _SyncObj__tryLogCompaction(self) -> None:

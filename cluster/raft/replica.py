@@ -161,6 +161,7 @@ class Replica:
         self._queue_event(self._voter.leader_transfer.begin)
 
     def _queue_event(self, event: Callable[[], None]) -> None:
+        """Queue a callback for the next turn, and mark that turn as urgent."""
         self._inbox.append(event)
         self.urgent = True
 

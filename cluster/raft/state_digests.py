@@ -130,4 +130,5 @@ def _differing_voters(digests: Mapping[str, bytes], name: str) -> str:
 
 
 def _has_majority(digests: Mapping[str, bytes], name: str, voters: int) -> bool:
+    """Return whether a majority of all voters reported the same digest as voter `name`."""
     return Counter(digests.values())[digests[name]] >= voters // 2 + 1

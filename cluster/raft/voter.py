@@ -154,6 +154,7 @@ class Voter(RaftCore):
         self._notifier.resend()
 
     def disconnected(self, name: str) -> None:
+        """Record that the link to peer `name` is down, in PySyncObj and in the follower progress."""
         self._link_down(self._nodes[name])
         self.followers.link_down(name)
 
@@ -236,6 +237,7 @@ class Voter(RaftCore):
             self._notifier.resend()
 
     def _become_leader(self) -> None:
+        """Reset follower progress, take the leader role, and sync the log with the new term's no-op entry."""
         self.followers.lead(self._log.last_index)
         super()._become_leader()
         self._log.sync()  # hazard D: the library counts its leader at once, so what it counts must be on disk
@@ -279,6 +281,7 @@ class Voter(RaftCore):
 
     @property
     def _view(self) -> VoterView:
+        """The current role, term, log end, timers and voting right, as input to election decisions."""
         deadline_s, answered_s = self.election_deadline_s, tuple(self.answered_s.values())
         end, entitled = (self._log.last_term, self._log.last_index), self._log.entitled and self._voting_rights.entitled
         return VoterView(self.role, self.term, *end, self._now_s(), deadline_s, answered_s, entitled)

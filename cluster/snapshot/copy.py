@@ -74,6 +74,7 @@ def make_copy(source: Path, target: Path) -> Copy:
     """
 
     def sync_unless_done(_status: int, pages_left: int, _total: int) -> None:
+        """Fsync the copy after each SQLite backup step except the last."""
         if pages_left:
             fsync.sync_file(target)
 

@@ -216,6 +216,7 @@ def _records(db: sqlite3.Connection, counts: Counter[str]) -> Iterator[Table | l
 
 
 def _batch_rows(rows: Iterable[tuple[object, ...]]) -> Iterator[list[Raw]]:
+    """Yield the rows, encoded as msgpack, in batches of about ROWS_BYTES."""
     some: list[Raw] = []
     size = 0
     for row in rows:
@@ -230,6 +231,7 @@ def _batch_rows(rows: Iterable[tuple[object, ...]]) -> Iterator[list[Raw]]:
 
 
 def _encode_record(record: object) -> bytes:
+    """Encode a record as msgpack behind a header with its CRC-32 and length."""
     content = _packed(record)
     return _HEAD.pack(_ARRAY_2, _UINT_32, zlib.crc32(content), _BIN_32, len(content)) + content
 
@@ -257,6 +259,7 @@ def _next_record(image: IO[bytes]) -> tuple[bytes, Record]:
 
 
 def _check_rows(rows: Rows, width: int) -> None:
+    """Raise InvalidCopy unless there are rows and each has `width` values of SQLite types."""
     if set(map(len, rows)) != {width} or not set(map(type, chain.from_iterable(rows))) <= _SQL_TYPES:
         raise InvalidCopy("invalid record (the table of these rows is missing or does not match)")
 

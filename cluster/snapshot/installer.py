@@ -31,6 +31,7 @@ def install_steps(log: LogStore, checkpoint: CheckpointStore, copy: Copy) -> tup
     """
 
     def rename() -> None:
+        """Durably replace the checkpoint file with the received snapshot; a failure stops the voter."""
         with must_succeed("installing a snapshot"):
             copy.path.replace(checkpoint.path)
             fsync.sync_folder(checkpoint.path.parent)

@@ -114,6 +114,7 @@ class SnapshotSender:
 
     @property
     def _needs_copy(self) -> bool:
+        """Whether a transfer is still waiting for a snapshot copy to send."""
         return any(transfer.goal is None for transfer in self._transfers.values())
 
     def _stall_timeout_s(self, transfer: _Transfer) -> float:
@@ -122,6 +123,7 @@ class SnapshotSender:
         return self._bounds.stall_s + (transfer.kept // self._bounds.verify_bytes_per_s if is_verifying else 0)
 
     def _retry_at_s(self, name: str) -> float:
+        """Return the monotonic time when both the shared backoff and that of peer `name` have expired."""
         rest = self._backoffs.get(name)
         return self._not_before_mono_s if rest is None else max(self._not_before_mono_s, rest.until_mono_s)
 

@@ -22,6 +22,7 @@ def unpack_record(content: bytes) -> object:
     remaining = MAX_VALUES
 
     def count(container: Sized) -> Sized:
+        """Charge a decoded container's items to the MAX_VALUES budget and return it; raise ValueError if over."""
         nonlocal remaining
         remaining -= len(container)
         if remaining < 0:

@@ -79,6 +79,7 @@ class Trial:
         self._passed: deque[tuple[bytes, PackedResult | None]] = deque()
 
     def __len__(self) -> int:
+        """Return the number of tried commands that have not been taken yet."""
         return len(self._passed)
 
     def try_apply(self, command: bytes) -> str | None:
@@ -176,6 +177,7 @@ class CheckpointStore:
         self.kept_digests.clear()  # they describe the previous file
 
     def _connect(self) -> sqlite3.Connection:
+        """Open the checkpoint for writing; create it only if the log is uncompacted or the file was quarantined."""
         return open_writer(self.path, "NORMAL", create=self._log_start == INITIAL_INDEX or is_quarantined(self.path))
 
     def _cannot_rebuild_error(self, what: str) -> Unfit:
@@ -267,6 +269,7 @@ class CheckpointStore:
         return result
 
     def _apply_or_reuse_trial(self, entry: Entry) -> PackedResult:
+        """Return an entry's result from the trial if it has one, else apply the entry. End an exhausted trial."""
         if self._trial:
             tried = self._trial.take(entry.command)
             if not self._trial:
@@ -277,6 +280,7 @@ class CheckpointStore:
         return packed_result(self._apply_command(entry.command, entry.index))
 
     def _begin(self) -> None:
+        """Begin a transaction unless one is open."""
         if not self._in_transaction:
             self._db.execute("BEGIN")
             self._in_transaction = True

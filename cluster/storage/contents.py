@@ -30,6 +30,7 @@ class ContentsScan:
     """
 
     def __init__(self, path: Path, index: int) -> None:
+        """Open a read transaction, so that the scan sees the database as it is now, at applied index `index`."""
         self.index: Final = index
         self._db = open_reader(path, any_thread=True)
         self._db.text_factory = bytes  # corrupt text may be invalid UTF-8
@@ -71,6 +72,7 @@ class ContentsScan:
             self._busy.release()
 
     def _all_rows(self) -> Iterator[bytes]:
+        """Yield the bytes to hash for every table except SQLite's own, in name order."""
         named = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite_%' ORDER BY name"
         for (name,) in self._db.execute(named).fetchall():
             yield from self._rows_of(name.decode())

@@ -25,6 +25,7 @@ def free_bytes_of(folder: Path) -> FreeBytes:
     path = os.fspath(folder)  # converted once, because this runs in every tick
 
     def free() -> int:
+        """Return the bytes available to unprivileged users on the file system of `path`."""
         found = os.statvfs(path)
         return found.f_bavail * found.f_frsize
 

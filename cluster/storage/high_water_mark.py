@@ -33,6 +33,7 @@ class MarkFile:
         self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
 
     def read(self) -> bytes:
+        """Return the raw bytes of both slots."""
         return os.pread(self._descriptor, 2 * SLOT_BYTES, 0)
 
     def write(self, content: bytes, offset: int) -> None:

@@ -103,6 +103,7 @@ class PageChecksums:
         return not kept or _matches_any_commit(found, *kept, *self._commits(), but=0)
 
     def _matches(self, found: Checksums) -> bool:
+        """Return whether `found` matches the checksums of a recorded commit; True if none are recorded."""
         kept = self._read_records()
         return not kept or _matches_any_commit(found, *kept)
 
@@ -198,6 +199,7 @@ def _page_checksums(path: Path) -> Iterator[int]:
 
 
 def _encode_record(numbers: Checksums) -> bytes:
+    """Encode page checksums behind a header with their count and CRC-32."""
     body = numbers.tobytes()
     return _RECORD.pack(len(numbers), zlib.crc32(body)) + body
 

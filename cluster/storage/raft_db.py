@@ -144,6 +144,7 @@ class LogStore:
         return self.entries[place : place + limit]
 
     def _offset_of(self, index: int) -> int:
+        """Return the position of a log index in `entries`; raise FailStop if it was compacted away."""
         place = index - self.first_index
         if place < 0:  # a negative offset would silently count from the end
             raise FailStop(f"entry {index} was requested, but the log starts at {self.first_index}")
@@ -364,6 +365,7 @@ class LogStore:
         self._db.execute("COMMIT")
 
     def _put_mark(self, *, durably: bool) -> None:
+        """Write the sync count, term, last index and floor to `raft.mark`; a failure stops the voter."""
         with must_succeed("writing raft.mark"):
             self._mark.put(Mark(self._syncs, self.term, self.last_index, self.floor), durably=durably)
 

@@ -198,6 +198,7 @@ class PeerLinks:
         await self._serve(link)
 
     async def _reconnect_forever(self, session: aiohttp.ClientSession, peer: str) -> None:
+        """Keep a link to `peer` open, redialling with jittered exponential backoff that resets after a success."""
         pause_s = self._timing.redial_min_s
         while True:
             linked = await self._dial(session, peer)
@@ -355,6 +356,7 @@ async def _receive_hello(socket: Socket, peer: str) -> messages.Hello:
 
 
 def _goodbye_reason(frame: bytes) -> str | None:
+    """Return the reason in a Goodbye frame, or None for any other frame, even a malformed one."""
     try:
         message = messages.decode_frame(frame).message
     except messages.Malformed:

@@ -18,6 +18,7 @@ def certificate_route(issue: Callable[[str, bytes], bytes] | None) -> Route:
     """
 
     async def answer(request: Request) -> Reply:
+        """Issue a PEM certificate for the caller's signing request; 400 if it is invalid or TLS is off."""
         if issue is None:
             raise Problem(
                 400, "Bad Request", "This voter has no [tls] section and cannot issue certificates.", "not_done"

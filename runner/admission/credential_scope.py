@@ -8,6 +8,7 @@ from fencepost.cluster.http.listener import Reply, Request, Route
 
 
 async def _allowed_pools(request: Request) -> Reply:
+    """Reply with the pools that the caller's credential may serve; null means all."""
     pools = request.principal.pools
     return Reply(body=msgspec.json.encode({"pools": None if pools is None else sorted(pools)}))
 

@@ -122,6 +122,7 @@ def listing_of(
 
 
 def _is_monitored_by_worker(row: Held | None) -> bool:
+    """Return whether the worker lists the attempt as consumed or accepted, and can observe it."""
     return row is not None and row.observable and row.phase in {"consumed", "accepted"}
 
 

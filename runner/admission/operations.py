@@ -29,6 +29,7 @@ def _names(names: frozenset[str] | None) -> tuple[str, ...] | None:
 
 
 def fence_op(worker: str, request: FenceRequest) -> FenceOp:
+    """Build the op that fences an attempt at its worker's request."""
     return FenceOp(request.binding.run_id, request.binding.attempt, "worker_asked", worker=worker)
 
 

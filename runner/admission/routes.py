@@ -60,6 +60,10 @@ def _route(path: str, kind: type[Message], handler: Handler[Message]) -> Route:
     """Wrap a handler in a POST route that decodes `kind` and denies undecodable items individually."""
 
     async def answer(request: Request) -> Reply:
+        """Decode a worker's request, run the handler and encode its reply, with status 421 for NotOwner.
+
+        Unreadable batch items are denied individually. Cluster errors and refusals are raised as Problem.
+        """
         message, unreadable = _decode(request, kind)
         try:
             words = await handler(_worker(request), message)

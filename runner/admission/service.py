@@ -227,6 +227,7 @@ class Admission:
         check_lineage(await self._node.read(queries.head) if owned is None else owned.first_head, message)
 
     async def _listing(self, worker: str, life: Contact | Poll, held: Mapping[AttemptKey, Held]) -> Listing:
+        """Read the listing for a worker's poll. Large polls are read one at a time per credential."""
         of = (worker, life.incarnation, life.ledger)
         if len(held) <= FEW_HELD:
             return await self._node.read(lambda db: listing_of(db, self._memory, *of, held))
@@ -245,4 +246,5 @@ class Admission:
         return listing.reply(self._runner.name, owned.epoch, wanted, relist=relist)
 
     def _not_owner(self) -> NotOwner:
+        """Build the reply that redirects a worker: the known owner and the voters' URLs."""
         return NotOwner(owner=self._runner.owner(), urls=list(self._urls))

@@ -87,6 +87,7 @@ def weekday_of(day: int, first: int) -> int:
 
 
 def _parse_field(text: str, name: str, parse_item: Callable[[str], Iterable[int] | Pick]) -> DateField:
+    """Parse a cron day-of-month or day-of-week field into fixed values and month-dependent picks."""
     plain: set[int] = set()
     picks: list[Pick] = []
     for item in items(DAY if name == DAY.name else WEEKDAY, text):
@@ -99,6 +100,7 @@ def _parse_field(text: str, name: str, parse_item: Callable[[str], Iterable[int]
 
 
 def _resolve_picks(picks: Iterable[Pick], length: int, first: int) -> set[int]:
+    """Return the days that `picks` select in a month of `length` days that starts on weekday `first`."""
     return {day for pick in picks if (day := pick(length, first)) is not None}
 
 
@@ -117,11 +119,13 @@ def _parse_day_item(item: str) -> Iterable[int] | Pick:
             raise BadExpression("cron", f"{DAY.name}: {item!r} is out of range; {fix}")
 
         def named(length: int) -> int:
+            """Return the day that lies `before` days before the last of a month of `length` days."""
             return length - before
     else:
         day = parse_value(DAY, special["day"])
 
         def named(length: int) -> int:
+            """Return `day`, or 0 if a month of `length` days does not have it."""
             return day if day <= length else 0
 
     return _nearest_weekday(named) if special["near"] else lambda length, _first: max(0, named(length)) or None
@@ -131,6 +135,7 @@ def _nearest_weekday(named: Callable[[int], int]) -> Pick:
     """Select the Monday to Friday closest to a day, within the same month."""
 
     def pick(length: int, first: int) -> int | None:
+        """Return the Monday to Friday nearest the named day within its month, or None if there is no such day."""
         day = named(length)
         if day < 1:
             return None
@@ -164,6 +169,7 @@ def _parse_weekday_item(item: str) -> Iterable[int] | Pick:
 
 def _nth_weekday(weekday: int, nth: int) -> Pick:
     def pick(length: int, first: int) -> int | None:
+        """Return the day of the month of the `nth` `weekday`, or None if the month has too few."""
         day = (weekday - first) % 7 + 1 + 7 * (nth - 1)
         return day if day <= length else None
 

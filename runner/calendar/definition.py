@@ -60,6 +60,7 @@ def starts_ms(
 
 @lru_cache(maxsize=1024)
 def _exclusions(texts: tuple[str, ...], calendars: tuple[NamedDates, ...]) -> Exclusions:
+    """Parse `exclude` entries, resolving the named calendars. The result is cached."""
     return exclusions_of(texts, tuple((each.name, tuple(_dates(each))) for each in calendars))
 
 

@@ -155,6 +155,7 @@ def _interval_start(interval: tuple[int, int]) -> int:
 
 
 def _find_interval(intervals: tuple[tuple[int, int], ...], at_s: int) -> tuple[int, int] | None:
+    """Return the one of the sorted, half-open intervals that contains `at_s`, or None."""
     index = bisect_right(intervals, at_s, key=_interval_start) - 1
     return intervals[index] if index >= 0 and at_s < intervals[index][1] else None
 
@@ -170,6 +171,7 @@ def _merge_intervals(intervals: list[tuple[int, int]]) -> tuple[tuple[int, int],
 
 
 def _date_interval(days: Dates) -> tuple[int, int]:
+    """Convert an inclusive range of dates to a half-open interval of local-time seconds."""
     return days.first * DAY_S, (days.last + 1) * DAY_S
 
 
@@ -208,6 +210,7 @@ def _parse_date(text: str, written: str) -> int:
 
 
 def _parse_weekdays(text: str, written: str) -> frozenset[int]:
+    """Parse `written`, the weekday part of the exclusion `text`; raise BadExpression if it is invalid."""
     try:
         return values(WEEKDAY, written)
     except BadExpression as error:

@@ -128,6 +128,7 @@ def _split(text: str) -> list[str]:
 
 
 def _expand_macro(text: str, parts: list[str]) -> str:
+    """Return the cron fields for a macro such as `@daily`; raise BadExpression with a hint if unsupported."""
     name = parts[0].lower()
     if name in ALIASES and len(parts) == 1:
         return ALIASES[name]

@@ -82,6 +82,7 @@ def unwrap(field: Field, item: str) -> str:
         return item
 
     def spell(value: int) -> str:
+        """Format a value as the range's start was written: as a number or as a name."""
         return str(value) if first_text.isdigit() else field.words[(value - field.low) % field.size]
 
     head, tail = range(first, field.high + 1), range(field.high + 1 - field.size, last + 1)
@@ -91,6 +92,7 @@ def unwrap(field: Field, item: str) -> str:
 
 
 def _range_end(field: Field, first: int, text: str) -> int:
+    """Parse the end of a cron range. `sun` means 7 unless the range also starts at 0."""
     is_next_sunday = field is WEEKDAY and text.lower() == "sun" and first > 0  # as in fri-sun
     return field.high if is_next_sunday else parse_value(field, text)
 

@@ -129,5 +129,6 @@ def _gap_replacement(expression: Expression, policy: DstPolicy, period: OffsetPe
 
 
 def _repeats_later(instant: Instant, period: OffsetPeriod, later: tuple[OffsetPeriod, ...]) -> bool:
+    """Return whether the instant's local time occurs again in a later period, after clocks are set back."""
     wall_s = instant.at_s + period.offset_s
     return any(each.from_s + each.offset_s <= wall_s < each.to_s + each.offset_s for each in later)

@@ -83,6 +83,7 @@ class _PinnedZone(tzinfo):
         ]
 
     def fromutc(self, dt: datetime, /) -> datetime:
+        """Convert UTC to local time by the pinned offsets, or by the installed zone outside the pinned range."""
         at_s = _seconds(dt)
         if at_s not in self._covered:
             return self._installed.fromutc(dt.replace(tzinfo=self._installed)).replace(tzinfo=self)
@@ -92,6 +93,7 @@ class _PinnedZone(tzinfo):
         return (dt + timedelta(seconds=offset_s)).replace(fold=int(repeated))
 
     def utcoffset(self, dt: datetime | None, /) -> timedelta | None:
+        """Return the pinned offset for a local time, or the installed zone's outside the pinned range."""
         if dt is None:
             return None
         local_s = _seconds(dt)
@@ -106,8 +108,10 @@ class _PinnedZone(tzinfo):
 
 
 def _index(periods: tuple[Period, ...], at_s: int) -> int:
+    """Return the index of the period that contains `at_s`; 0 for a time before the first."""
     return bisect_right(periods, at_s, lo=1, key=lambda period: period.from_s) - 1
 
 
 def _seconds(dt: datetime) -> int:
+    """Return the seconds from 1970-01-01 to the date and time of `dt`, ignoring its zone."""
     return (dt.replace(tzinfo=None) - _EPOCH) // timedelta(seconds=1)

@@ -140,10 +140,12 @@ def _count_ranges(timing: Timing, after_ms: int, until_ms: int) -> tuple[list[Ta
 
 
 def _between(timing: Timing, after_ms: int, until_ms: int) -> Iterator[Occurrence]:
+    """Return the occurrences after `after_ms`, up to and including `until_ms`."""
     return takewhile(lambda each: each.at_ms <= until_ms, occurrences(timing, after_ms))
 
 
 def _catch_up_limit(catch_up: CatchUp) -> int:
+    """Return how many missed occurrences the catch-up policy runs at most."""
     match catch_up.policy:
         case "none":
             return 0

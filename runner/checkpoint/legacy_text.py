@@ -203,6 +203,7 @@ def heard(by_owner: str | None, alive: Sequence[Attempt], *, of_incarnation: boo
     """Return the `heard` field of a `still_alive` refusal."""
 
     def last_line(attempt: Attempt) -> str:
+        """Return the attempt's newest `cannot_tell` evidence line, or an empty string."""
         return next((line for line in reversed(attempt.evidence.split("\n")) if " lose cannot_tell" in line), "")
 
     if not of_incarnation:
@@ -242,6 +243,7 @@ def notification_env(news: Sequence[News], count: int) -> dict[str, str]:
 
 
 def _news_text(news: News) -> str:
+    """Return the version 1 sentence for a notification event."""
     planned = "" if news.planned_ms is None else instant_text(news.planned_ms)
     more = "" if news.until_ms is None else f" to {instant_text(news.until_ms)}, {news.count} times"
     words = _TEXTS.get(f"{news.kind}, {'over' if news.is_over else news.reason}", _TEXTS[news.kind])
@@ -249,6 +251,7 @@ def _news_text(news: News) -> str:
 
 
 def _news_cause(news: News) -> str:
+    """Return a suffix such as ` (exit code 1)`, or an empty string if the event has no cause."""
     if news.reason == "timeout":
         return " (timeout)"
     statuses = [
@@ -260,6 +263,7 @@ def _news_cause(news: News) -> str:
 
 
 def _news_event(news: News) -> dict[str, object]:
+    """Return an event as a version 1 JSON object, without its unset fields."""
     about = _ABOUT.get(news.kind, "schedule")
     fields: dict[str, object] = {
         "type": _TYPES[news.kind],

@@ -15,9 +15,11 @@ def fill(template: str, fields: object) -> str:
     """Substitute the attributes of `fields`. Their values are never interpreted as template syntax."""
 
     def include(part: re.Match[str]) -> str:
+        """Return an optional section's text if all of its fields are set, else an empty string."""
         return part[1] if all(getattr(fields, name) is not None for name, _ in _FIELD.findall(part[1])) else ""
 
     def substitute(field: re.Match[str]) -> str:
+        """Return a placeholder's value as text, joining a collection with the placeholder's separator."""
         value = getattr(fields, field[1])
         if isinstance(value, dict):
             value = [f"{key} = {each}" for key, each in value.items()]
@@ -40,6 +42,7 @@ def _compile(template: str) -> re.Pattern[str]:
     """Compile a template to a regex in which fields are named groups and bracketed parts are optional."""
 
     def translate(token: re.Match[str]) -> str:
+        """Return the regular expression for one template token: a field, an optional-section bracket or a literal."""
         return f"(?P<{token[1]}>.*?)" if token[1] else {"[": "(?:", "]": ")?"}.get(token[0], re.escape(token[0]))
 
     return re.compile(re.sub(f"{_FIELD.pattern}|.", translate, template), re.DOTALL)

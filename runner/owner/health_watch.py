@@ -68,5 +68,6 @@ def find_problems(
 
 
 def _op(trouble: HealthProblem, *, is_over: bool) -> ClusterTrouble:
+    """Build the op that records the start or the end of a cluster health problem."""
     kind, of = trouble
     return ClusterTrouble(cast("ClusterNewsKind", kind), of, is_over)

@@ -231,6 +231,7 @@ class Loop:
         return found
 
     def _estimate_time(self, before: TimeEstimate | None, committed_ms: int) -> TimeEstimate:
+        """Return a new estimate of cluster time from this voter's clock and its peers' recent readings."""
         mono_s = self._clock.mono_s()
         wall_ms, peers = self._clock.wall_ms(), self._node.clocks()
         clocks = fresh_clocks(wall_ms, peers, mono_s=mono_s, seen_s=self._timing.clock_seen_s)
@@ -260,6 +261,7 @@ class Loop:
         return any(answer.changed for _, answer in done)
 
     def _record_progress(self) -> None:
+        """Increment the step counter that shows the owner loop is not stalled."""
         self._steps += 1
 
 

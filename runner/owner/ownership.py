@@ -176,6 +176,7 @@ class Ownership:
             _log.warning("transferred leadership after losing contact with most workers", leader=leader)
 
     def _resign(self, why: str) -> None:
+        """Give up Raft leadership, if this voter holds it."""
         if self._term is not None:
             self._node.resign(why)
 

@@ -146,6 +146,7 @@ def _refuse(slot: BatchItem, why: NotApplied) -> None:
 
 
 def _callers(slots: Iterable[BatchItem]) -> list[QueuedOp]:
+    """Return the queued ops in a batch, leaving out the ops that the owner generated itself."""
     return [slot.entry for slot in slots if slot.entry is not None]
 
 

@@ -168,12 +168,14 @@ def read(db: sqlite3.Connection, wants: TurnQuery, memory: Memory) -> View:
 
 
 def _worker_capacity(db: sqlite3.Connection, wants: TurnQuery, attempts: ByWorker) -> tuple[WorkerCapacity, ...]:
+    """Return the free capacity of the workers in `wants.roomy`, excluding drained and retired ones."""
     lives = {(contact.worker, contact.incarnation) for contact in wants.roomy}
     barred = {life for life in lives if queries.is_drained_or_retired(db, *life)}
     return tuple(worker_capacities(wants.roomy, attempts, barred, served_s=wants.served_s, poll_s=wants.poll_s))
 
 
 def _scan_retention(db: sqlite3.Connection, wants: TurnQuery) -> ScanResult | None:
+    """Scan the next slice for expired records, or return None if this turn asks for no scan."""
     after = wants.retention_after
     return None if after is None else scan_expired(db, after, wants.ended_ms, wants.now_ms, wants.cluster_version)
 

@@ -143,6 +143,7 @@ def has_left(attempt: Attempt, contact: Contact | None) -> bool:
 
 
 def _since_permit_request_s(ask: PermitRequestSeen | None, served_s: float) -> float:
+    """Return the owner's serving time since a permit request, or infinity if none was seen."""
     return float("inf") if ask is None else served_s - ask.served_s
 
 
@@ -154,6 +155,7 @@ def _fence_reason(attempt: Attempt, contact: Contact | None, *, waited_s: float,
 
 
 def _silence_reason(contact: Contact | None, served_s: float, longest_s: float) -> str | None:
+    """Return `worker_out_of_contact` after `longest_s` of the owner's serving time without a poll, else None."""
     heard_s = 0.0 if contact is None else contact.served_s
     return "worker_out_of_contact" if served_s - heard_s >= longest_s else None
 
@@ -234,6 +236,10 @@ def is_mass_silence(
 
 
 def _can_be_lost(attempt: Attempt) -> bool:
+    """Return whether the failure detector watches this attempt: Admitted, Accepted or Cancelling.
+
+    Webhook deliveries, handed-over attempts and already unresolved cancellations are excluded.
+    """
     if attempt.handed_by is not None or attempt.timeout_ms is not None:
         return False  # handed over, or a webhook with its own timeout
     match attempt.state:

@@ -17,6 +17,7 @@ def sign_of_life(workers: WorkerRegistry, attempts: Iterable[Attempt], served_s:
 
 
 def _why_may_be_running(workers: WorkerRegistry, attempt: Attempt, served_s: float, timing: Timing) -> str | None:
+    """Describe why the worker's polls, or a recent failover, suggest the attempt may still run; else None."""
     worker, contact = attempt.worker, workers.get(attempt.worker)
     if contact is None:
         heard_in_s = timing.contact_s - served_s

@@ -129,4 +129,5 @@ def _value_error(value: object, parameter: Parameter) -> str | None:
 
 
 def _shape_of(value: object) -> Shape:
+    """Return the JSON type of a task argument, treating unrecognized types as strings."""
     return next((shape for kind, shape in _SHAPES if isinstance(value, kind)), "string")

@@ -158,6 +158,7 @@ def fence(commit: Commit, op: FenceOp) -> OpResult:
 def _claim_facts(
     commit: Commit, run: Run, history: runs_of.RunHistory, op: ClaimOp, endpoint: Endpoint | None
 ) -> commands.Facts:
+    """Collect the state that decides a claim: the run, its slot, pool capacity, due time, endpoint and freeze."""
     return commands.Facts(
         run_state=run.state,
         next_n=next_number(commit.head, run, history.attempts),
@@ -192,6 +193,7 @@ def _set(names: tuple[str, ...] | None) -> frozenset[str] | None:
 
 
 def _denied(decision: commands.Decision) -> OpResult:
+    """Convert a Denied decision to an op result with its reason and any state."""
     assert isinstance(decision, Denied), decision
     state = {} if decision.state is None else {"state": decision.state.value}
     return OpResult("denied", decision.reason.value, detail=state)

@@ -160,6 +160,7 @@ def _quiesce(
 
 
 def _is_too_long(op: _Op) -> bool:
+    """Return whether attester, statement and evidence together exceed MAX_ATTESTATION_CHARS."""
     return len(op.attester) + len(op.statement) + len(op.evidence) > MAX_ATTESTATION_CHARS
 
 

@@ -137,6 +137,7 @@ def join_refusal(tables: sqlite3.Connection, op: JoinCredential, now_ms: int) ->
 
 
 def _is_redeemable(credential: Credential, now_ms: int) -> bool:
+    """Return whether the credential's invitation is open and has not expired."""
     return credential.invited is Invited.OPEN and now_ms < credential.invited_until_ms
 
 
@@ -170,11 +171,13 @@ def _store_invitation(commit: Commit, op: AddCredential | RotateCredential, cred
 
 
 def _put(commit: Commit, credential: Credential) -> None:
+    """Store a credential at the commit's revision, and mark it as changed."""
     credentials.put(commit.db, replace(credential, revision=commit.revision))
     _mark_changed(commit, credential.name)
 
 
 def _mark_changed(commit: Commit, name: str) -> None:
+    """Add a credential to the commit's changes, and flag the credentials for reloading."""
     commit.cache.credentials_changed = True
     commit.mark_changed(f"credential:{name}")
 

@@ -132,6 +132,7 @@ def record_end(commit: Commit, run: Run, attempt: Attempt) -> None:
 
 
 def _fact(endpoint: EndpointSpec | DeleteEndpoint | EnableEndpoint) -> Fact:
+    """Return the audit log fact that names an endpoint."""
     return Fact("endpoint", namespace=endpoint.namespace, name=endpoint.name)
 
 

@@ -193,6 +193,7 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
 
 
 def _accept_clock(commit: Commit, op: ops.AcceptClock) -> OpResult:
+    """Record in the audit log that an operator accepted the clock. This handler changes no other state."""
     commit.event(Cause(op.operation.principal, "accept_clock", fact=Fact("clock_accepted")))
     return OpResult("done")
 

@@ -179,6 +179,7 @@ def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult
 
 
 def _render_v1(draft: Draft) -> RenderedNotification:
+    """Render a notification's body and environment in the frozen wording of cluster version 1."""
     body = legacy_text.notification_body(draft.trigger.body, draft.rule, draft.news, draft.count)
     return RenderedNotification(draft.count, body, legacy_text.notification_env(draft.news, draft.count))
 
@@ -210,6 +211,7 @@ def _store_target(commit: Commit, run: Run, target: Target) -> Run:
 
 
 def _update_schedule(commit: Commit, schedule: Schedule, **moves: Unpack[ScheduleMoves]) -> None:
+    """Set fields of a schedule at the commit's revision, and mark it as changed."""
     commit.cache.move_schedule(schedule.schedule_id, revision=commit.revision, **moves)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
@@ -247,6 +249,7 @@ def _emit_and_notify(commit: Commit, schedule: Schedule, news: News) -> None:
 
 
 def _notify(commit: Commit, schedule: Schedule, news: News) -> None:
+    """Pass a schedule's event to the matching rules, unless the schedule is itself a notification rule."""
     if not isinstance(schedule.spec.trigger, OnNews):  # failed notifications cause no notifications
         _notify_rules(commit, schedule.spec.namespace, news)
 
@@ -259,6 +262,10 @@ def _notify_rules(commit: Commit, namespace: str, news: News) -> None:
 
 
 def _subscribes(rule: ScheduleSpec, news: News) -> bool:
+    """Return whether a notification rule matches an event by kind and schedule pattern.
+
+    Endpoint failure and recovery events skip rules that send to that endpoint or have `body = "events"`.
+    """
     trigger = rule.trigger
     assert isinstance(trigger, OnNews)
     kinds = {*trigger.kinds, "recovered"} if trigger.service == "pagerduty" else {*trigger.kinds}

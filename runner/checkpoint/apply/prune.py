@@ -68,6 +68,7 @@ def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) 
 
 
 def _delete_skips(commit: Commit, schedule: Schedule, skips: Sequence[int]) -> None:
+    """Delete a schedule's skip ranges, identified by their `first_ms`, and mark them as changed."""
     for statement in _DELETE_SKIPS:
         commit.tables.execute(statement, (schedule.schedule_id, _json_list(skips)))
     for first_ms in skips:

@@ -65,6 +65,7 @@ def _size(spec: Struct) -> int:
 
 
 def _quota_exceeded(version: int, namespace: str, unit: str, used: int, limit: int, added: int) -> OpResult:
+    """Build the NAMESPACE_FULL refusal, with the usage as fields, or as text before version STORED_FACTS."""
     if version < STORED_FACTS:
         holds = legacy_text.quota_usage(namespace, unit, used, limit, added)
         return OpResult("refused", NAMESPACE_FULL, detail={"holds": holds})

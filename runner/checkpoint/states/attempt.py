@@ -350,6 +350,7 @@ def _is_repeat(attempt: Attempt, command: Command, facts: Facts) -> bool:  # noq
 
 
 def _is_lost(attempt: Attempt, why: str) -> bool:
+    """Return whether the attempt is Unknown or unresolved, and its reason is `why`."""
     return (attempt.state is _UNKNOWN or attempt.unresolved) and attempt.reason == why
 
 

@@ -58,10 +58,12 @@ def in_flight_until_ms(attempt: Attempt) -> int | None:
 
 
 def _outside(name: str, allowed: frozenset[str] | None) -> bool:
+    """Return whether `name` is not allowed; None allows every name."""
     return allowed is not None and name not in allowed
 
 
 def _may_be_in_flight(attempt: Attempt, _: Command, __: Facts, now_ms: int) -> bool:
+    """Return whether the attempt is a webhook delivery whose request may still be in progress."""
     until_ms = in_flight_until_ms(attempt)
     return until_ms is not None and now_ms < until_ms
 
@@ -74,11 +76,13 @@ def _is_other_incarnation(attempt: Attempt, report: Report, facts: Facts, _: int
 
 
 def _is_not_awaited(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
+    """Return True unless the report is a late success of an unanswered delivery that its run still awaits."""
     was_lost = attempt.timeout_ms is not None and attempt.reason == NO_ANSWER
     return not (was_lost and facts.awaited and isinstance(report, Finish) and report.succeeded)
 
 
 def _is_incomplete(_: Attempt, attest: Attest, __: Facts, ___: int) -> bool:
+    """Return whether the attester, statement or evidence is blank."""
     return not all(text.strip() for text in (attest.attester, attest.statement, attest.evidence))
 
 

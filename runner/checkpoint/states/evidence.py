@@ -99,6 +99,7 @@ def is_structured(line: str) -> bool:
 
 
 def decode_report(line: str) -> Fact:
+    """Parse one line of an attempt's evidence, in either the structured or the version 1 text format."""
     if not is_structured(line):
         return legacy_text.parse_report(line)
     at_ms, code, message, fields = _decoder.decode(line)

@@ -191,4 +191,5 @@ def _doubt(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> st
 
 
 def _is_restored(head: Head, at_ms: int) -> bool:
+    """Return whether `at_ms` is at or before the latest restore from backup."""
     return head.restored_ms is not None and at_ms <= head.restored_ms

@@ -218,6 +218,7 @@ def _is_forbidden(history: RunHistory, command: Command) -> bool:
 
 
 def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
+    """Derive an uncancelled run's status from its last attempt; Pending if another attempt is allowed."""
     if (status := _AS_ITS_LAST.get(last.state)) is not None:
         return status
     match last.state:
@@ -234,6 +235,7 @@ def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
 
 
 def _apply_command(history: RunHistory, command: Command, was: RunState, now_ms: int) -> RunHistory:
+    """Return the history after `command`, which must already be allowed in the run's state `was`."""
     match command:
         case Start(attempt):
             assert attempt.n > last_number(history.attempts), "the numbers of attempts only grow"
@@ -262,6 +264,7 @@ def _settle(history: RunHistory, was: RunState, now_ms: int) -> RunHistory:
 
 
 def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
+    """Return the history with cancellation and giving up cleared, a new deadline and a fresh attempt count."""
     n = max(last_number(history.attempts), history.reopened_after)
     return replace(history, cancelled=False, given_up=None, closes_ms=command.closes_ms, reopened_after=n)
 
@@ -296,12 +299,17 @@ def _step_all_attempts(history: RunHistory, command: commands.Cancel | commands.
 
 
 def _step_attempt(attempt: Attempt | None, command: commands.Command, now_ms: int) -> Attempt:
+    """Return the attempt after the state machine has handled `command`, discarding the decision."""
     moved, _ = attempts_of.step(attempt, command, NO_FACTS, now_ms=now_ms)
     assert moved is not None
     return moved
 
 
 def _status_after_cancel(history: RunHistory) -> RunStatus:
+    """Derive a cancelled run's status: Cancelling until every attempt is terminal, then usually Cancelled.
+
+    An attestation, a result that beat the cancellation or an outcome from before a reopening takes precedence.
+    """
     stopping = [attempt for attempt in history.attempts if attempt.state not in attempts_of.TERMINAL]
     if stopping:
         return RunStatus(_CANCELLING, UNRESOLVED if any(attempt.unresolved for attempt in stopping) else None)
@@ -323,6 +331,7 @@ def _as_confirmed(history: RunHistory, status: RunStatus) -> RunStatus:
 
 
 def _status_after_giving_up(history: RunHistory, why: str) -> RunStatus:
+    """Return the status of the run's last launch if it has one, else Skipped with reason `why`."""
     return _last_launch_status(history) or RunStatus(_SKIPPED, why)
 
 
@@ -363,6 +372,7 @@ def _was_delivered(history: RunHistory) -> bool:
 
 
 def _has_attempts_left(history: RunHistory) -> bool:
+    """Return whether failures since the last reopening are below the limit; given-back attempts do not count."""
     if history.attempts_allowed is None:
         return True
     failures = sum(

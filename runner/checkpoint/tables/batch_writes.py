@@ -74,6 +74,7 @@ class TableWriter(Generic[T]):
             db.executemany(sql, map(parameters, records))
 
     def _build_insert(self, mask: _Mask) -> _Statement:
+        """Return the INSERT for the masked, non-derived columns, and a function that reads their values."""
         columns = [name for name in compress(self._paths, mask) if name not in self._derived]
         sql = f"INSERT INTO {self._table} ({', '.join(columns)}) VALUES ({', '.join('?' * len(columns))})"
         return sql, attrgetter(*(self._paths[name] for name in columns))

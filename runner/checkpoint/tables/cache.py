@@ -61,6 +61,7 @@ class _CachedRows:
 
     @property
     def size(self) -> int:
+        """The number of cached schedules, runs and retirement lookups."""
         return len(self.schedules) + len(self.runs) + len(self.retired)
 
 
@@ -90,6 +91,7 @@ class _Changes:
     ended: list[str] = field(default_factory=list)
 
     def __bool__(self) -> bool:
+        """Return whether any change is waiting to be flushed."""
         rows = self.new_runs or self.runs or self.new_attempts or self.attempts or self.schedules or self.endpoints
         return bool(self.head or rows or self.events or self.routine_rows or self.ended)
 
@@ -157,11 +159,13 @@ class Cache:
     # Reads. Rows that are not cached are current in the tables.
 
     def head(self) -> Head:
+        """Return the checkpoint's head, loading and caching it on first use."""
         if self._known.head is None:
             self._known.head = queries.head(self.db)
         return self._known.head
 
     def schedule(self, schedule_id: str) -> Schedule | None:
+        """Return a schedule, loading and caching it on first use, or None if it has no row."""
         found = self._known.schedules.get(schedule_id)
         if found is None:
             found = queries.schedule(self.db, schedule_id)
@@ -255,6 +259,7 @@ class Cache:
     # Writes. Counters are loaded before the change, so that it is not counted twice.
 
     def put_head(self, head: Head) -> None:
+        """Replace the cached head; the next flush writes it."""
         self._known.head = self._changes.head = head
 
     def insert_run(self, run: Run) -> None:
@@ -359,17 +364,20 @@ class Cache:
             self._changes.ended.append(run.run_id)
 
     def _attempt(self, key: tuple[str, int]) -> Attempt:
+        """Return the attempt with this run ID and number, which must be cached."""
         run_id, n = key
         found = find_attempt(self._known.attempts[run_id], n)
         assert found is not None, "a changed attempt is known"
         return found
 
     def _run(self, run_id: str) -> Run:
+        """Return a run that must exist."""
         found = self.run(run_id)
         assert found is not None, "an attempt without its run"
         return found
 
     def _schedule(self, schedule_id: str) -> Schedule:
+        """Return a schedule that must exist."""
         found = self.schedule(schedule_id)
         assert found is not None, "a schedule's row outlives its runs"
         return found

@@ -101,6 +101,7 @@ class Claimable(Struct, frozen=True, gc=False):
 
     @property
     def kind(self) -> Kind:
+        """The kind of work that a worker must support to take this run."""
         return kind_needed(self.needs, self.endpoint)
 
 

@@ -102,6 +102,7 @@ def _next_of(
     pool, namespace, name, _ = among
 
     def first(query: str, bound: int, count: int) -> list[tuple[Claimable, bool]]:
+        """Return up to `count` runs of `query` that a worker can take, each with whether it was tried before."""
         with closing(db.execute(query, (*among, bound, count + MAX_PASSED_OVER))) as rows:
             runs = ((Claimable(run_id, namespace, pool, n, endpoint=name), tried) for run_id, n, tried in rows)
             return list(islice(((run, tried) for run, tried in runs if is_taken(run)), count))

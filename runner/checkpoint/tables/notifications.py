@@ -108,6 +108,7 @@ def uncovered_namespaces(db: sqlite3.Connection, among: Collection[str] | None, 
 
 
 def batch_of(db: sqlite3.Connection, schedule_id: str) -> Batch | None:
+    """Return the notification batch stored for the rule `schedule_id`, or None."""
     row = db.execute(_BATCH, (schedule_id,)).fetchone()
     return None if row is None else Batch(*row)
 

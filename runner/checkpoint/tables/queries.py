@@ -67,6 +67,7 @@ _result_decoder = msgspec.msgpack.Decoder(OpResult)
 
 
 def head(db: sqlite3.Connection) -> Head:
+    """Read the checkpoint's head: cluster identity, owner, epoch, revision, time and freeze state."""
     cluster_id, generation, epoch, owner, revision, now_ms, token_counter, *rest = db.execute(_HEAD).fetchone()
     frozen, restored_ms, forgotten_ms = rest
     register = (cluster_id, generation, epoch, owner, revision, now_ms, token_counter)
@@ -91,6 +92,7 @@ def schedule_named(db: sqlite3.Connection, namespace: str, name: str) -> Schedul
 
 
 def schedule(db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
+    """Return a schedule's row, even a deleted schedule's, or None."""
     row = db.execute(f"{_SCHEDULES} WHERE schedule_id = ?", (schedule_id,)).fetchone()
     return None if row is None else schedule_of(row)
 

@@ -108,4 +108,5 @@ def recent(db: sqlite3.Connection, schedule_id: str, most: int) -> list[str]:
 
 
 def _among(namespaces: Collection[str]) -> str:
+    """Return a SQL `namespace IN (...)` condition with one placeholder per namespace."""
     return f"namespace IN ({', '.join('?' * len(namespaces))})"

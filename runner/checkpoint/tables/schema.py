@@ -339,6 +339,7 @@ def wanted() -> tuple[tuple[str, tuple[tuple[str, str], ...], str], ...]:
 
 
 def _columns(db: sqlite3.Connection, table: str) -> Iterator[tuple[str, str]]:
+    """Yield the name and declared type of each column, in table order."""
     yield from db.execute("SELECT name, type FROM pragma_table_info(?) ORDER BY cid", (table,))
 
 

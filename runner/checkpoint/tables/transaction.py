@@ -70,6 +70,7 @@ class Commit:
     _ordinal: int = 0
 
     def __post_init__(self) -> None:
+        """Copy the commit's time and revision from its head."""
         self.now_ms, self.revision = self.head.now_ms, self.head.revision
 
     @property

@@ -182,6 +182,7 @@ def _planned(span: Span, schedule: Schedule, now_ms: int) -> Steps[Occurrences]:
 
 
 def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedule:
+    """Return the schedule to backfill; raise Problem if it is missing, deleted or cannot be backfilled."""
     row = queries.schedule_named(db, body.namespace, body.name)
     if row is None:
         raise refusal(NO_SUCH_SCHEDULE)
@@ -192,6 +193,7 @@ def _backfillable_schedule(db: sqlite3.Connection, body: BackfillBody) -> Schedu
 
 
 def _range_advice(schedule: Schedule, reached_ms: int) -> str:
+    """Return the fix to suggest for a backfill range that extends beyond `reached_ms`."""
     until = f"end at or before {instant_text(reached_ms)}"
     return until if schedule.enabled else f"{until}, or enable the schedule first"
 

@@ -80,6 +80,7 @@ def _era(schedule: Schedule, at_ms: int) -> tuple[int, int]:
 
 
 def _newest_record(db: sqlite3.Connection, schedule: Schedule, first_ms: int, last_ms: int) -> int | None:
+    """Return the latest scheduled time in the range that has a recorded run or skip, or None."""
     return max(queries.recorded_instants(db, schedule.schedule_id, (first_ms, last_ms), 1, newest=True), default=None)
 
 

@@ -60,4 +60,5 @@ def reject_future_key(db: sqlite3.Connection, *, operation: Operation) -> None:
 
 
 def _refused(detail: str) -> Problem:
+    """Return a 400 Problem."""
     return Problem(400, "Bad Request", detail, "not_done")

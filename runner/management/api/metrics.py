@@ -150,6 +150,7 @@ class _StatusCollector(Collector):
         self._form, self._drained, self._employed, self._wall_s = form, drained, employed, wall_s
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
+        """Yield the cluster's status as gauges, omitting worker, overload and clock gauges if the status lacks them."""
         form = self._form
         yield _gauge("fencepost_owner", "1 if this voter owns the checkpoint.", float(form.owner == form.node))
         yield _gauge("fencepost_epoch", "Epoch of the newest acquisition that this voter has applied.", form.epoch)

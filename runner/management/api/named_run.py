@@ -38,6 +38,7 @@ def _resolve(db: sqlite3.Connection, named: str, principal: Principal, answer: C
     """Call `answer` for a run id, an id suffix or the latest run of NAMESPACE/NAME; raise 404 if that has none."""
 
     def answered(db: sqlite3.Connection, run_id: str) -> object:
+        """Call `answer` for the resolved run ID, supplying `calls`."""
         return answer(db, run_id, calls)
 
     namespace, slash, name = named.partition("/")
@@ -79,6 +80,7 @@ class _Search:
         self._matches.update(each for each in ids if each.endswith(self._ending))
 
     def _further(self) -> Steps[Read]:
+        """Pause for one step, then return the read that continues the search."""
         yield  # to the event loop
         return Read(self.look)
 
@@ -95,6 +97,7 @@ class _Search:
 
 
 def _describe_run(run: Run) -> str:
+    """Return `ID (namespace/schedule, time, state)`."""
     at_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert at_ms is not None, "a run is planned or triggered"
     return f"{run.run_id} ({run.namespace}/{run.schedule}, {instant_text(at_ms)}, {run.state.value})"

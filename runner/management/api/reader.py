@@ -71,6 +71,7 @@ class Reader:
         query = partial(read.query, now_ms=self.clock.wall_ms()) if read.of_clock else read.query
 
         def of_calls(db: sqlite3.Connection) -> object:
+            """Run the query with `calls`, a function that reports why no undrained worker can run a target."""
             return query(db, calls=partial(self.owner.call_trouble, drained=queries.drained(db)))
 
         return of_calls if read.of_calls else query
@@ -79,6 +80,7 @@ class Reader:
         """Run a query in this credential's turn. The turn is checked after waiting for the tables, when many readers wake."""
 
         def query_in_turn(db: sqlite3.Connection) -> tuple[T] | None:
+            """Run the query, charge its time to the account and return `(result,)`; None if it must wait its turn."""
             if not self.turns.has_one(self.account):
                 return None
             with self.turns.taken(self.account, self.clock.mono_s):

@@ -43,6 +43,7 @@ class Router:
         self.endpoints: list[Endpoint] = []
 
     def get(self, path: str, *responses: type) -> Callable[[Parse], Parse]:
+        """Return a decorator that registers a request parser for GET `path`."""
         return lambda parse: self._add(Endpoint("GET", path, parse, responses))
 
     def post(
@@ -57,5 +58,6 @@ class Router:
         return lambda parse: self._add(Endpoint("POST", path, parse, responses, body, precondition, known_refusal))
 
     def _add(self, endpoint: Endpoint) -> Parse:
+        """Register an endpoint and return its parser unchanged."""
         self.endpoints.append(endpoint)
         return endpoint.parse

@@ -57,6 +57,7 @@ def probe_routes(management: Management) -> list[Route]:
     """Return /healthz, /readyz and /metrics for the probes listener. Its unauthenticated responses contain no details."""
 
     async def readyz(request: Request) -> Reply:
+        """Return the readiness status with only a `ready` flag, because this probe is unauthenticated."""
         status = (await probes.get_readyz(management, request)).status
         return Reply(status, b'{"ready":true}' if status == HTTPStatus.OK else b'{"ready":false}')
 

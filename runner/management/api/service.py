@@ -178,6 +178,7 @@ class Management:
         """
 
         def query(db: sqlite3.Connection) -> object:
+            """Prepare the change, or return `parsed.again` if its idempotency key already has a stored result."""
             kept = queries.stored_result(db, operation.key)
             return parsed.query(db) if kept is None else parsed.again
 
@@ -274,6 +275,7 @@ class Management:
         return replace(reply, headers={**reply.headers, RELAYED: "true"})
 
     def _other_owner(self) -> str | None:
+        """Return the owner's name, or None if it is this voter or unknown."""
         owner = self.owner.owner()
         return None if owner == self.name else owner
 

@@ -61,6 +61,7 @@ def _credential(worker: str) -> str:
 
 
 def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Principal) -> Iterator[UncalledForm]:
+    """Yield the accessible task schedules that wait for a capable worker, checking at most MOST_CALLS."""
     drained = queries.drained(db)
     for place, name, digest in task_schedules(db, MOST_CALLS):
         if may_access(principal, place.namespace):
@@ -71,6 +72,7 @@ def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Princ
 
 
 def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
+    """Yield the accessible endpoints that are failing, or disabled with deliveries waiting."""
     for row in queries.endpoints(db, namespaces=principal.namespaces, troubled=True):
         waiting, says = queries.waiting_for(db, row), advice(row)
         if says and (waiting or not row.off):
@@ -120,6 +122,7 @@ def _freeze(freeze: Freeze, principal: Principal) -> FreezeForm:
 
 
 def _voters(status: Status, ahead: Mapping[str, float]) -> list[VoterForm]:
+    """Describe each voter for the status response; `ahead` holds clock offsets in seconds."""
     return [
         VoterForm(
             name=each.name,

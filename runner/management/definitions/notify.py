@@ -31,6 +31,7 @@ def rule_of(body: NotifyBody, schedule_id: str = "") -> ScheduleSpec:
 
 
 def _trigger(body: NotifyBody) -> OnNews:
+    """Build a notification rule's trigger from its event kinds, schedule pattern and body format."""
     kinds, all_namespaces = tuple(sorted(body.on)), body.namespace == "*" or UNSET
     match body.body:
         case "text" | "events" as generic:

@@ -133,12 +133,14 @@ def queue_limit_of(overlap: Overlap, queue_limit: int | None) -> int:
 
 
 def _require_in_range(keys: tuple[str, ...], value: int, most: int) -> None:
+    """Raise BadPolicy at the key path `keys` unless `value` is 1 to `most`."""
     if not 1 <= value <= most:
         shown = value if abs(value) < _LONGEST_SHOWN else "the number"
         raise BadPolicy(keys, f"{shown} is out of range; use 1 to {most}")
 
 
 def _require_unset(key: str, value: int | None, goes_with: Overlap, overlap: Overlap) -> None:
+    """Raise BadPolicy if `value` is set, explaining that `key` requires the overlap policy `goes_with`."""
     if value is not None:
         words = f'{value} requires overlap = "{goes_with}", not "{overlap}"; leave it out or change overlap'
         raise BadPolicy((key,), words)

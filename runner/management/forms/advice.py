@@ -11,4 +11,5 @@ class Advice(NamedTuple):
     command: str | None = None
 
     def __str__(self) -> str:
+        """Return the summary, followed by the fix and its command if there is one."""
         return f"{self.summary}; {self.fix.format(f'`{self.command}`')}" if self.fix else self.summary

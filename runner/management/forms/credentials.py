@@ -21,6 +21,7 @@ def credential_forms(db: sqlite3.Connection, own: Iterable[Principal]) -> list[C
 
 
 def _file_credential(db: sqlite3.Connection, who: Principal) -> CredentialForm:
+    """Describe a credential that is defined in the voter's configuration file."""
     return CredentialForm(
         name=who.name,
         role=who.role,
@@ -32,6 +33,7 @@ def _file_credential(db: sqlite3.Connection, who: Principal) -> CredentialForm:
 
 
 def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int) -> CredentialForm:
+    """Describe a credential stored in the checkpoint, applying invitation and old-token expiry at `now_ms`."""
     is_late = row.invited is Invited.OPEN and now_ms >= row.invited_until_ms
     older_goes_on = row.older_until_ms is not None and now_ms < row.older_until_ms
     return CredentialForm(
@@ -52,4 +54,5 @@ def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int)
 
 
 def _open_attempts(db: sqlite3.Connection, name: str, role: str) -> int | None:
+    """Count a worker credential's open attempts; None for other roles."""
     return credentials.open_attempts(db, name) if role == "worker" else None

@@ -49,4 +49,5 @@ def missed_form(row: SkipRange) -> MissedRangeForm:
 
 
 def _answer(attempt: Attempt) -> str | None:
+    """Return a delivery's result, such as `HTTP 503`, or the attempt's reason if there was no response."""
     return attempt.reason if attempt.http_status is None else f"HTTP {attempt.http_status}"

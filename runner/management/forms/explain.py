@@ -161,11 +161,13 @@ def has_keeper(attempt: Attempt) -> bool:
 
 
 def _is_uncertain(attempt: Attempt) -> bool:
+    """Return whether the attempt is Unknown, or Cancelling and unresolved."""
     lost_stop = attempt.state is AttemptState.CANCELLING and attempt.unresolved
     return attempt.state is AttemptState.UNKNOWN or lost_stop
 
 
 def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
+    """Return sentences on an uncertain attempt: the cause, its permit, its launch and the evidence."""
     wanted = (
         "was cancelled, and its stop is not confirmed" if attempt.state is AttemptState.CANCELLING else "is unknown"
     )
@@ -179,6 +181,7 @@ def _describe_attempt(run: Run, attempt: Attempt) -> list[str]:
 
 
 def _attest_command(attempt: Attempt) -> str:
+    """Return the `fencepost attest` command line for an attempt, with placeholders for the operator to fill in."""
     words = "--attester NAME --statement TEXT --evidence TEXT"
     row = f"{attempt.run_id} {attempt.n} --row-revision {attempt.revision}"
     return f"fencepost attest {row} --config DIR/recovery.toml {words}"
@@ -195,6 +198,7 @@ def _describe_permit(attempt: Attempt) -> str:
 
 
 def _describe_launch(attempt: Attempt, *, has_ended: bool) -> list[str]:
+    """Return sentences on whether the engine accepted an uncertain attempt, and on what remains unknown."""
     if attempt.execution_id is None:
         return ["Not known: whether it was launched, whether it is alive, and how it ended."]
     since = f", started at {instant_text(attempt.started_ms)}" if attempt.started_ms is not None else ""

@@ -170,10 +170,12 @@ def _runs(when: Timing, after_ms: int) -> Iterator[Occurrence]:
 
 
 def _planned(when: Timing, found: Occurrence, start_ms: StartMs | None) -> PlannedForm:
+    """Describe an occurrence by its UTC time, local time and the rule that affects it."""
     return PlannedForm(instant_text(found.at_ms), _local(when, found), _rule(found, start_ms))
 
 
 def _explained(when: Timing, found: Occurrence, start_ms: StartMs | None) -> ExplainedForm:
+    """Describe an occurrence with its explanation, any skip reason and its start time after jitter."""
     starts = None if start_ms is None or found.skipped is not None else start_ms(found.at_ms)
     return ExplainedForm(
         at=instant_text(found.at_ms),
@@ -186,11 +188,13 @@ def _explained(when: Timing, found: Occurrence, start_ms: StartMs | None) -> Exp
 
 
 def _start_ms(row: Schedule, when: Timing, at_ms: int) -> int:
+    """Return when the occurrence at `at_ms` starts, after jitter."""
     (start,) = starts_ms(row.spec, row.schedule_id, when, window_ms(row.spec), (at_ms,))
     return start
 
 
 def _local(when: Timing, found: Occurrence) -> str:
+    """Format an occurrence's time in the schedule's time zone."""
     return local_text(found.at_ms, when.zone)
 
 

@@ -51,6 +51,7 @@ def notify_form(row: Schedule, endpoint: Endpoint | None, waiting: int, tried: i
 
 
 def _delivery_problem(row: Schedule, endpoint: Endpoint | None, tried: int) -> str | None:
+    """Describe why a rule's notifications are not arriving, or return None; `tried` counts undelivered ones."""
     name = f"{row.spec.namespace}/{row.spec.name}"
     if endpoint is not None and state_of(endpoint) != "well":
         return f"its endpoint is {state_of(endpoint)}; see `fencepost endpoints`"

@@ -194,6 +194,7 @@ def _launch(attempt: Attempt) -> _Launch:
 
 
 def _in_full(attempt: Attempt) -> AttemptInFull:
+    """Build the detailed view of an attempt, including its output tail and evidence."""
     return AttemptInFull(
         **_launch(attempt),
         reason=attempt.reason,

@@ -186,4 +186,5 @@ def explain_future(form: ExplainedForm, row: Schedule, blocked: BlockedForm | No
 
 
 def _without_run(at: str, reason: str, says: str | None) -> WhyForm:
+    """Explain an occurrence that has no run, with `says` or else the standard text for `reason`."""
     return WhyForm(at, reason, None, says or _SKIPPED.get(reason, reason))

@@ -49,6 +49,7 @@ class _Planning:
 
     @property
     def has_run_out(self) -> bool:
+        """Whether the schedule has planned its `max_runs`."""
         most = self.schedule.spec.max_runs
         return most is not None and self.planned_runs >= most
 
@@ -195,6 +196,7 @@ def _first_ms(each: Missed | _Due) -> int:
 
 
 def _is_valid_range(missed: Missed) -> bool:
+    """Return whether `count` distinct millisecond timestamps can span exactly the range's first to last."""
     width_ms = missed.last_ms - missed.first_ms
     return missed.count == 1 if width_ms == 0 else 1 < missed.count <= width_ms + 1
 

@@ -92,6 +92,7 @@ def _parts(skip: SkipRange, sliced: SkipSlice) -> list[Part]:
 
 
 def _joined(parts: Sequence[Part]) -> Part:
+    """Merge ordered parts into one that spans them and has their total count."""
     return parts[0][0], parts[-1][1], sum(count for _, _, count in parts)
 
 

@@ -67,6 +67,7 @@ def get_workers(request: Request) -> ParsedRequest:
     allow_only(request, set())
 
     async def answer(voter: Voter) -> Reply:
+        """Reply with the owner's list of workers, as the caller may see it."""
         employed = voter.bearers.names("worker")
         return json_reply(await voter.node.read(lambda db: workers_form(db, voter.owner, request.principal, employed)))
 
@@ -75,6 +76,7 @@ def get_workers(request: Request) -> ParsedRequest:
 
 @router.post("/v1/freeze", EmptyBody, changes.Frozen)
 def post_freeze(request: Request) -> ParsedRequest:
+    """Parse a request to freeze the cluster, which stops new launches except notifications."""
     plain_body(request, EmptyBody)
     return Change(lambda operation, _: SetFrozen(operation, frozen=True))
 
@@ -87,6 +89,7 @@ def post_unfreeze(request: Request) -> ParsedRequest:
 
 @router.post("/v1/drain", WorkerBody, changes.Drained, precondition=_require_known_worker)
 def post_drain(request: Request) -> ParsedRequest:
+    """Parse a request to stop assigning new runs to a worker."""
     body = plain_body(request, WorkerBody)
     return Change(lambda operation, _: SetDrained(operation, body.worker, drained=True))
 
@@ -99,18 +102,21 @@ def post_undrain(request: Request) -> ParsedRequest:
 
 @router.post("/v1/clock/accept", EmptyBody, changes.Decided)
 def post_accept_clock(request: Request) -> ParsedRequest:
+    """Parse a request to accept a clock step, so that planning resumes."""
     plain_body(request, EmptyBody)
     return Change(lambda operation, _: AcceptClock(operation))
 
 
 @router.post("/v1/backup", BackupBody, changes.Decided)
 def post_backup(request: Request) -> ParsedRequest:
+    """Parse a request to record that a backup was taken. It does not create a backup."""
     body = plain_body(request, BackupBody)
     return Change(lambda operation, _: NoteBackup(operation, body.voter, body.applied_index))
 
 
 @router.post("/v1/voters/replace", ReplaceBody, changes.Replaced)
 def post_replace_voter(request: Request) -> ParsedRequest:
+    """Parse a request to accept a voter's replacement disk. The set of voters does not change."""
     body = plain_body(request, ReplaceBody)
     return OwnerRequest(
         lambda voter: replace_disk(voter.node, voter.owner, body, request.principal.name), is_change=True

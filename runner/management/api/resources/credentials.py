@@ -67,6 +67,7 @@ def get_credentials(request: Request) -> ParsedRequest:
     allow_only(request, set())
 
     async def answer(voter: Voter) -> Reply:
+        """Reply with the replicated credentials and those in this voter's configuration."""
         return json_reply(await voter.node.read(partial(credential_forms, own=voter.bearers.own)))
 
     return OwnerRequest(answer)
@@ -74,6 +75,7 @@ def get_credentials(request: Request) -> ParsedRequest:
 
 @router.post("/v1/credentials/add", AddCredentialBody, changes.Invited, precondition=_require_unused_name)
 def post_add_credential(request: Request) -> ParsedRequest:
+    """Parse a request to add a credential by invitation; reject invalid scopes and roles the caller cannot grant."""
     body, who = plain_body(request, AddCredentialBody), request.principal
     if body.role not in HANDS_OUT[who.role]:
         may = " or ".join(HANDS_OUT[who.role])
@@ -97,6 +99,7 @@ def post_add_credential(request: Request) -> ParsedRequest:
 
 @router.post("/v1/credentials/rotate", RotateCredentialBody, changes.Invited)
 def post_rotate_credential(request: Request) -> ParsedRequest:
+    """Parse a request to open a new invitation for an existing credential."""
     body, who = plain_body(request, RotateCredentialBody), request.principal
     return Change(
         lambda operation, _: RotateCredential(operation, body.name, body.invitation, HANDS_OUT[who.role]),
@@ -106,12 +109,14 @@ def post_rotate_credential(request: Request) -> ParsedRequest:
 
 @router.post("/v1/credentials/revoke", RevokeCredentialBody, changes.Revoked)
 def post_revoke_credential(request: Request) -> ParsedRequest:
+    """Parse a request to revoke a credential or, with `older`, only its previous token."""
     body, who = plain_body(request, RevokeCredentialBody), request.principal
     return Change(lambda operation, _: RevokeCredential(operation, body.name, body.older, HANDS_OUT[who.role]))
 
 
 @router.post(JOIN, JoinBody, changes.Joined, known_refusal=_known_join_refusal)
 def post_join(request: Request) -> ParsedRequest:
+    """Parse a request to redeem the invitation sent as bearer token, registering the digest of a new token."""
     body = plain_body(request, JoinBody)
     if not is_one_plain_line(body.host):
         raise parameters.bad_request("host is not one line of plain text.")

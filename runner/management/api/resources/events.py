@@ -35,6 +35,7 @@ router: Final = Router()
 
 @router.get("/v1/events", EventForm)
 def get_events(request: Request) -> ParsedRequest:
+    """Parse a request for a page of the audit log."""
     allow_only(request, {"run_id", "schedule", "changes", "before", "limit"})
     return Read(
         partial(
@@ -83,6 +84,7 @@ def events(
 
 
 def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mapping[str, tuple[str, str]]:
+    """Map the ID of each run in `events` to its namespace and schedule name."""
     return queries.schedules_of(db, {event.run_id for event in events if event.run_id is not None})
 
 

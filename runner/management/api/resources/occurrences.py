@@ -65,6 +65,7 @@ router: Final = Router()
 
 @router.get("/v1/next", PlannedForm, ExplainedForm)
 def get_next(request: Request) -> ParsedRequest:
+    """Parse a request for one schedule's next occurrences, optionally with explanations."""
     allow_only(request, {"namespace", "name", "n", "after", "explain"})
     return Read(
         partial(
@@ -81,11 +82,13 @@ def get_next(request: Request) -> ParsedRequest:
 
 @router.get("/v1/upcoming", UpcomingForm)
 def get_upcoming(request: Request) -> ParsedRequest:
+    """Parse a request for the soonest occurrences across schedules, which only the owner can answer."""
     allow_only(request, {"until", "limit"})
     until_ms = parameters.instant_ms(request, "until")
     limit = number(request, most=MOST_UPCOMING)
 
     async def answer(voter: Voter) -> Read:
+        """Ask the owner which schedules are due soonest, and return the read that describes them."""
         soonest = voter.owner.upcoming(LATEST_INSTANT_MS if until_ms is None else until_ms, limit)
         return Read(partial(upcoming, principal=request.principal, schedule_ids=soonest), of_calls=True, of_clock=True)
 
@@ -94,6 +97,7 @@ def get_upcoming(request: Request) -> ParsedRequest:
 
 @router.get("/v1/why", WhyForm)
 def get_why(request: Request) -> ParsedRequest:
+    """Parse a request to explain why a schedule's occurrences in a range ran or not; by default, the last day's."""
     allow_only(request, {"namespace", "name", "from", "to"})
     named, last = parameters.schedule(request), request.query.get("to", "")
     if "from" not in request.query:

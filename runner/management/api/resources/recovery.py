@@ -62,6 +62,7 @@ router: Final = Router()
 
 @router.get("/v1/unknown", UnknownForm)
 def get_unknown(request: Request) -> ParsedRequest:
+    """Parse a request for a page of the attempts that need an attestation."""
     allow_only(request, {"worker", "incarnation", "after", "limit"})
     return Read(
         partial(
@@ -77,6 +78,7 @@ def get_unknown(request: Request) -> ParsedRequest:
 
 @router.post("/v1/attest", AttestBody, changes.Attested, precondition=require_visible_runs)
 def post_attest(request: Request) -> ParsedRequest:
+    """Parse an attestation that one attempt has stopped."""
     body = plain_body(request, AttestBody)
     check_statement(body)
     return Change(lambda operation, _: attest_op(body, operation), ATTESTING)
@@ -84,6 +86,7 @@ def post_attest(request: Request) -> ParsedRequest:
 
 @router.post("/v1/attest/incarnation", AttestIncarnationBody, changes.IncarnationAttested)
 def post_attest_incarnation(request: Request) -> ParsedRequest:
+    """Parse an attestation that the listed attempts of one worker incarnation have stopped."""
     body = plain_body(request, AttestIncarnationBody)
     check_statement(body)
     return Change(lambda operation, _: attest_incarnation_op(body, operation), ATTESTING)
@@ -122,6 +125,7 @@ def unknown(
 
 
 def _cursor(attempt: Attempt) -> str:
+    """Return the paging cursor that continues after this attempt."""
     return "/".join(map(str, (attempt.worker, attempt.incarnation, attempt.run_id, attempt.n)))
 
 

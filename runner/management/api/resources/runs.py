@@ -81,6 +81,7 @@ router: Final = Router()
 
 @router.get("/v1/runs", RunForm, RangeForm)
 def get_runs(request: Request) -> ParsedRequest:
+    """Parse a request for a filtered page of runs and skipped ranges."""
     allow_only(request, {"schedule", "not", "state", "worker", "since", "until", "before", "limit"})
     without = request.query.get("not")
     return Read(
@@ -100,6 +101,7 @@ def get_runs(request: Request) -> ParsedRequest:
 
 @router.get("/v1/runs/{id}", ShowForm)
 def get_run(request: Request) -> ParsedRequest:
+    """Parse a request for one run's details, by its ID or a unique suffix of it."""
     allow_only(request, set())
     principal = request.principal
     return resolve_run(request.params["id"], principal, lambda db, run_id, calls: show(db, principal, run_id, calls))
@@ -113,6 +115,7 @@ def get_output(request: Request) -> ParsedRequest:
 
 @router.get("/v1/history", SpanForm)
 def get_history(request: Request) -> ParsedRequest:
+    """Parse a request for run counts in consecutive intervals of `span_s` seconds."""
     allow_only(request, {"until", "span_s", "limit"})
     until_ms = parameters.instant_ms(request, "until")
     span_s = number(request, "span_s", SPAN_S, most=MOST_SPAN_S)
