@@ -219,6 +219,7 @@ def main() -> int:
 
 
 def _out_of_time(_signum: int, _frame: FrameType | None) -> None:
+    """Abort the benchmark by raising Failed; the signal handler for `--budget`."""
     raise Failed("timed out; raise --budget, or request fewer rounds, rows or scenarios")
 
 

@@ -148,11 +148,13 @@ class StdinAliases:
 
 
 def _old_options(command: str) -> tuple[str, ...]:
+    """Return the names of the deprecated options that a standard-input command still accepts."""
     paging = ("limit", "after") if command in {"schedules", "unknown"} else ()
     return ("credential", *paging) if command in _STDIN_COMMANDS else ()
 
 
 def _expects_value(word: str) -> bool:
+    """Return whether `word` is a long option that takes the next word as its value."""
     return word.startswith("--") and "=" not in word and word not in _FLAGS
 
 

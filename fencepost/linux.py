@@ -26,6 +26,7 @@ def pidfd_send_signal(handle: int, number: int) -> None:
 
 
 def _raise_on_errno(result: int) -> int:
+    """Return a libc call's result; raise OSError from errno if it is negative."""
     if result < 0:
         raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
     return result

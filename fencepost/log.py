@@ -23,6 +23,7 @@ class _Logger:
         )
 
     def __getattr__(self, method: str) -> object:
+        """Delegate to structlog if it is configured, otherwise to the standard logging module."""
         return getattr(self._configured if structlog.is_configured() else self._standard, method)
 
 

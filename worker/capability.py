@@ -26,6 +26,7 @@ class LaunchCapability:
     def __init__(
         self, run_id: str, attempt: int, token: int, *, mint: object, expires_at_s: float = float("inf")
     ) -> None:
+        """Raise CapabilityMisuse unless `mint` is the ledger's MINT sentinel."""
         if mint is not MINT:
             raise CapabilityMisuse("only the ledger makes launch capabilities")
         self._run_id = run_id

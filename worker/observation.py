@@ -22,7 +22,8 @@ class ActiveAttempt(Protocol):
         ...
 
     @property
-    def kind(self) -> str: ...
+    def kind(self) -> str:
+        """The kind of target that the attempt runs."""
 
     @property
     def pool(self) -> str: ...

@@ -190,6 +190,7 @@ class OutputLog:
         return {"event": event, "level": "info", "at": at, "worker": self._ledger.worker, **labels, **extra}
 
     def _path(self, cursor: _Cursor) -> Path:
+        """Return the file in which the cursor is saved."""
         return self._cursors / f"{cursor.run_id}.{cursor.attempt}.json"
 
     def _save(self, cursor: _Cursor) -> None:

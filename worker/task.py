@@ -90,6 +90,7 @@ def task(
         raise ValueError(f'task {name}: invalid isolation {isolation!r}; use "process" or leave it out')
 
     def register(function: Callable[Concatenate[Run, P], R]) -> Callable[Concatenate[Run, P], R]:
+        """Register and return the function; reject a generator, a missing run parameter or a name used elsewhere."""
         code = getattr(function, "__code__", None)
         if code is not None and code.co_argcount == 0 and not code.co_flags & inspect.CO_VARARGS:
             raise TypeError(f"task {name}: {code.co_name}() has no parameter for the run; write {code.co_name}(run)")

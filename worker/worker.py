@@ -261,6 +261,7 @@ class Worker:
         return [key for key, watched in self._live.items() if not (self._hands_over and watched.outlives_worker)]
 
     def _in_process_attempts(self) -> list[Key]:
+        """Return the keys of the active attempts that would not survive this process's exit."""
         return [key for key, watched in self._live.items() if not watched.outlives_worker]
 
     async def _wait_until_empty(self, left: Callable[[], Collection[Key]], within_s: float | None) -> None:
@@ -293,6 +294,7 @@ class Worker:
         _log.info("drained", left_running=len(self._live))
 
     def _track_task(self, task: asyncio.Task[object]) -> None:
+        """Keep a reference to the task until it finishes."""
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 

@@ -68,6 +68,7 @@ class Members:
         return ids.get(views[0].get("leader")) if len(same) == 1 else None
 
     def change(self) -> bytes:
+        """Return a raw HTTP request that creates one new key."""
         return self._dialect.request(list(islice(self._fresh, 1)))
 
     def accepted(self, answer: wire.Answer) -> bool:

@@ -41,6 +41,7 @@ def versions() -> dict[str, str]:
 
 
 def _run_install_step(argv: list[str]) -> None:
+    """Run a command; raise Missing if it fails or exceeds INSTALL_S."""
     try:
         done = subprocess.run(argv, capture_output=True, text=True, timeout=INSTALL_S, check=False)
     except subprocess.TimeoutExpired:

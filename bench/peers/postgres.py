@@ -94,6 +94,7 @@ def running(folder: Path) -> Iterator[Postgres]:
 
 
 def _call(argv: list[str], user: str | None) -> str:
+    """Run a command, as `user` if given, and return its stripped output; raise Failed if it fails."""
     done = subprocess.run(
         argv,
         capture_output=True,

@@ -127,6 +127,7 @@ class Procrastinate:
         self._present = None
 
     def _start_workers(self, crew: WorkerConfig) -> None:
+        """Replace the running workers, unless they already match, and wait until the new ones register."""
         if crew == self._present:
             return
         self.stop()

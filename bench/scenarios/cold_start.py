@@ -118,6 +118,7 @@ def _time_replacement(voters: Runners, runs: int) -> float:
     runners.call("voter", "replace", name, "--config", str(voters.cluster / "operator.toml"))
 
     def has_caught_up() -> bool:
+        """Return whether the replacement reports every voter as voting and has all the runs."""
         status = voters.get_json(name, "/v1/status")
         all_vote = status is not None and all(each["suffrage"] == "voter" for each in status["voters"])
         return all_vote and status["runs"]["Succeeded"] >= runs

@@ -58,6 +58,7 @@ async def _compare_rates(folder: Path, rounds: int, commands: int) -> tuple[list
 
 
 async def _commands_per_s(commands: int, one: Callable[[int], Awaitable[None]]) -> float:
+    """Await `one(n)` for each command number, AT_ONCE at a time, and return the rate."""
     room = asyncio.Semaphore(AT_ONCE)
 
     async def in_turn(number: int) -> None:
@@ -70,11 +71,13 @@ async def _commands_per_s(commands: int, one: Callable[[int], Awaitable[None]]) 
 
 
 async def _run_with_asyncio() -> None:
+    """Run `true` as a plain asyncio subprocess, as the baseline."""
     pipe, nothing = asyncio.subprocess.PIPE, asyncio.subprocess.DEVNULL
     await (await asyncio.create_subprocess_exec("true", stdin=nothing, stdout=pipe, stderr=pipe)).communicate()
 
 
 async def _run_with_engine(engine: CommandEngine, turn: int, number: int) -> None:
+    """Run `true` through the engine and assert success; `turn` and `number` make the run ID unique."""
     run_id = f"{turn}-{number}"
     binding = Binding("c", 1, "bench", "s", "o", run_id, 1, "n", 1, "w", "i", "l", "d", "default")
     claim = Claim(binding, "s", "2026-01-01T00:00:00Z", "k", CommandTarget(("true",)), 0)

@@ -33,6 +33,7 @@ def run(folder: Path, rounds: int, each_second: int) -> None:
         cluster.steady(each_second, STEP_S)  # warm-up
 
         def once() -> None:
+            """Record one steady-load measurement without console pages open and one with them."""
             looked[False].append(cluster.steady(each_second, STEP_S))
             with _open_pages(voters):
                 looked[True].append(cluster.steady(each_second, STEP_S))
@@ -41,6 +42,7 @@ def run(folder: Path, rounds: int, each_second: int) -> None:
     alone, watched = looked[False], looked[True]
 
     def row(what: str, name: str) -> list[str]:
+        """Return a table row of process `name`'s CPU time per job without and with open pages."""
         pair = [[seen.cpu_ms[name] for seen in turns] for turns in (alone, watched)]
         return [what, *(spread(each, 2) for each in pair), ratio(pair[1], pair[0]), ""]
 

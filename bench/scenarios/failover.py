@@ -77,6 +77,7 @@ async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
     accepted: asyncio.Future[float] = asyncio.get_running_loop().create_future()
 
     async def attempt(port: int) -> None:
+        """Send one change; resolve `accepted` with the time if it succeeds, or fail it on a permanent refusal."""
         try:
             async with asyncio.timeout(ATTEMPT_S):
                 answer = await wire.ask(port, cluster.change())
@@ -90,6 +91,7 @@ async def first_accepted(cluster: Cluster, ports: Sequence[int]) -> float:
             accepted.set_exception(Failed(f"a change was refused: {answer.status} {answer.body[:300]!r}"))
 
     async def probe_forever() -> None:
+        """Start an attempt every POLL_S on the ports in rotation, without waiting for earlier attempts."""
         async with asyncio.TaskGroup() as group:
             for port in cycle(ports):
                 group.create_task(attempt(port))

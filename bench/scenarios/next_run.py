@@ -62,12 +62,14 @@ def run(count: int) -> None:
 
 
 def _lookup_ms(timing: Timing, after_ms: int) -> float:
+    """Time one `next_run` call."""
     began_s = time.perf_counter()
     next_run(timing, after_ms)
     return (time.perf_counter() - began_s) * MS
 
 
 def _parse_ms(timing: Timing) -> str:
+    """Clear the parser's cache and time one parse of the cron expression; return `-` for other triggers."""
     if not isinstance(timing.trigger, Cron):
         return "-"
     parse.cache_clear()

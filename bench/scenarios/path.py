@@ -51,6 +51,7 @@ def run(folder: Path, most: int, size: Size, peer_names: Sequence[str], *, with_
     worker, target = (noop_tasks.WORKER, noop_tasks.TARGET) if with_tasks else (product.NOOP, product.COMMAND)
 
     def once() -> None:
+        """Measure a fresh cluster, then any peers, and append the results to `rounds`."""
         place = folder / f"path{len(rounds)}"
         place.mkdir()
         with runners.running(place / "ours") as voters:
@@ -101,9 +102,11 @@ def _peers(names: Sequence[str]) -> Peers | None:
 
 
 def _print_tables(ours: Sequence[RoundResult], beside: Sequence[PeerResults], size: Size) -> None:
+    """Print throughput, start latency, burst and CPU tables that compare Fencepost with its peers."""
     theirs = [each.procrastinate for each in beside if each.procrastinate]
 
     def row(what: str, figure: Callable[[RoundResult], float], digits: int, wanted: str) -> list[str]:
+        """Return a table row: the label, `figure` for Fencepost and Procrastinate, their ratio and the target."""
         a, b = [figure(seen) for seen in ours], [figure(seen) for seen in theirs]
         return [what, spread(a, digits), spread(b, digits), ratio(a, b), wanted]
 

@@ -46,6 +46,7 @@ def run(folder: Path, rows: int, times: int, warm_s: float, counted_s: float) ->
 
 
 def _rss(cluster: Voters) -> list[float]:
+    """Wait for a leader, then return each voter's resident memory in MiB."""
     leader_of(cluster)
     return [cluster.processes.rss_mib(name) for name in cluster.ports]
 
@@ -73,6 +74,8 @@ def _one_restarted(cluster: Voters) -> float:
 
 
 def _caught_up(cluster: Voters, name: str, index: int) -> Callable[[], bool]:
+    """Return a predicate for whether voter `name` knows a leader and has applied log entry `index`."""
+
     def look() -> bool:
         view: Any = cluster.status(name)
         return bool(view and view["leader"] and view["applied_index"] >= index)

@@ -121,6 +121,7 @@ class Filled:
         return ops.AdmitOp(WORKER, binding_of(queries.head(self.db), run, attempt), "x1")
 
     def _report_op(self, run_id: str) -> ops.ReportOp:
+        """Return the operation that reports the run's first attempt as succeeded."""
         finish = Finish(
             run_id=run_id,
             attempt=1,
@@ -219,6 +220,7 @@ _COPIED: Final = {
 
 
 def _copied_run_row(first_ms: int, revision: int, n: int) -> tuple[str | int, ...]:
+    """Return the values that distinguish the `n`th synthetic run: IDs, name, time, revision and key."""
     at_ms, which = first_ms + n * GAP_MS, n % SCHEDULES
     stamp = f"{at_ms:012x}"
     run_id = f"{stamp[:8]}-{stamp[8:]}-8000-8000-{n:012x}"
@@ -230,6 +232,7 @@ def _schedule_id(n: int) -> str:
 
 
 def _spec(n: int) -> schedule_spec.ScheduleSpec:
+    """Return the `n`th benchmark schedule, which runs `true` every second."""
     return schedule_spec.ScheduleSpec(
         namespace="bench",
         name=f"s{n:03d}",

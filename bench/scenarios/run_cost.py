@@ -43,6 +43,7 @@ class Replicas:
     """
 
     def __init__(self, folder: Path) -> None:
+        """Open a leader's and a follower's checkpoint store in `folder`."""
         identity = Identity(CLUSTER, 1, "node1", "0" * 32, {"node1": "0" * 32})
         self.leader = CheckpointStore(folder / "leader.db", identity, Checkpoint(CLUSTER))
         self.follower = CheckpointStore(folder / "follower.db", identity, Checkpoint(CLUSTER))
@@ -118,6 +119,7 @@ def _run_once(replicas: Replicas, schedule_ids: Sequence[str]) -> None:
 
 
 def _plan_op(schedule_id: str, now_ms: int, db: sqlite3.Connection) -> ops.Materialise:
+    """Return the operation that creates one run of the schedule, due at `now_ms`."""
     row = queries.schedule(db, schedule_id)
     assert row is not None
     return ops.Materialise(schedule_id, row.definition_revision, row.watermark_ms, now_ms, missed=(), due=(now_ms,))
@@ -144,6 +146,7 @@ def _finish_op(run_id: str, now_ms: int) -> ops.ReportOp:
 
 
 def _spec(n: int) -> schedule_spec.ScheduleSpec:
+    """Return the `n`th benchmark schedule, which calls the `noop` task every second."""
     return schedule_spec.ScheduleSpec(
         namespace="bench",
         name=f"s{n:03d}",

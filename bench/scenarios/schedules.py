@@ -120,5 +120,6 @@ def _pulse_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
 
 
 def _rows(filled: Filled, schedule_ids: tuple[str, ...]) -> list[Schedule]:
+    """Read the given schedules, omitting any that do not exist."""
     found = (queries.schedule(filled.db, schedule_id) for schedule_id in schedule_ids)
     return [row for row in found if row is not None]

@@ -28,6 +28,7 @@ def run(folder: Path, rounds: int) -> None:
 
 
 async def _measure(folder: Path, rounds: int) -> list[tuple[str, str]]:
+    """Return each benchmark task's name and median CPU milliseconds per call, after a warm-up call."""
     from bench.support import start_tasks  # noqa: PLC0415 - registers tasks, which only this scenario needs
 
     tasks, clock, rows = signatures(registered()), SystemClock(), []
@@ -45,6 +46,7 @@ async def _measure(folder: Path, rounds: int) -> list[tuple[str, str]]:
 
 
 async def _call(engine: Engine, task: str, run_id: str) -> None:
+    """Run a task to completion through the engine and assert that it succeeded."""
     at = "2026-01-01T00:00:00Z"
     binding = Binding("c", 1, "demo", "s", at, run_id, 1, "node1", 1, "w1", "i", "l", "d", "default")
     claim = Claim(binding, "starts", at, "k" * 64, TaskTarget(task), 0)

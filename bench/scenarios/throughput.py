@@ -59,6 +59,7 @@ def over_http(port: int, who: str, load: Load) -> Measured:
 
 
 def _print(shape: Shape, seen: Mapping[str, list[Measured]]) -> None:
+    """Print each system's throughput and latency, the ratios to etcd, and a note if a client was saturated."""
     rows = [
         [
             name,
@@ -84,6 +85,7 @@ def _print(shape: Shape, seen: Mapping[str, list[Measured]]) -> None:
 
 
 def _ratios(name: str, ours: list[Measured], theirs: list[Measured]) -> list[str]:
+    """Return a table row of the median per-round ratios of throughput, p50 and p99."""
     pairs = list(zip(ours, theirs, strict=True))
     return [
         name,

@@ -26,6 +26,7 @@ def run(folder: Path, most: int, size: Size) -> None:
         }
 
         def once() -> None:
+            """Record one burst with TLS and one without, alternating the order between calls."""
             for tls in (False, True) if len(turns[True]) % 2 == 0 else (True, False):
                 turns[tls].append(by_tls[tls].burst(size.burst))
 

@@ -100,6 +100,7 @@ def _late(folder: Path, url: str, slots: int, late_s: int) -> tuple[list[float],
 
 
 def _take_latencies(url: str, query: str = "") -> list[float]:
+    """Fetch and clear the delivery latencies, in milliseconds, that the receiver has recorded."""
     with urlopen(f"{url}/late{query}") as answer:  # noqa: S310 - our own process
         found: list[float] = json.load(answer)
     return found
@@ -120,6 +121,7 @@ def _hook(folder: Path) -> Iterator[str]:
 
 
 def _listens(url: str) -> bool:
+    """Return whether the receiver responds; the probe clears its recorded latencies."""
     try:
         _take_latencies(url)
     except OSError:
@@ -141,6 +143,7 @@ async def _compare_rates(url: str, rounds: int, deliveries: int) -> tuple[list[f
 
 
 async def _deliveries_per_s(deliveries: int, one: Callable[[int], Awaitable[None]]) -> float:
+    """Await `one(n)` for each delivery number, AT_ONCE at a time, and return the rate."""
     room = asyncio.Semaphore(AT_ONCE)
 
     async def in_turn(number: int) -> None:

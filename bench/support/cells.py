@@ -39,6 +39,7 @@ class Cells:
     version = 1
 
     def create(self, db: sqlite3.Connection) -> None:
+        """Create the `cell` table."""
         db.execute(
             "CREATE TABLE cell (key BLOB PRIMARY KEY, version INTEGER NOT NULL, value BLOB NOT NULL) WITHOUT ROWID"
         )
@@ -65,6 +66,7 @@ class Cells:
 
 
 def _set(db: sqlite3.Connection, op: CompareAndSet) -> bool:
+    """Write the cell if it has the expected version, or is absent as expected; return whether it was written."""
     if op.expected == ABSENT:
         return db.execute(_CREATE, (op.key, op.value)).rowcount == 1
     return db.execute(_CHANGE, (op.value, op.key, op.expected)).rowcount == 1

@@ -29,9 +29,11 @@ class Fencepost:
         self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/msgpack"}
 
     def request(self, ops: Sequence[CompareAndSet]) -> bytes:
+        """Return a raw HTTP request that proposes `ops` as one command."""
         return wire.request("/bench/cells", encode(ops), self._headers)
 
     def accepted(self, answer: wire.Answer, ops: int) -> bool:
+        """Return whether all `ops` operations succeeded."""
         return answer.body == b"\x01" * ops
 
 
@@ -39,6 +41,7 @@ class Etcd:
     """etcd's JSON gateway: one transaction that puts the keys if none exists."""
 
     def request(self, ops: Sequence[CompareAndSet]) -> bytes:
+        """Return a raw HTTP request for one transaction that creates all the keys if none exists."""
         keys = [b64encode(op.key).decode() for op in ops]
         compare = [{"key": key, "target": "CREATE", "create_revision": "0"} for key in keys]
         put = [

@@ -70,6 +70,7 @@ def reporting_steal() -> Iterator[None]:
     ended, shares = Event(), [0.0]
 
     def watch() -> None:
+        """Append the share of stolen CPU time to `shares` every second until `ended` is set."""
         before = first
         while not ended.wait(1.0):
             now = _cpu_ticks()
@@ -90,6 +91,7 @@ def reporting_steal() -> Iterator[None]:
 
 
 def _cpu_ticks() -> list[int]:
+    """Return the host's cumulative CPU ticks by state, in the order of /proc/stat."""
     line, _, _ = Path("/proc/stat").read_text(encoding="utf-8").partition("\n")
     return [int(each) for each in line.split()[1:]]
 

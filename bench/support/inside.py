@@ -40,6 +40,7 @@ async def fill(node: Node, rows: int) -> float:
     commands = iter([FILL_OPS] * (rows // FILL_OPS) + [rows % FILL_OPS] * (rows % FILL_OPS > 0))
 
     async def work() -> None:
+        """Propose batches of new cells, one at a time, until the shared `commands` iterator is exhausted."""
         for size in commands:  # shared between the clients
             assert await _propose_creations(node, encode(list(islice(fresh, size))), size), (
                 "leadership ended while filling"
@@ -52,6 +53,7 @@ async def fill(node: Node, rows: int) -> float:
 
 
 async def _propose_creations(node: Node, command: bytes, size: int) -> bool:
+    """Propose a command and return whether all its `size` cells are known to have been created."""
     try:
         return (await node.propose(command)).result == b"\x01" * size
     except (NotApplied, OutcomeUnknown):

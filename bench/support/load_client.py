@@ -50,6 +50,7 @@ class Client(asyncio.Protocol):
         self.ended.set()
 
     def _ask(self) -> None:
+        """Send a request for the next batch of operations and record the send time."""
         raw = self._dialect.request(list(islice(self._fresh, self._size)))
         self._sent_s = time.perf_counter()
         self._transport.write(raw)

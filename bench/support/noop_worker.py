@@ -28,6 +28,7 @@ class NoopWork:
         """Do nothing: it has ended."""
 
     async def observe(self) -> Outcome:
+        """Report success immediately."""
         return Outcome(succeeded=True, reason=None, exit_code=0, ended_ms=self._clock.wall_ms())
 
     def release(self) -> None:
@@ -58,6 +59,7 @@ class NoEngine(HostEngine):
     def read_output(
         self, run_id: str, attempt: int, stream: str, offset: int, most: int, *, back: bool = False
     ) -> tuple[int, bytes]:
+        """Return empty output."""
         del run_id, attempt, stream, most
         return 0 if back else offset, b""
 

@@ -129,6 +129,7 @@ def free_base_port(offsets: Sequence[int]) -> int:
 
 
 def _bind_port(stack: ExitStack, port: int) -> int:
+    """Bind a loopback port (0 for any) until `stack` closes, and return its number."""
     probe = stack.enter_context(socket.socket())
     probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     probe.bind(("127.0.0.1", port))

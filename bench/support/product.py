@@ -142,6 +142,7 @@ class Product:
         return self._get_from_owner("/v1/status")
 
     def _get_from_owner(self, path: str) -> Any:  # noqa: ANN401 - JSON
+        """GET JSON from the owner, retrying until it responds."""
         return self._voters.processes.wait_for(f"{path} of the owner", lambda: self._voters.get_json(self._owner, path))
 
     def _wait_until(self, wanted: Callable[[Mapping[str, int]], bool]) -> None:

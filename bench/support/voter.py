@@ -37,6 +37,7 @@ def routes(node: Node, peers: PeerLinks) -> list[Route | SocketRoute]:
     """Return the Raft and benchmark routes."""
 
     async def cells(request: Request) -> Reply:
+        """Propose the body as a command and return its result; respond 503 if it is not confirmed."""
         try:
             result = (await node.propose(request.body)).result
         except NotApplied as fault:
@@ -47,9 +48,11 @@ def routes(node: Node, peers: PeerLinks) -> list[Route | SocketRoute]:
         return Reply(body=result, content_type="application/octet-stream")
 
     async def load(request: Request) -> Reply:
+        """Run the requested load inside this process and return the measurements."""
         return Reply(body=msgspec.json.encode(await inside.measure(node, msgspec.json.decode(request.body, type=Load))))
 
     async def fill(request: Request) -> Reply:
+        """Create as many cells as the body specifies."""
         return Reply(body=msgspec.json.encode(await inside.fill(node, int(request.body))))
 
     async def status(_request: Request) -> Reply:

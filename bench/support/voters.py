@@ -51,6 +51,7 @@ class Voters:
         return leaders.pop() if len(same) == 1 else None
 
     def change(self) -> bytes:
+        """Return a raw HTTP request that creates one new key."""
         return self._dialect.request(list(islice(self._fresh, 1)))
 
     def accepted(self, answer: wire.Answer) -> bool:
@@ -66,6 +67,7 @@ class Voters:
         return float(self._post_to_leader("/bench/fill", str(rows).encode(), 30 + rows * FILL_S_PER_ROW))
 
     def _post_to_leader(self, path: str, body: bytes, within_s: float) -> bytes:
+        """Return the body of the leader's response; raise Failed unless the status is 200."""
         connection = http.client.HTTPConnection("127.0.0.1", self.ports[leader_of(self)], timeout=within_s)
         try:
             connection.request("POST", path, body, {"Authorization": f"Bearer {self.token}"})

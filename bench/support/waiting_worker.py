@@ -75,6 +75,7 @@ class Owner:
         return PollReply(1, "node1", 1, "c", 1, claims, [])
 
     def _claim(self, of: Poll, n: int) -> Claim:
+        """Return the `n`th synthetic claim: a remote job if an engine URL is set, otherwise the `wait` task."""
         run_id = f"01900000-0000-8000-8000-{n:012}"
         at = "2026-01-01T00:00:00Z"
         binding = Binding(
@@ -85,9 +86,11 @@ class Owner:
         return Claim(binding, "waits", at, "k" * 64, RemoteTarget("e"), 0, Endpoint(self._engine, 30_000))
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
+        """Grant every permit."""
         return [Answer("granted", token=n) for n, _ in enumerate(message.items, 1)]
 
     async def fences(self, message: Fences) -> Sequence[Answer]:
+        """Confirm every fence request."""
         return [Answer("fenced") for _ in message.items]
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
@@ -98,6 +101,7 @@ class Owner:
         return [Answer("recorded") for _ in message.items]
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
+        """Acknowledge and discard the output."""
         return [Answer("recorded") for _ in message.items]
 
 

@@ -42,6 +42,7 @@ class Hook:
 
 
 def main() -> None:
+    """Serve the webhook receiver on the loopback port given as the first argument."""
     hook, app = Hook(), web.Application()
     app.router.add_get("/late", hook.late)
     app.router.add_post("/{path:.*}", hook.take)

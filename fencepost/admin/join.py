@@ -121,6 +121,7 @@ def _populate_folder(draft: Path, invitation: Invitation, seed: str) -> None:
 
 
 def _config_text(invitation: Invitation) -> str:
+    """Return the TOML configuration of the invited worker or client."""
     credential = f"credential = {json.dumps(str(_token_path(invitation)))}"
     if invitation.role != "worker":
         tls = f'tls = {{ ca = "{CA}" }}\n' if invitation.role == APP and invitation.ca is not None else ""

@@ -72,10 +72,12 @@ def convert_tables(old: sqlite3.Connection, new: sqlite3.Connection, digests: Ta
     """
 
     def copy(table: str, changes: Callable[[Row], Row] = lambda _: {}, query: str | None = None) -> None:
+        """Replace the new table's rows with the old table's, or `query`'s, overriding columns with `changes(row)`."""
         new.execute(f"DELETE FROM {table}")
         _insert(new, table, (row | changes(row) for row in _rows(old, query or f"SELECT * FROM {table}")))
 
     def digest(row: Row) -> Row:
+        """Return the column override that converts the row's target digest to the current format."""
         return {"digest": digests.convert(row["digest"])}
 
     skip_events = _skip_events(old)

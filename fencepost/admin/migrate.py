@@ -59,14 +59,17 @@ class _Voter:
 
     @property
     def archive(self) -> Path:
+        """The path at which the old data directory is kept after migration."""
         return self.data_dir.with_name(f"{self.data_dir.name}.052dd86")
 
     @property
     def draft(self) -> Path:
+        """The directory in which the converted data is built before it replaces the data directory."""
         return migration_draft(self.data_dir)
 
     @property
     def is_vacant(self) -> bool:
+        """Whether the data directory is missing or empty."""
         return not self.data_dir.exists() or not any(self.data_dir.iterdir())
 
 
@@ -190,6 +193,7 @@ def _build_drafts(
 
 
 def _check_free_space(parent: Path, disks: Sequence[LegacyDisk]) -> None:
+    """Raise Failure unless `parent` has space for every converted checkpoint, two working copies and a reserve."""
     largest = max(sum(path.stat().st_size for path in disk.folder.glob("checkpoint.db*")) for disk in disks)
     needed = largest * (len(disks) + 2) + LOW_BYTES  # the drafts, the converted tables and one WAL
     if (free := free_bytes_of(parent)()) < needed:

@@ -35,6 +35,7 @@ def prepare(config: NodeConfig, token_hex: Callable[[int], str], generation: int
     )
 
     def fill(draft: Path) -> None:
+        """Create the voter's files in `draft` and sync the directory."""
         create_disk(draft, identity)
         sync_folder(draft)
 

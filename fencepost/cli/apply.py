@@ -69,6 +69,7 @@ def _dry_run(arguments: Namespace, shell: Shell, body: msgspec.Raw, to_prune: Se
 
 
 def _decode(body: msgspec.Raw) -> ApplyBody:
+    """Decode the JSON definitions; raise Mistake if they do not match the schema."""
     try:
         return msgspec.json.decode(body, type=ApplyBody)
     except msgspec.ValidationError as error:

@@ -190,6 +190,7 @@ def _stem(origin: image.Origin) -> str:
 
 
 def _stamp(ms: int) -> str:
+    """Format Unix milliseconds for a file name, as in `20260101T120000.000Z`."""
     return f"{datetime.fromtimestamp(ms // 1000, UTC):%Y%m%dT%H%M%S}.{ms % 1000:03}Z"
 
 
@@ -247,6 +248,7 @@ def summarize(backup: IO[bytes]) -> dict[str, Any]:
 
 
 def _summary_page(result: Mapping[str, Any]) -> Sequence[Part]:
+    """Describe a verified backup: its origin, schedules per namespace and rows per table."""
     by_namespace: dict[str, int] = {}
     for name in result["schedules"]:
         namespace = name.partition("/")[0]

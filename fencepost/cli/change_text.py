@@ -54,6 +54,7 @@ def _field_lines(result: Result[Struct]) -> Iterator[str]:
 
 
 def _describe(item: object) -> str:
+    """Return a short phrase for one list item in the result of a change."""
     match item:
         case changes.AppliedSchedule():
             text = f"{item.namespace}/{item.name} {item.outcome}"

@@ -75,6 +75,7 @@ class _Version(argparse.Action):
         super().__init__(option_strings, dest, nargs=0, default=argparse.SUPPRESS, help=help)
 
     def __call__(self, *_: object) -> None:
+        """Raise Help with the version text instead of printing it and exiting."""
         raise Help(f"fencepost {version('fencepost')}")
 
 

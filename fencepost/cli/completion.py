@@ -28,6 +28,7 @@ def script(top: Parser, shell: str) -> str:
 
 
 def _attach_completers(parser: Parser) -> None:
+    """Set file, directory or schedule-name completion on the arguments of the parser and its subcommands."""
     for action in parser.arguments:
         if action.type is Path:
             action.complete = shtab.DIRECTORY if action.metavar == "DIR" else shtab.FILE  # type: ignore[attr-defined]

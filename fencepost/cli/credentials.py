@@ -124,6 +124,7 @@ def _add(arguments: Namespace, shell: Shell) -> Exit:
     """Register a new credential with the cluster and print its invitation."""
 
     def request(digest: str) -> Change[Invited]:
+        """Build, without sending, the request that adds the credential with this digest."""
         pools = arguments.pools if arguments.role == "worker" else None
         return api.add_credential(
             AddCredentialBody(
@@ -229,6 +230,7 @@ def _scope(credential: CredentialForm) -> str:
 
 
 def _expiry_note(credential: CredentialForm) -> str | None:
+    """Describe an open or expired invitation, or how long the previous token stays valid; otherwise None."""
     if credential.invitation == "open":
         return f"may join until {credential.invited_until}"
     if credential.invitation == "ended" and credential.joined is None:

@@ -41,6 +41,7 @@ def differences(preview: PreviewForm, applied: ApplyBody, client: Client) -> Ite
 
 
 def _as_stored(schedule: ScheduleBody, calendars: Calendars) -> ScheduleBody:
+    """Return the schedule normalized as the cluster would store it, for comparison."""
     return body_of(spec_of(schedule, calendars, ""))
 
 

@@ -79,6 +79,7 @@ def _keys() -> Iterator[Callable[[float], str]]:
     before = termios.tcgetattr(terminal)
 
     def pressed(within_s: float) -> str:
+        """Wait up to `within_s` for a key and return it; return "" on timeout and "q" at end of input."""
         return (sys.stdin.read(1) or "q") if select.select([terminal], [], [], within_s)[0] else ""
 
     try:

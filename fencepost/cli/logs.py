@@ -200,6 +200,7 @@ def _fetch_run(attempt: "_Attempt") -> ShowForm | None:
 
 
 def _show_log_url(shell: Shell, run: ShowForm | None) -> None:
+    """Print the run's external log URL, if it has one, as a warning."""
     if run is not None and isinstance(run.log_url, str):
         shell.warn(f"external logs: {run.log_url}")
 

@@ -50,6 +50,7 @@ def explain_occurrences(when: Timing, after_ms: int, count: int) -> list[Planned
 
 @contextmanager
 def _as_mistake() -> Iterator[None]:
+    """Re-raise BadExpression as Mistake."""
     try:
         yield
     except BadExpression as error:

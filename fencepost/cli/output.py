@@ -131,6 +131,7 @@ def _plain(part: Part, *, local: bool) -> str:
 
 
 def _in_local_time(text: str) -> str:
+    """Rewrite the timestamps in `text` in this host's time zone."""
     return replace_timestamps(text, lambda at: at.astimezone().isoformat())
 
 
@@ -138,6 +139,7 @@ def replace_timestamps(text: str, format_time: Callable[[datetime], str]) -> str
     """Reformat every timestamp in a text, except inside backticks."""
 
     def replace_match(found: re.Match[str]) -> str:
+        """Return the reformatted timestamp; leave text in backticks and invalid timestamps unchanged."""
         with suppress(ValueError, OverflowError):  # untrusted text may only resemble a timestamp
             return found[0] if found[0][0] == "`" else format_time(parse_time(found[0]))
         return found[0]

@@ -41,6 +41,7 @@ class _StoreOnce(argparse.Action):
         values: Any,  # noqa: ANN401  # whatever the option's type returns
         option_string: str | None = None,
     ) -> None:
+        """Store the value; report a usage error if it is missing or the option is repeated."""
         if values == [] or (option_string and values == "--"):  # `--key=--`, depending on the Python version
             parser.error(f"argument {option_string}: expected one argument")
         if getattr(namespace, self.dest) is not self.default:
@@ -52,6 +53,7 @@ class Parser(argparse.ArgumentParser):
     """A parser that never prints and never exits: it returns arguments, or raises Help or Mistake."""
 
     def __init__(self, **settings: Any) -> None:  # noqa: ANN401  # argparse's own
+        """Create a parser whose options may by default be given only once."""
         super().__init__(**settings)
         self.register("action", None, _StoreOnce)
         self.examples: Sequence[str] = ()
@@ -179,6 +181,7 @@ class Parser(argparse.ArgumentParser):
 
 
 def _with_value(option: str, value: str) -> list[str]:
+    """Return the argument words for an option: `--long=value`, or `-s` and `value`."""
     return [f"{option}={value}"] if option.startswith("--") else [option, value]
 
 

@@ -45,6 +45,7 @@ def run_row(row: AnyRun) -> tuple[object, ...]:
 
 
 def _state(row: AnyRun) -> str:
+    """Return the run's state styled for the terminal, as stuck if the run is unresolved."""
     return state(row.state, stuck=row.reason == "unresolved")
 
 
@@ -181,6 +182,7 @@ def _attempts(attempts: Sequence[AttemptInFull]) -> Table:
 
 
 def _attempt_state(attempt: AttemptInFull) -> str:
+    """Return the attempt's styled state, followed by `unresolved` and `released` where they apply."""
     style = type(state(attempt.state, stuck=attempt.unresolved))
     return style(
         f"{attempt.state}{', unresolved' if attempt.unresolved else ''}{', released' if attempt.released else ''}"

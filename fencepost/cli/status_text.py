@@ -51,6 +51,7 @@ def headline(view: StatusForm) -> list[Part]:
 
 
 def _voting(voter: VoterForm) -> str | None:
+    """Return the table cell that shows whether the voter votes; a full disk overrides its suffrage."""
     return "no, disk full" if voter.disk_full else _SUFFRAGE.get(voter.suffrage or "", voter.suffrage)
 
 

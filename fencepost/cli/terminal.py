@@ -202,6 +202,7 @@ def _first_width(rows: Sequence[Sequence[Cell]], available: int) -> int:
     shapes = Counter((row[0].width, row[-1].width) for row in rows)
 
     def count_wrapped(width: int) -> int:
+        """Count the rows that would wrap in the first or last column if the first had this width."""
         return sum(count for (first, last), count in shapes.items() if first > width or last > available - width)
 
     return min(sorted({first for first, _ in shapes if first <= available}, reverse=True), key=count_wrapped, default=0)

@@ -52,6 +52,7 @@ def _top(arguments: Namespace, shell: Shell) -> Exit:
     from fencepost.cli.live import watch  # noqa: PLC0415 - loads rich
 
     def layout(snapshot: Snapshot | None, error: str | None, height: int) -> Page:
+        """Render the screen, sharing the terminal's `height` equally among its tables."""
         return screen(snapshot, error, shell.now_ms(), max(1, (height - _OTHER_LINES) // _TABLES))
 
     client = shell.client
@@ -95,11 +96,13 @@ def _tables(snapshot: Snapshot, now_ms: int) -> Iterator[Table]:
 
 
 def _active_row(run: AnyRun) -> tuple[object, ...]:
+    """Return the table cells of an active run: schedule, start time, worker and run ID."""
     attempt = last_attempt(run)
     since = attempt and attempt.started_at and RelativeTime(attempt.started_at)
     return schedule_of(run), since, attempt and attempt.worker, run.run_id
 
 
 def _finished_at(run: AnyRun) -> datetime:
+    """Return when the last attempt finished or, failing that, the run's scheduled time."""
     attempt = last_attempt(run)
     return parse_time((attempt and attempt.ended_at) or last_due(run))

@@ -74,6 +74,7 @@ def describe_tolerance(quorum: health.Quorum) -> str:
 
 
 def _rejected_disks(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield one problem if any disks are not accepted: either mixed restores or a pending replacement."""
     names = ", ".join(voter.name for voter in status.voters if voter.suffrage == "not_accepted")
     if names and status.owner is None and status.generation > 1:
         yield HealthProblem(
@@ -88,6 +89,7 @@ def _rejected_disks(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _unreachable_voters(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield one problem that names all disconnected voters, if any, and the effect on the quorum."""
     names = ", ".join(voter.name for voter in status.voters if not voter.connected)
     if not names:
         return
@@ -132,6 +134,7 @@ def _clocks(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _disk_space(status: StatusForm) -> Iterator[HealthProblem]:
+    """Yield a problem for voters with full disks and another for those with nearly full disks, if any."""
     if full := ", ".join(voter.name for voter in status.voters if voter.disk_full):
         yield HealthProblem(
             "disk_full", f"Disk full: {full}. A voter cannot lead, vote or replicate until you free space."
@@ -195,5 +198,6 @@ def _tasks(status: StatusForm) -> Iterator[HealthProblem]:
 
 
 def _unseen_hint(status: StatusForm) -> str:
+    """Return a sentence, with a leading space, that names the unseen workers; empty if there are none."""
     names = health.unseen_workers(status)
     return f" Not seen: {abbreviate(names)}; start any that should be running." if names else ""

@@ -55,6 +55,7 @@ def _hosts(arguments: Namespace) -> dict[str, str]:
 
 
 def _next_step_hint(arguments: Namespace) -> str:
+    """Return the advice printed after `init`: restore if a cluster ID was given, otherwise start the processes."""
     folder = arguments.folder
     if arguments.cluster_id:  # its voters are lost
         return f"next: fencepost restore BACKUP {folder} (docs/how-to/disaster-recovery.md)"

@@ -34,6 +34,7 @@ class Invitation(msgspec.Struct, frozen=True, kw_only=True):
     ca: str | None = None
 
     def __repr__(self) -> str:
+        """Show only the name and role, so that the secret stays out of logs."""
         return f"Invitation(name={self.name!r}, role={self.role!r})"
 
     def line(self) -> str:

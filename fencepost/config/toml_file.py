@@ -87,6 +87,7 @@ class TomlFile:
 
     @cached_property
     def _literals(self) -> dict[str, Any]:
+        """The file parsed with its scalars as strings, which preserves how they were written."""
         return tomllib.loads(toml_syntax.quote_scalars(self._text))
 
     def with_lines(self, lines: Mapping[tuple[str, ...], str]) -> str:

@@ -41,6 +41,7 @@ class LineIndex:
 
     @cached_property
     def _header_keys(self) -> set[tuple[Keys, str]]:
+        """The (table path, first key component) pair of every assignment in the file."""
         return {(table, key) for _, table, text in self._statements if text[0] != "[" for key in self._parse(text)}
 
 
@@ -91,6 +92,7 @@ def _statements(text: str) -> Iterator[tuple[int, int, str]]:
     line, depth, start = 1, 0, 0
 
     def cut(end: int) -> Iterator[tuple[int, int, str]]:
+        """Yield the line, offset and text of the statement that ends at `end`, unless it is blank or a comment."""
         if (statement := text[start:end].strip()) and not statement.startswith("#"):
             yield line, text.index(statement, start), statement
 
@@ -128,4 +130,5 @@ def _enter_table(header: Sequence[str], last_index: dict[Keys, int], *, is_list:
 
 
 def _with_index(table: Keys, last_index: dict[Keys, int]) -> Keys:
+    """Append the index of the latest element to the path if it names an array of tables."""
     return (*table, last_index[table]) if table in last_index else table

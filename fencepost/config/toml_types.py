@@ -103,6 +103,7 @@ class TypeContext:
                 yield f"{table}.{key}"
 
     def _file_path(self, within: Keys) -> Keys:
+        """Translate a path within the decoded value into its full key path in the TOML file."""
         return (*self.at, *(self.file_keys.get(key, key) if isinstance(key, str) else key for key in within))
 
     def _keys_at(self, within: Keys) -> list[str]:
@@ -113,6 +114,7 @@ class TypeContext:
         return [*keys, "shell"] if "argv" in keys else keys
 
     def _type_at(self, within: Keys) -> inspect.Type:
+        """Return the declared type at a key path below the root type; an unknown field has AnyType."""
         info = _type_info(self.root)
         for key in within:
             match _main_member(info):

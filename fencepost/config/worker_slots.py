@@ -63,6 +63,7 @@ def parse_slots(
 
 
 def _check_slot_count(file: TomlFile, keys: Keys, number: int) -> int:
+    """Return `number`; raise a configuration error unless it is from 1 to MAX_PLACES."""
     if not 1 <= number <= MAX_PLACES:
         name = ".".join(map(str, keys))
         raise file.mistake(keys, f"{name} = {number}; it must be from 1 to {MAX_PLACES}")

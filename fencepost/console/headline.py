@@ -44,12 +44,14 @@ def findings(status: StatusForm, unknown_runs: int, problems: Sequence[str]) -> 
 
 
 def _describe_workers(workers: Sequence[WorkerRow], pending: int) -> str:
+    """Summarize the states of the first few workers and the number of waiting runs."""
     names = ", ".join(f"{each.name}: {each.label.lower()}" for each in workers[:_MAX_WORKERS]) or "None has been added"
     more = f" and {len(workers) - _MAX_WORKERS} more" if len(workers) > _MAX_WORKERS else ""
     return f"{names}{more}." + (f" {plural(pending, 'run')} waiting." if pending else "")
 
 
 def _unhealthy_schedules(schedules: Sequence[TroubledForm]) -> Finding:
+    """Return a finding that names the first unhealthy schedule and counts the rest; there must be at least one."""
     first, *others = schedules
     title, detail = f"{first.name} {_SCHEDULE_PROBLEMS[first.by]}", "No run has succeeded since."
     if not others:

@@ -37,6 +37,7 @@ async def perform(action: Action[Any, Any], fields: Mapping[str, str], key: str,
     semaphore, bulk_field = asyncio.Semaphore(CONCURRENCY), action.bulk_field
 
     async def each(value: str) -> Outcome:
+        """Perform the action on one selected item, with its own idempotency key, within the concurrency limit."""
         async with semaphore:
             return await _perform_one(action, {**fields, bulk_field: value}, derive_key(key, value), account)
 

@@ -124,4 +124,5 @@ def _split(data: bytes, *, may_grow: bool) -> tuple[list[bytes], bytes]:
 
 
 def _text(line: bytes) -> str:
+    """Decode a line of job output, replacing invalid UTF-8, and reduce it to plain text."""
     return plain(line.decode(errors="replace"))

@@ -59,6 +59,7 @@ class Renderer:
         kept: dict[str, str] = {}
 
         def keep(name: str, text: Markup) -> Markup:
+            """Record a live part's HTML in `kept` under its unique name, and return it unchanged."""
             assert name not in kept, f"{template}: two live parts are named {name}"
             kept[name] = str(text)
             return text
@@ -98,6 +99,7 @@ def static(name: str) -> str:
 
 
 def _without_ages(text: str) -> str:
+    """Remove relative times from HTML, so that the passing of time does not count as a change."""
     return _AGES.sub(r"\1", text)
 
 

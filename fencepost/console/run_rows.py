@@ -130,6 +130,7 @@ def upcoming_rows(rows: Sequence[ExplainedForm], limit: int | None) -> list[Upco
 
 
 def _cause(row: RunRow) -> tuple[str | None, str | None, str]:
+    """Return the reason code, blocking run and explanation, for comparing rows."""
     return row.code, row.blocked_by, row.why
 
 

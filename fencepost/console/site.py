@@ -90,6 +90,7 @@ class Site:
         """Wrap a handler to answer 403 for a wrong host or origin, and to log exceptions and show an error page."""
 
         async def handle(request: web.Request) -> web.StreamResponse:
+            """Reject a disallowed request with 403, or call `answer`; log an unexpected error and respond 500."""
             why = rejection_reason(request.method, request.headers, self.config.public)
             if why is not None:
                 return web.Response(status=403, text=why)
@@ -114,6 +115,7 @@ class Site:
         """
 
         async def handle(request: web.Request) -> web.StreamResponse:
+            """Call `answer` with the session, or show the sign-in page; sign out if the cluster rejects the token."""
             session = self.auth.session(request)
             if session is None:
                 return self._sign_in_page(request, _relative_url(request), self.auth.expiry_message(request))
@@ -178,6 +180,7 @@ class Site:
         return {**self._common_data(request), **around, **data, "times": ctx.times}
 
     def _context(self, request: web.Request, session: Session, form: Mapping[str, str] | None = None) -> PageContext:
+        """Build the page context; form fields override path parameters, which override the query."""
         params = {**request.query, **request.match_info, **(form or {})}
         return PageContext(session, params, self._now())
 
@@ -286,6 +289,7 @@ class Site:
 
 
 async def _static(request: web.Request) -> web.StreamResponse:
+    """Serve a bundled static file with long-lived caching, or respond 404."""
     name = request.match_info["name"]
     if name not in {each.name for each in STATIC.iterdir()}:
         return web.Response(status=404)
@@ -296,6 +300,7 @@ async def _static(request: web.Request) -> web.StreamResponse:
 
 
 async def _add_security_headers(_: web.Request, response: web.StreamResponse) -> None:
+    """Set the security headers, and disable caching unless the response has its own policy."""
     for name, value in HEADERS.items():
         response.headers[name] = value
     response.headers.setdefault("Cache-Control", "no-store")

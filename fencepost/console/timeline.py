@@ -123,6 +123,7 @@ def _current_step(run: ShowForm, pool_problem: str | None) -> Iterator[Step]:
 
 
 def _waiting_step(run: ShowForm, pool_problem: str | None) -> Step:
+    """Return the timeline step that shows what a pending run waits for: another run, a worker or another cause."""
     step, waiting = Step(None, "Waiting", state="pending", known=False), run.waiting
     if waiting and waiting.run_id:
         return replace(step, awaits=waiting.run_id)
@@ -167,4 +168,5 @@ def _mark(state: str) -> str:
 
 
 def _joined(*parts: str | None) -> str:
+    """Join the non-empty parts with commas."""
     return ", ".join(part for part in parts if part)

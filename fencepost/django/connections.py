@@ -19,12 +19,15 @@ class TaskConnections:
         self._orm_thread = ThreadSensitiveContext()
 
     def __enter__(self) -> None:
+        """Close this thread's broken or expired database connections."""
         db.close_old_connections()  # an isolated process may have connected while it imported the project
 
     def __exit__(self, *_: object) -> None:
+        """Close all of this thread's database connections."""
         db.connections.close_all()
 
     async def __aenter__(self) -> None:
+        """Give the task its own thread for synchronous ORM calls."""
         # Like an ASGI request. Otherwise all tasks would queue for one thread and share its connection.
         await self._orm_thread.__aenter__()
 

@@ -107,6 +107,7 @@ def _node(facts: NodeFacts, *, reports_cluster: bool) -> Iterator[Check]:
 
 
 def _is_running(facts: NodeFacts) -> bool:
+    """Return whether this voter responded to the probe under its configured name."""
     own = facts.voters.get(facts.config.name)
     return own is not None and own.cluster.name == facts.config.name
 
@@ -418,6 +419,7 @@ def _failing_endpoints(voters: Mapping[str, Probe]) -> Iterator[Check]:
 
 
 def _notification_coverage(voters: Mapping[str, Probe]) -> Iterator[Check]:
+    """Yield a note if any voter reports namespaces whose failures no notification rule covers."""
     statuses = filter(None, (probe.decode(StatusForm) for probe in voters.values()))
     if names := sorted({name for status in statuses for name in status.uncovered_namespaces}):
         fix = 'add a [[notify]] rule with namespace = "*" (docs/how-to/notifications.md)'
@@ -437,5 +439,6 @@ def _management(voters: Mapping[str, Probe], *, voter_runs: bool) -> Check:
 
 
 def _and(names: Iterable[str]) -> str:
+    """Join one or more names as `a, b and c`."""
     *most, last = names
     return f"{', '.join(most)} and {last}" if most else last

@@ -102,6 +102,7 @@ def _check_arguments(schema: Mapping[str, Any], arguments: Mapping[str, Any]) ->
 
 
 def _refused(detail: str) -> Result:
+    """Return a tool result reporting that the call was definitely not performed."""
     return {"certainty": "not_done", "problem": {"detail": detail}}
 
 

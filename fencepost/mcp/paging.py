@@ -69,6 +69,7 @@ def size(value: object) -> int:
 
 
 def _inner_limit(limit: int, key: str = "") -> int:
+    """Return the size left for a nested value after its key and JSON punctuation, at least _SMALLEST."""
     return max(limit - len(json.dumps(key)) - len('{: , ""}'), _SMALLEST)
 
 

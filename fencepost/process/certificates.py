@@ -62,6 +62,7 @@ async def _open_tls_admission(
     from fencepost.tls.worker import renewal_of  # noqa: PLC0415 - the same
 
     async def issue(request: bytes) -> bytes:
+        """Ask a voter to sign the certificate request; raise NotIssued if the call fails."""
         try:
             return await admission.certificate(request)
         except NotAnswered as fault:

@@ -14,6 +14,7 @@ class DaemonThread:
     """A single-thread executor. The thread is a daemon, so exit does not wait for a blocked call."""
 
     def __init__(self, name: str) -> None:
+        """Start the thread, which runs for the rest of the process's life."""
         self._calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]] = SimpleQueue()
         threading.Thread(target=self._run_queued_calls, name=name, daemon=True).start()
 
@@ -28,6 +29,7 @@ class DaemonThread:
         return await asyncio.wrap_future(self.submit(function))
 
     def _run_queued_calls(self) -> None:
+        """Run queued calls forever, skipping cancelled ones, and put each result or exception in its future."""
         while True:
             function, future = self._calls.get()
             if not future.set_running_or_notify_cancel():

@@ -155,6 +155,7 @@ def _build_listeners(
     refusals: RefusalAuditor,
     tls: "VoterTls | None",
 ) -> list[Listener]:
+    """Build, without starting, a listener for each bound socket, with its routes, credentials, limits and TLS."""
     relayed = relay_handler(management, known.callers, refusals.note)
     limits = Limits(connections=listener_connections())
     renewing = certificate_route(None if tls is None else tls.issue_to_worker)
@@ -256,6 +257,7 @@ async def _run(
 
 
 def _addresses(config: NodeConfig) -> dict[str, str]:
+    """Return the configured `host:port` of each listener, by name."""
     return {name: str(address) for name, address in config.listen.addresses.items()}
 
 

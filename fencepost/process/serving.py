@@ -72,12 +72,14 @@ class EmbeddedWorker(AsyncContextDecorator):
             self._thread.drain()
 
     def __enter__(self) -> None:
+        """Start the worker in a background thread."""
         self.start()
 
     def __exit__(self, *_: object) -> None:
         self.stop()
 
     async def __aenter__(self) -> None:
+        """Start the worker on the running event loop; raise RuntimeError if it is already started."""
         if self._pid is not None:
             raise RuntimeError("this worker is already started; stop it first, or call serving() again")
         self.error = None
@@ -85,6 +87,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         self._pid = os.getpid()
 
     async def __aexit__(self, *_: object) -> None:
+        """Stop the worker and wait for it to shut down; it can then be started again."""
         try:
             await self._stack.aclose()
         finally:

@@ -23,6 +23,7 @@ def on_signal(stop: Callable[[], None]) -> None:
     loop = asyncio.get_running_loop()
 
     def request_stop() -> None:
+        """Call `stop`, and make any further stop signal terminate the process immediately."""
         for each in _SIGNALS:
             loop.remove_signal_handler(each)
             signal.signal(each, _crash)

@@ -71,6 +71,7 @@ def standard_streams() -> StandardStreams | None:
 
 
 def _is_null(descriptor: int) -> bool:
+    """Return whether the descriptor is open on /dev/null."""
     found = os.fstat(descriptor)
     return stat.S_ISCHR(found.st_mode) and found.st_rdev == Path(os.devnull).stat().st_rdev
 

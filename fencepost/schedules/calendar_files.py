@@ -122,6 +122,7 @@ def _resolve_date_file(path: Path, name: str) -> Path:
 
 
 def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: BadCalendar) -> Mistake:
+    """Return the error positioned at its line in the schedule file, or in the date file that holds the bad date."""
     message = f"calendar {body.name}: {_key_prefix(error.keys)}{error}"
     match error.keys:
         case ("dates", int(index)) if source.date_file is not None and index >= source.inline:
@@ -131,4 +132,5 @@ def _locate_error(file: TomlFile, body: CalendarBody, source: _Source, error: Ba
 
 
 def _key_prefix(keys: Keys) -> str:
+    """Return the message prefix `dates: ` for an error under that key, otherwise an empty string."""
     return "dates: " if keys[:1] == ("dates",) else ""

@@ -50,6 +50,7 @@ def _without_defaults(struct: msgspec.Struct) -> msgspec.Struct:
 
 
 def _format_entry(kind: str, entry: object) -> str:
+    """Format an entry as a `[[kind]]` TOML table."""
     return "\n".join([f"[[{kind}]]", *_lines("", _file_fields(entry))])
 
 
@@ -77,6 +78,7 @@ def _lines(prefix: str, members: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _format_value(value: object) -> str:
+    """Format a value as inline TOML; a long array gets one item per line."""
     match value:
         case str():
             return toml_text(value)
@@ -109,6 +111,7 @@ def toml_text(text: str) -> str:
 
 
 def _escape(character: str) -> str:
+    """Escape a character for a TOML basic string, if necessary."""
     if character in '"\\\n':
         return "\\n" if character == "\n" else "\\" + character
     return character if character.isprintable() else f"\\U{ord(character):08x}"

@@ -52,6 +52,7 @@ def dates_file(country: str, subdivision: str | None, years: range) -> str:
 
 
 def _import_holidays() -> Any:  # noqa: ANN401 -- an optional dependency, absent during type checking
+    """Import the optional `holidays` package; raise Mistake if it is not installed."""
     try:
         return import_module("holidays")
     except ImportError as error:
@@ -60,4 +61,5 @@ def _import_holidays() -> Any:  # noqa: ANN401 -- an optional dependency, absent
 
 
 def _printable(name: str) -> str:
+    """Replace unprintable characters with spaces."""
     return "".join(letter if letter.isprintable() else " " for letter in name)

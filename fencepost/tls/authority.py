@@ -159,6 +159,7 @@ _PURPOSES: Final[dict[Role, Sequence[x509.ObjectIdentifier]]] = {
 
 
 def _load_certificates(pem: bytes) -> list[x509.Certificate]:
+    """Parse all certificates in `pem`; raise Unusable if it is invalid or has none."""
     try:
         return x509.load_pem_x509_certificates(pem)
     except ValueError:
@@ -166,7 +167,10 @@ def _load_certificates(pem: bytes) -> list[x509.Certificate]:
 
 
 def _summarize(certificate: x509.Certificate) -> Certificate:
+    """Extract the name, role and validity period, without verifying the certificate."""
+
     def of(part: x509.ObjectIdentifier) -> str:
+        """Return the first value of a subject attribute, or an empty string."""
         found = certificate.subject.get_attributes_for_oid(part)
         return str(found[0].value) if found else ""
 
@@ -209,12 +213,14 @@ def _builder(
 
 
 def _subject(name: str, role: str) -> x509.Name:
+    """Return an X.509 name with `name` as the common name and `role` as the organizational unit."""
     return x509.Name(
         [x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, role), x509.NameAttribute(NameOID.COMMON_NAME, name)]
     )
 
 
 def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
+    """Return the key usage of a CA (certificate and CRL signing) or of a leaf (digital signatures)."""
     return x509.KeyUsage(
         digital_signature=not signs_certificates,
         key_cert_sign=signs_certificates,
@@ -236,6 +242,7 @@ def _general_name(host: str) -> x509.GeneralName:
 
 
 def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
+    """Serialize the key as unencrypted PKCS #8 PEM."""
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
 
 

@@ -51,10 +51,12 @@ def describe_tls_error(fault: BaseException) -> str | None:
 
 
 def _is_reset(fault: BaseException) -> bool:
+    """Return whether `fault` is aiohttp's error for a connection reset or a broken pipe."""
     return isinstance(fault, aiohttp.ClientOSError) and fault.errno in {errno.ECONNRESET, errno.EPIPE}
 
 
 def _causes(fault: BaseException | None) -> Iterator[BaseException]:
+    """Yield the exception itself, then its chain of explicit causes."""
     while fault is not None:
         yield fault
         fault = fault.__cause__

@@ -83,6 +83,7 @@ class Renewal:
             await asyncio.sleep(SKEW_RETRY_S if is_apart else CHECK_INTERVAL_S)
 
     def _is_due(self) -> bool:
+        """Return whether the certificate is missing or due for renewal."""
         return self._shown is None or is_due(self._shown, self._now_ms())
 
     def _log_renewed(self, *, is_apart: bool) -> None:
@@ -99,6 +100,7 @@ class Renewal:
             _log.info("certificate renewed", **_log_fields(self._shown))
 
     def _log_failure_once(self, why: str) -> None:
+        """Log a failed renewal unless the reason is unchanged, with advice if the certificate has expired."""
         if why != self._why:
             self._why = why
             has_ended = self._shown is not None and self._shown.ends_ms < self._now_ms()

@@ -63,6 +63,7 @@ class Route:
     """The order in which to try the configured admission URLs. Hints can reorder them but never add one."""
 
     def __init__(self, urls: Iterable[str]) -> None:
+        """Keep the distinct URLs in order; raise ValueError if there are none."""
         self._urls = list(dict.fromkeys(urls))
         if not self._urls:
             raise ValueError("at least one admission URL is needed")

@@ -17,6 +17,7 @@ class HeldListing:
     """
 
     def __init__(self, ledger: Ledger, to_entry: Callable[[LedgerRow], Held]) -> None:
+        """Subscribe to the ledger's changes and begin a full listing."""
         self._ledger = ledger
         self._to_entry = to_entry
         self._changed = ledger.changes()

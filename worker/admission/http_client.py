@@ -71,6 +71,7 @@ class HttpAdmission:
         self._session: aiohttp.ClientSession | None = None
 
     async def __aenter__(self) -> Self:
+        """Open the HTTP session, which ignores cookies."""
         self._session = aiohttp.ClientSession(
             headers={
                 "Content-Type": "application/json",
@@ -89,18 +90,23 @@ class HttpAdmission:
             self._session = None
 
     async def poll(self, message: Poll) -> PollReply:
+        """Long-poll the owner for claims and instructions; raise NotAnswered on failure."""
         return await self._send("/v1/poll", msgspec.json.encode(message), read_poll_reply, message.wait_s + _REPLY_S)
 
     async def permits(self, message: Permits) -> Sequence[Answer]:
+        """Request launch permits and return one answer per item; raise NotAnswered on failure."""
         return await self._send_batch("/v1/permits", message)
 
     async def fences(self, message: Fences) -> Sequence[Answer]:
+        """Request that these attempts never get a permit, with one answer each; raise NotAnswered on failure."""
         return await self._send_batch("/v1/fences", message)
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
+        """Send attempt reports and return one answer per item; raise NotAnswered on failure."""
         return await self._send_batch("/v1/reports", message)
 
     async def outputs(self, message: Outputs) -> Sequence[Answer]:
+        """Send requested job output and return one answer per item; raise NotAnswered on failure."""
         return await self._send_batch("/v1/outputs", message)
 
     async def certificate(self, request: bytes) -> bytes:
@@ -149,6 +155,7 @@ class HttpAdmission:
         raise Unreachable(f"no owner found; {'; '.join(tried.values())}")
 
     async def _send_to(self, url: str, path: str, body: bytes, read: Callable[[bytes], T], timeout_s: float) -> T:
+        """POST once to one voter and decode the response with `read`; raise NotAnswered on failure."""
         return self._decode_response(url, *await self._post(url, path, body, timeout_s), read)
 
     async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
@@ -223,6 +230,7 @@ def _parse_problem(raw: bytes) -> _Problem:
 
 
 def _retry_after_s(headers: Mapping[str, str]) -> float | None:
+    """Return Retry-After, capped at _MAX_RETRY_AFTER_S; None unless it is an integer number of seconds."""
     text = headers.get("Retry-After", "")
     return min(float(text), _MAX_RETRY_AFTER_S) if text.isascii() and text.isdigit() else None
 

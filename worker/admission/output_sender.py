@@ -45,6 +45,7 @@ class OutputSender:
             _log.debug("request_failed", why=str(fault))
 
     def _read_chunk(self, wanted: OutputWanted, *, may_grow: bool) -> OutputPiece:
+        """Read the requested output as base64, noting whether this worker knows the attempt at all."""
         offset, data = self._engine.read_output(
             wanted.run_id, wanted.attempt, wanted.stream, wanted.offset, MAX_PIECE_BYTES, back=wanted.back
         )

@@ -201,6 +201,7 @@ class Poller:
         return 0 if self._closed or not self._handler.has_disk_space() else max(0, free)
 
     def _poll_entry(self, row: LedgerRow) -> Held:
+        """Describe a ledger row for a poll, including whether this process is observing the attempt."""
         live = (row.binding.run_id, row.binding.attempt) in self._handler.live
         return held(row, self._incarnation.id, resumed=live)
 

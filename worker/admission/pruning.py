@@ -103,4 +103,5 @@ class LedgerPruner:
 
 
 def _key(row: LedgerRow) -> tuple[str, int]:
+    """Return the run ID and attempt number."""
     return row.binding.run_id, row.binding.attempt

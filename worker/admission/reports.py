@@ -137,6 +137,7 @@ def _pending_acceptance(row: LedgerRow) -> Acceptance | None:
 
 
 def _accept_reports(row: LedgerRow) -> tuple[Accept, ...]:
+    """Return the row's pending report that the engine accepted the job, or an empty tuple."""
     accepted = _pending_acceptance(row)
     if accepted is None:
         return ()
@@ -161,6 +162,7 @@ def _finish_report(row: LedgerRow) -> Finish:
 
 
 def _stop_report(row: LedgerRow, *, consumed: bool) -> ConfirmStopped:
+    """Build the confirmation of a stop request: the attempt either never launched or has finished."""
     outcome, noted_ms = row.outcome, row.stop_noted_ms
     assert noted_ms is not None, "a stop was noted"
     if outcome is None:

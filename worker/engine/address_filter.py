@@ -30,6 +30,7 @@ def connector(allowed: Sequence[Network]) -> TCPConnector:
     """
 
     def checked_socket(info: tuple[Any, ...]) -> socket.socket:
+        """Create an unconnected socket for a `getaddrinfo` entry; raise if its address is not allowed."""
         family, kind, proto, _, address = info
         check_address(address[0], allowed)
         return socket.socket(family, kind, proto)

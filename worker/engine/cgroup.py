@@ -53,6 +53,7 @@ def is_empty(earlier: str) -> bool:
 
 
 def _is_populated(cgroup: Path) -> bool:
+    """Return whether the cgroup or a descendant has a process; False if it no longer exists."""
     try:
         return "populated 0" not in Path(cgroup, "cgroup.events").read_text()
     except FileNotFoundError:

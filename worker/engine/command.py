@@ -76,6 +76,7 @@ class CommandEngine:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Close the keeper pool."""
         self._keepers.__exit__()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "CommandWork":
@@ -145,6 +146,7 @@ class CommandEngine:
     def read_output(
         self, run_id: str, attempt: int, stream: StreamName, offset: int, max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
+        """Return the start offset and data of stored output from `offset` on or, with `back`, before it."""
         read = self._output.read_back if back else self._output.read
         return read(run_id, attempt, stream, offset, max_bytes)
 
@@ -281,6 +283,7 @@ def _merge_environment(defaults: Mapping[str, str], own: Mapping[str, str], user
 
 
 def _overrides_lang(name: str) -> bool:
+    """Return whether the environment variable `name` takes precedence over LANG."""
     return name == "LANGUAGE" or name.startswith("LC_")
 
 

@@ -148,6 +148,7 @@ class CommandTree:
         return self._pause_s
 
     def _next_scan_delay_s(self, late_s: float, *, grows: bool) -> float:
+        """Return a doubling delay, reset if the tree grows past the kill deadline; `late_s` is negative before it."""
         if self._record.trouble:
             return _STUCK_SCAN_S
         if late_s >= 0:  # rescan quickly, before new processes can fork again

@@ -56,4 +56,5 @@ class Deadline:
         self._arm(_Times())
 
     def _arm(self, times: _Times) -> None:
+        """Set the POSIX timer to an absolute time; zero disarms it."""
         self._libc.timer_settime(self._timer, _TIMER_ABSTIME, ctypes.byref(times), None)

@@ -33,14 +33,17 @@ class Engines:
         self._engines = dict[str, Engine]([*others.items(), ("command", commands)])
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> Work:
+        """Launch the claim on the engine for its kind of target; isolated tasks have their own engine."""
         kind = ISOLATED_TASK if is_isolated(claim, self._isolated_tasks) else kind_of(claim.target)
         return await self._engines[kind].submit(capability, claim)
 
     def reattach(self, ref: WorkRef) -> Work | None:
+        """Ask the engine of `ref.kind` to resume observing earlier work; None if it is absent or cannot."""
         engine = self._engines.get(ref.kind)
         return None if engine is None else engine.reattach(ref)
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
+        """Return the outcome that the engine of `ref.kind` has since found for lost work, if any."""
         engine = self._engines.get(ref.kind)
         return None if engine is None else engine.late_outcome(ref)
 
@@ -55,6 +58,7 @@ class Engines:
     def read_output(
         self, run_id: str, attempt: int, stream: StreamName, offset: int, max_bytes: int, *, back: bool = False
     ) -> tuple[int, bytes]:
+        """Return the start offset and data of stored output from `offset` on or, with `back`, before it."""
         return self._host.read_output(run_id, attempt, stream, offset, max_bytes, back=back)
 
     def forget(self, run_id: str, attempt: int) -> None:

@@ -39,6 +39,7 @@ def _before_fork() -> None:
 
 
 def _unblock_signals() -> None:
+    """Restore the signal mask that this thread saved before forking, if any."""
     mask = vars(_forking).pop("mask", None)
     if mask is not None:
         signal.pthread_sigmask(signal.SIG_SETMASK, mask)

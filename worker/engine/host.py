@@ -47,6 +47,7 @@ class Process:
 
     @property
     def key(self) -> Key:
+        """The PID and start time, which identify the process even if its PID is reused."""
         return self.pid, self.started_ticks
 
 
@@ -247,6 +248,7 @@ def initial_environment(pid: int) -> list[bytes]:
 
 
 def _has_attempt_variables(pid: int, run_id: str, attempt: int) -> bool:
+    """Return whether the process started with this FENCEPOST_RUN_ID and FENCEPOST_ATTEMPT."""
     variables = initial_environment(pid)
     return f"FENCEPOST_RUN_ID={run_id}".encode() in variables and f"FENCEPOST_ATTEMPT={attempt}".encode() in variables
 

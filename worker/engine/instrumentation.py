@@ -72,6 +72,7 @@ def _wrap(owner: object, name: str, tracked: Original) -> None:
 
     @wraps(original)
     def wrapper(*args: Any, **kwargs: Any) -> Any:
+        """Call `tracked` if the current context has an open tracker, otherwise the original function."""
         tracker = CURRENT_TRACKER.get()
         if tracker is None or tracker.is_closed:
             return original(*args, **kwargs)
@@ -125,6 +126,7 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
     tracker.add_future(future, "anyio thread job")
 
     def run(*given: Any) -> Any:
+        """Call `job` unless `future` was cancelled, and resolve `future` even if the job raises."""
         if not future.set_running_or_notify_cancel():
             return None
         try:
@@ -147,6 +149,7 @@ def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
     run = thread.run
 
     def run_tracked() -> None:
+        """Remove this override from the thread, then call its original `run` under the tracker."""
         vars(thread).pop("run", None)  # break the reference cycle
         _run_with(tracker, run)
 

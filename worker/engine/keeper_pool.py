@@ -131,6 +131,7 @@ class InheritedKeeper:
             await asyncio.sleep(_POLL_S)
 
     def stop(self) -> bool:
+        """Signal the keeper to stop its command, without waiting; return False if this must be retried."""
         return host.send(self.record.keeper, STOP)
 
     def release(self) -> None:
@@ -177,6 +178,7 @@ class KeeperPool:
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Cancel the idle sweep, close the connections to this pool's keepers and stop the fork server."""
         if self._sweep is not None:
             self._sweep.cancel()
         for keeper in self._own:
@@ -330,6 +332,7 @@ def read_record(path: Path) -> Record | None:
 
 
 def _decode_record(raw: bytes) -> Record | None:
+    """Decode a keeper's record; None if its checksum or content is invalid."""
     text = verified_json(raw)
     try:
         return None if text is None else msgspec.json.decode(text, type=Record)

@@ -28,6 +28,7 @@ class HttpClient:
     """Reaches public addresses and the allowed networks, directly or by proxy. Never retries or follows redirects."""
 
     def __init__(self, networks: Sequence[Network], proxy: Proxy | None) -> None:
+        """Open a direct session, with address filtering, and a session for the proxy."""
         self._networks = networks
         self._proxy = proxy
         self._direct = _session(connector(networks))
@@ -145,6 +146,7 @@ def describe_error(fault: Exception) -> str:
 
 
 def _causes(fault: BaseException | None) -> Iterator[BaseException]:
+    """Yield the exception itself, then its chain of explicit causes."""
     while fault is not None:
         yield fault
         fault = fault.__cause__

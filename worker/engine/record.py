@@ -66,6 +66,7 @@ class Job:
 
     @property
     def secrets(self) -> list[str]:
+        """The values of the environment variables that hold secrets."""
         return [self.env[name] for name in self.secret_variables]
 
     def encoded(self) -> bytes:

@@ -101,6 +101,7 @@ class RemoteEngine:
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        """Cancel pending status rechecks and close the HTTP client; remote jobs keep running."""
         recheck = [task for _, task in self._rechecks.values()]
         for task in recheck:
             task.cancel()
@@ -141,6 +142,7 @@ class RemoteEngine:
         return job
 
     def _rebuild_job(self, ref: WorkRef, pause_s: float = 0.0) -> "RemoteJob | None":
+        """Recreate a job's handle without resubmitting it; None if `ref` lacks the claim or the launch time."""
         if ref.claim is None or ref.consumed_ms is None:
             return None
         receipt = None if ref.execution_id is None else Receipt(ref.execution_id, ref.consumed_ms)
@@ -165,6 +167,7 @@ class RemoteEngine:
         return None
 
     def _on_recheck_done(self, _: object) -> None:
+        """Free a slot for another concurrent recheck."""
         self._rechecks_in_flight -= 1
 
     def prove(self, _ref: WorkRef) -> Proof:

@@ -64,6 +64,7 @@ class Answer:
     retry_after_ms: int | None
 
     def __str__(self) -> str:
+        """Return the host, the status and an excerpt of the body with secrets redacted."""
         excerpt = redacted_excerpt(self.body.decode(errors="replace"), self.hidden)
         return f"{self.host} answered {self.status}: {excerpt}".removesuffix(": ")
 

@@ -153,6 +153,7 @@ def _annotation(task: str, parameter: inspect.Parameter, namespace: dict[str, An
 
 
 def _uses_pydantic(kind: object) -> bool:
+    """Return whether the type, or any nested type argument, defines a Pydantic schema."""
     return hasattr(kind, "__get_pydantic_core_schema__") or any(map(_uses_pydantic, get_args(kind)))
 
 
@@ -178,6 +179,7 @@ def _is_path(kind: object) -> bool:
 
 
 def _path_schema(kind: type) -> dict[str, Any]:
+    """Return the JSON Schema of a path type; raise TypeError for any other type."""
     if not _is_path(kind):
         raise TypeError(f"{inspect.formatannotation(kind)} is not supported")
     return {"type": "string"}

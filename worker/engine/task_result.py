@@ -113,6 +113,7 @@ def _reject_unstarted(value: object) -> None:
 
 
 def _one_line(text: str) -> str:
+    """Collapse whitespace, escape the text and truncate it to _MAX_LINE characters."""
     return _escape(" ".join(text[: 10 * _MAX_LINE].split()))[:_MAX_LINE]
 
 

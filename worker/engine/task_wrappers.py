@@ -24,6 +24,7 @@ def adapt_wrapper(wrapper: Function) -> Function:
     on_loop = _needs_loop(inspect.unwrap(wrapper, stop=_needs_loop))
 
     async def adapted(*args: object, **kwargs: object) -> object:
+        """Call the wrapper, in a thread unless `on_loop`, and await its result if it is awaitable."""
         call = partial(wrapper, *args, **kwargs)
         value = call() if on_loop else await _call_in_thread(call)
         return await value if inspect.isawaitable(value) else value
@@ -42,6 +43,7 @@ async def _call_in_thread(call: Callable[[], object]) -> object:
     context = contextvars.copy_context()
 
     def run() -> object:
+        """Run `call` in `context`; convert StopIteration, which a future cannot carry, to RuntimeError."""
         try:
             return context.run(call)
         except StopIteration as fault:  # an asyncio future cannot hold it

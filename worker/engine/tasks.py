@@ -93,6 +93,7 @@ class TaskEngine:
         )
 
     def _report_blocked(self, culprit: "asyncio.Task[object]", location: str) -> None:
+        """Have the call that owns `culprit` report that it is blocking the event loop at `location`."""
         for call in self.calls.copy():
             call.report_if_blocking(culprit, location)
 
@@ -253,6 +254,7 @@ class Call:
         self._loop.call_later(poll_s, lambda: self._settle(result, self._cause, min(2 * poll_s, _MAX_POLL_S)))
 
     def _outcome_of(self, result: Result | None, cause: str | None, left_running: str) -> Outcome:
+        """Build the outcome, noting leftover work and a blocked loop; no result means the task was never called."""
         if result is None:
             return refusal(_NOT_CALLED, self._clock.wall_ms(), job_at_fault=False)
         if left_running:

@@ -136,6 +136,7 @@ def _own_headers(own: Mapping[str, str], method: str) -> CIMultiDict[str]:
 
 
 def _contract_headers(claim: Claim, now_ms: int) -> dict[str, str]:
+    """Return the standard headers of every delivery: idempotency key, run identity and timestamp."""
     return {
         "Accept-Encoding": "identity",
         "X-Idempotency-Key": claim.idempotency_key,
@@ -156,6 +157,7 @@ def _signature(key: str, body: bytes, signing: Mapping[str, str], now_ms: int) -
 
 
 def _decode_signing_key(text: str, name: str) -> bytes:
+    """Decode a base64 key with an optional `whsec_` prefix; raise Refused if it is invalid or too short."""
     encoded = text.removeprefix("whsec_").rstrip("=")
     try:
         key = b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)

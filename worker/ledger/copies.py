@@ -36,4 +36,5 @@ def open_copy(data_dir: Path, *, credential: str, clock: Clock, randomness: Rand
 
 
 def _open(folder: Path, credential: str, clock: Clock, randomness: Randomness) -> Ledger:
+    """Open and lock the ledger of the worker instance named `credential/<folder name>`."""
     return Ledger.open(folder, worker=f"{credential}/{folder.name}", clock=clock, randomness=randomness, is_copy=True)

@@ -20,6 +20,7 @@ class Incarnation:
     """
 
     def __init__(self, *, worker: str, ledger: str, life: int, lineage: Lineage, randomness: Randomness) -> None:
+        """Create an incarnation with a new random ID; `life` is the ledger's start counter."""
         self.id = random_id(randomness)
         self.worker = worker
         self.ledger = ledger

@@ -59,6 +59,7 @@ class Ledger:
     """
 
     def __init__(self, file: Opened, clock: Clock, worker: str) -> None:
+        """Take over an opened ledger file, and arrange for forked children to close its locks."""
         self.id = file.ledger_id
         self.worker = worker
         self.life = file.life
@@ -242,6 +243,7 @@ class Ledger:
                 self.answered += 1
 
     def _select_rows(self, query: str, values: tuple[object, ...]) -> list[LedgerRow]:
+        """Run a query, logging and skipping corrupt rows; raise LedgerBroken if reading or decoding fails."""
         try:
             return decode_valid_rows(self._db.execute(query, values))
         except (sqlite3.Error, msgspec.MsgspecError) as fault:

@@ -55,5 +55,6 @@ async def schedules(ctx: PageContext) -> Mapping[str, object]:
 
 
 async def _unhealthy(ctx: PageContext, *, is_first_page: bool) -> Sequence[ScheduleForm]:
+    """Fetch up to MAX_UNHEALTHY unhealthy schedules for the first page; later pages get none."""
     call = api.schedules(only="troubled", recent=fence.RECENT_COUNT, limit=MAX_UNHEALTHY)
     return (await ctx.read(call, fresh_s=SLOW_REFRESH_S)).rows if is_first_page else ()

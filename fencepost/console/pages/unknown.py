@@ -48,6 +48,7 @@ async def _load_unlisted(ctx: PageContext, run_id: str) -> Mapping[str, object]:
 
 
 def _is_in_contact(name: str | None, status: StatusForm) -> bool:
+    """Return whether the named worker is listed in the status and is not out of contact."""
     return any(each.name == name and not health.is_out_of_contact(each, status) for each in status.workers or ())
 
 

@@ -68,6 +68,7 @@ class _Crontab:
     """One file, with its detected dialect and the variables set so far."""
 
     def __init__(self, text: str, dialect: Dialect, defaults: Defaults) -> None:
+        """Parse the lines and detect a user column or supercronic syntax, unless the options specify them."""
         lines = list(_active_lines(text, dialect))
         check_limit(len(lines), MAX_JOBS, "jobs and variables")
         self._lines = [(number, line, cron_time.parse_entry(line)) for number, line in lines]
@@ -103,6 +104,7 @@ class _Crontab:
                 yield Rejected(origin, f"invalid line; expected NAME=value, or {columns} and a command")
 
     def _translate(self, origin: str, entry: Entry) -> Job:
+        """Convert an entry to a schedule with review notes, using the variables assigned above it."""
         review = Review([*self._notes])
         is_cron = not (entry.anacron_id or self._supercronic or len(entry.fields) > cron_time.STANDARD_FIELDS)
         user, text = (
@@ -208,5 +210,6 @@ def _split_stdin(text: str) -> tuple[str, str | None]:
 
 
 def _argv(shell: str, command: str, stdin: str | None) -> tuple[str, ...]:
+    """Return the arguments that run `command` in `shell`, piping in `stdin` and a newline if given."""
     argv = (shell, "-c", command)
     return argv if stdin is None else (_SHELL, "-c", f"printf '%s\\n' {shlex.quote(stdin)} | {shlex.join(argv)}")

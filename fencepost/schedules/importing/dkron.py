@@ -88,6 +88,7 @@ def jobs(listed: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
 
 
 def _translate(job: _Job, defaults: Defaults, review: Review) -> Job:
+    """Convert a dkron job to a schedule, recording differences in behaviour in `review`."""
     _review_settings(job, review)
     _review_tags(job.tags or {}, review)
     schedule = ScheduleBody(
@@ -180,6 +181,7 @@ def _command(job: _Job, review: Review) -> CommandTarget:
 
 
 def _shell_command(name: str, config: Mapping[str, str], review: Review) -> CommandTarget:
+    """Convert a shell executor's settings, adding caveats to `review`; raise Untranslatable for an empty command."""
     command = config.get("command", "")
     if not command.strip():
         raise Untranslatable("executor_config.command is empty")

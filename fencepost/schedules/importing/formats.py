@@ -64,6 +64,7 @@ def schedule_files(source: Source, form: Format | None, defaults: Defaults, now_
 
 
 def _detect_format(text: str) -> Format:
+    """Infer the source scheduler from the content; raise Mistake if it is not recognized."""
     if _KIND.search(text):
         return "kubernetes"
     if _UNIT.search(text):

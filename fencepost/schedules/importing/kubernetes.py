@@ -117,6 +117,7 @@ def jobs(documents: list[Any], defaults: Defaults) -> Iterator[Job | Rejected]:
 
 
 def _translate(document: dict[str, Any], defaults: Defaults) -> Job | Rejected:
+    """Convert a CronJob manifest to a schedule with review notes, or return why it cannot be converted."""
     metadata = document.get("metadata")
     named = {key: text for key, text in metadata.items() if isinstance(text, str)} if isinstance(metadata, dict) else {}
     origin = f"CronJob {named.get('namespace', 'default')}/{named.get('name', '(unnamed)')}"
@@ -225,6 +226,7 @@ class _Translator:
         """Expand `$(NAME)` and `$$` as the kubelet does. A reference to a secret blocks the job."""
 
         def replace(match: re.Match[str]) -> str:
+            """Expand `$$` or `$(NAME)` within the size limit; keep unknown names, and block the job on a secret."""
             known = env.get(match[2]) if match[2] else "$"
             if isinstance(known, SecretName):
                 self._review.block(f"{match[0]} is a secret; make the command read the variable itself")

@@ -87,6 +87,7 @@ class ServiceTranslator:
         )
 
     def _value(self, *keys: str) -> str:
+        """Look up a setting in the unit's [Service] section."""
         return self._service.value("Service", *keys)
 
     def _matching(self, key: str, pattern: str) -> str:
@@ -200,6 +201,7 @@ class ServiceTranslator:
             return [_SplitVariable(word[1:])] if is_deferred(value) else [*split_variable(value)]
 
         def replace(match: re.Match[str]) -> str:
+            """Return the expansion of a variable reference or escape, or its original text if unresolved."""
             value = match[1] if match[2] is None else self._variable(match[2])
             return match[0] if value is None else value
 
@@ -234,6 +236,7 @@ class ServiceTranslator:
             yield f"[ ! -e {path} ] || load_env {path}" if value.startswith("-") else f"load_env {path}"
 
     def _redirections(self) -> list[str]:
+        """Return the shell redirections equivalent to StandardInput, StandardOutput and StandardError."""
         stdin = "" if self._value("StandardInput") == "null" else self._redirection("StandardInput", 0, {"file": "<"})
         stdout = self._redirection("StandardOutput", 1, _OUTPUT_OPERATORS)
         if self._value("StandardError") in {"", "inherit", self._value("StandardOutput")}:

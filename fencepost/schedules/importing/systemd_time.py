@@ -103,6 +103,7 @@ def parse_calendar(text: str) -> Calendar:
 
 
 def _is_weekdays(word: str) -> bool:
+    """Return whether `word` is a comma-separated list of day names or day ranges."""
     return all(_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().removesuffix(",").split(","))
 
 
@@ -173,5 +174,6 @@ def _timestamps(text: str, weekdays: str, date: re.Match[str], clock: tuple[str,
 
 
 def _local_timestamp(year: int, month: int, day: int, hour: int, minute: int, second: int) -> str:
+    """Format an ISO 8601 time without an offset; a two-digit year means 1970 to 2069."""
     full = year if year >= _CENTURY else year + (2000 if year < 70 else 1900)  # noqa: PLR2004 - the POSIX pivot year
     return f"{full:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}"

@@ -88,7 +88,10 @@ def split_variable(value: str) -> list[str]:
 
 
 def _unescape(text: str) -> str:
+    """Decode the C-style backslash escapes of a unit file."""
+
     def replace(match: re.Match[str]) -> str:
+        """Decode one character escape, or a sequence of byte escapes; leave a Unicode escape of NUL as written."""
         code = match[1]
         if code is None:
             return decode(bytes(map(_code_point, match[0].split("\\")[1:])))
@@ -100,6 +103,7 @@ def _unescape(text: str) -> str:
 
 
 def _code_point(code: str) -> int:
+    """Return the value of an escape without its backslash: octal digits, or a letter and hexadecimal digits."""
     return int(code, 8) if code.isdigit() else int(code[1:], 16)
 
 

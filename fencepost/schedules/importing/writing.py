@@ -188,6 +188,7 @@ class _Names:
     """
 
     def __init__(self, jobs: Iterable[Job | Rejected]) -> None:
+        """Count the jobs that want each name, in order to detect collisions."""
         self._uses = Counter(
             (job.schedule.namespace, _valid_name(job.schedule.name))
             for job in jobs

@@ -48,11 +48,13 @@ class PodEngine:
         self._lost: dict[AttemptKey, asyncio.Task[Outcome | None]] = {}
 
     async def __aenter__(self) -> Self:
+        """Start watching pods in each allowed Kubernetes namespace."""
         loop = asyncio.get_running_loop()
         self._watches = [loop.create_task(self.cache.follow(namespace)) for namespace in self.cache.namespaces]
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        """Cancel background tasks, release all jobs and close the API client."""
         tasks = [*self._watches, *self._lost.values()]
         for task in tasks:
             task.cancel()

@@ -69,6 +69,7 @@ def unsafe_mutation(pod: Pod) -> str | None:
 
 
 def _name_suffix(worker: str, run_id: str, attempt: int) -> str:
+    """Return a hyphen and a deterministic hash that makes the pod's name unique to this worker and attempt."""
     return "-" + hashlib.sha256(f"{worker}/{run_id}/{attempt}".encode()).hexdigest()[:20]
 
 
