@@ -38,6 +38,7 @@ class Peers:
     def __init__(self, peers: Collection[str], own_tzdata: str = "") -> None:
         self.own_tzdata = own_tzdata
         self._states = {peer: _PeerState() for peer in sorted(peers)}
+        self._confirmed: set[str] = set()  # the peers heard from since any of them last announced a new version
         self.links: dict[str, Link] = {}
 
     def knows(self, link: Link) -> bool:
@@ -66,6 +67,8 @@ class Peers:
         state.applied_index = frame.applied_index
         match frame.message:
             case VoterStatus(last_index=last_index, version=version, low=low, doubts=doubts, tzdata=tzdata):
+                if version != state.version:
+                    self._confirmed.clear()
                 state.version, state.low, state.doubts, state.tzdata = version, low, doubts, tzdata
                 state.genesis = last_index if frame.term == 0 and last_index <= TABLES_INDEX else 0
             case Full():
@@ -74,6 +77,7 @@ class Peers:
                 state.full = False
             case _:
                 pass
+        self._confirmed.add(peer)
 
     def may_stand(self, term: int, last_index: int, named: Callable[[str], bool]) -> bool:
         """Whether a voter with this term and last index may campaign.
@@ -103,8 +107,15 @@ class Peers:
         return tuple(peer for peer in self.able() if not self._states[peer].doubts)
 
     def common_version(self, counting: Collection[str]) -> int:
-        """Return the highest cluster version that every peer can apply; 0 if any peer is not connected, or does not count yet."""
-        announced = (state.version if peer in counting else 0 for peer, state in self._states.items())
+        """Return the highest cluster version that every peer can apply; 0 if one is disconnected, unconfirmed or not counting.
+
+        The link to a host that lost power stays open for a while, during which the host may restart with an older
+        release. A peer with history must therefore have sent a frame since the last peer was upgraded.
+        """
+        announced = (
+            state.version if peer in counting and (state.genesis or peer in self._confirmed) else 0
+            for peer, state in self._states.items()
+        )
         return min(announced, default=_ALONE)
 
     def clocks(self) -> tuple[PeerClock, ...]:
