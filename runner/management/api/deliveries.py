@@ -16,11 +16,13 @@ from fencepost.runner.calendar.tally import pieces
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.ops import MissedInstants, Operation, Redeliver
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import deliveries, queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.ids import instant_text
-from fencepost.runner.management.api.permissions import may_access
+from fencepost.runner.management.api.permissions import may_access, require_visible_runs
+from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Change, DrawId, Page, Steps
 from fencepost.runner.management.forms.deliveries import delivery_form, missed_form
@@ -120,16 +122,16 @@ def prepare(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Princip
     return _change(_select(db, asked, principal), asked)
 
 
-def prepare_one(db: sqlite3.Connection, run_id: str, principal: Principal, *, delivered: bool) -> Change:
-    """Build the `Change` that redelivers one run.
+def check_redelivery(db: sqlite3.Connection, voter: Voter, principal: Principal, op: Redeliver) -> None:
+    """Raise a 404 for a hidden run and, at cluster version 1, a 409 for a disabled endpoint.
 
-    Raises:
-        Problem: 409 if its endpoint is disabled.
+    Later versions refuse a disabled endpoint in the state machine, which stores the refusal under the key.
     """
-    run = queries.run(db, run_id)
-    if run is not None and run.endpoint is not None and may_access(principal, run.namespace):
-        _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))
-    return Change(lambda operation, _: Redeliver(operation, (run_id,), succeeded=delivered))
+    require_visible_runs(db, voter, principal, op)
+    if voter.node.status().cluster_version < OCCURRENCE_RULES and queries.stored_result(db, op.operation.key) is None:
+        for run_id in op.run_ids:
+            if (run := queries.run(db, run_id)) is not None and run.endpoint is not None:
+                _require_enabled(queries.endpoint(db, run.namespace, run.endpoint))
 
 
 def empty_op(operation: Operation, _: DrawId) -> Redeliver:

@@ -32,6 +32,7 @@ class Asked:
     told: list[dict[str, Any]] = field(default_factory=list)
     answered_s: float | None = None
     uncertain: bool = False
+    version: int = 0  # the cluster version at the first request
 
 
 class Answers:
@@ -52,6 +53,7 @@ class Answers:
         """Somebody asks for a change."""
         self._world.note("ask", who=who, path=path, body=body, key=key)
         asked = Asked(who, path, key, body, self._world.loop.now_s)
+        asked.version = self._world.checker.version
         self.changes.append(asked)
         self._by_key[key] = asked
         return asked
@@ -74,7 +76,9 @@ class Answers:
             return
         form = json.loads(reply.body)
         self._world.note("told", voter=voter, status=reply.status, key=asked.key, form=form)
-        if reply.status in {503, 429}:
+        # Version 1 is frozen for rolling upgrades, and cannot store the refusal of a disabled endpoint.
+        unstored = (asked.version, asked.path, form.get("code")) == (1, "/v1/redeliver", "conflict")
+        if reply.status in {503, 429} or unstored:
             asked.uncertain = asked.uncertain or form["certainty"] == "unknown"
             return
         form.pop("again", None)

@@ -59,7 +59,7 @@ class Checker:
         self.granted: dict[Key, set[tuple[Any, ...]]] = defaultdict(set)
         self.pruned: set[str] = set()  # runs that voters had forgotten when a restore brought some of them back
         self.stale = 0
-        self._version = 1  # of the latest command
+        self.version = 1  # of the latest command
         self.beside: Counter[str] = Counter()  # what began beside work that counts no more, and why that does not
 
     def report(self, what: str) -> None:
@@ -208,7 +208,7 @@ class Checker:
 
     def _command(self, voter: "Voter", command: dict[str, Any], result: dict[str, Any]) -> None:
         """Epoch and revision are those expected, or nothing is applied."""
-        head, self._version = self.rows.head, command["version"]
+        head, self.version = self.rows.head, command["version"]
         fits = (command["expect_epoch"], command["expect_revision"]) == (head["epoch"], head["revision"])
         self.expect(fits == (result["verdict"] == "applied"), f"{result['verdict']}: {command} on {head}")
         before = dict(head)
@@ -272,7 +272,7 @@ class Checker:
             row["on_unknown"] == "release",
         )
         self.judge(run_id, promises.of_run(run, attempts))
-        if self._version == 1 and run.state == "Cancelled":
+        if self.version == 1 and run.state == "Cancelled":
             # Version 1 is frozen for rolling upgrades, and it disregards attestations made before a rerun.
             attempts = [each for each in attempts if not (each.state == "Quiesced" and each.n <= run.reopened_after)]
         self.judge(run_id, promises.of_work(run.state, attempts))

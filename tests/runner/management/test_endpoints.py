@@ -1,5 +1,6 @@
 """Endpoints and deliveries as operators see and change them, over the real checkpoint."""
 
+import dataclasses
 from typing import Any
 
 import pytest
@@ -212,8 +213,13 @@ async def test_nothing_is_sent_again_to_an_endpoint_that_is_off_and_the_refusal_
     runs = [decoded(await change(owner, "/v1/trigger", close, key))["run_id"] for key in (2, 3)]
     for run_id in runs:
         await _fail(live, owner, run_id, 410)
+    at_version_1 = await change(owner, "/v1/redeliver", {"run_id": runs[0]}, 4)
+    upgraded = dataclasses.replace(owner.node.status(), cluster_version=2)
+    owner.node.status = lambda: upgraded
+    single = await change(owner, "/v1/redeliver", {"run_id": runs[0]}, 4)
+    assert (single.status, decoded(single)["reason"]) == (409, "endpoint_disabled")
     answers = [
-        await change(owner, "/v1/redeliver", {"run_id": runs[0]}, 4),
+        at_version_1,
         await change(owner, "/v1/redeliver", ALL, 5),
         await owner.ask("POST", "/v1/redeliver", ALL | {"dry_run": True}, key=None),
     ]
@@ -224,6 +230,8 @@ async def test_nothing_is_sent_again_to_an_endpoint_that_is_off_and_the_refusal_
         )
     assert [row["state"] for row in decoded(await owner.ask("GET", "/v1/deliveries"))] == ["Failed", "Failed"]
     await change(owner, "/v1/endpoints/enable", NAME, 6)
+    delayed_duplicate = await change(owner, "/v1/redeliver", {"run_id": runs[0]}, 4)
+    assert decoded(delayed_duplicate)["reason"] == "endpoint_disabled"
     done = decoded(await change(owner, "/v1/redeliver", ALL, 7))
     assert sorted(done["runs"]) == sorted(runs)
     repeated = await change(owner, "/v1/redeliver", ALL, 7)

@@ -11,6 +11,7 @@ from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
 from fencepost.runner.checkpoint.ops import MissedInstants, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.tables import queries
@@ -51,11 +52,14 @@ def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, st
     if found is None:
         return {"run_id": run_id, "why": "no_such_run"}
     run, history = found
+    endpoint = commit.cache.endpoint(run.namespace, run.endpoint or "")
+    if endpoint is not None and endpoint.off and commit.version >= OCCURRENCE_RULES:
+        return {"run_id": run_id, "state": run.state.value, "why": "endpoint_disabled"}
     against = {
         "no_delivery": run.endpoint is None,
         "not_ended": run.ended_ms is None,
         "has_succeeded": run.state is RunState.SUCCEEDED and not op.succeeded,
-        NO_SUCH_ENDPOINT: commit.cache.endpoint(run.namespace, run.endpoint or "") is None,
+        NO_SUCH_ENDPOINT: endpoint is None,
     }
     why = next((why for why, holds in against.items() if holds), None)
     if why is not None:

@@ -16,6 +16,7 @@ from fencepost.models.requests import (
 from fencepost.runner.checkpoint.ops import (
     DeleteEndpoint,
     EnableEndpoint,
+    Redeliver,
 )
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
@@ -29,9 +30,6 @@ from fencepost.runner.management.api.parameters import (
     plain_body,
     qualified_name,
     state,
-)
-from fencepost.runner.management.api.permissions import (
-    require_visible_runs,
 )
 from fencepost.runner.management.api.request_kinds import (
     MOST_ROWS,
@@ -81,14 +79,14 @@ def get_deliveries(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/redeliver", RedeliverBody, changes.Redelivered, RedeliveryForm, precondition=require_visible_runs)
+@router.post(
+    "/v1/redeliver", RedeliverBody, changes.Redelivered, RedeliveryForm, precondition=deliveries.check_redelivery
+)
 def post_redeliver(request: Request) -> ParsedRequest:
     body = plain_body(request, RedeliverBody)
     if body.run_id is not None and (body.endpoint, body.since, body.after, body.dry_run) == (None, None, None, False):
-        of_run = partial(
-            deliveries.prepare_one, run_id=body.run_id, principal=request.principal, delivered=body.delivered
-        )
-        return DeferredChange(of_run, again=Change(deliveries.empty_op))
+        run_ids = (body.run_id,)
+        return Change(lambda operation, _: Redeliver(operation, run_ids, succeeded=body.delivered))
     if body.run_id is not None or body.endpoint is None or body.since is None:
         raise parameters.bad_request("Name one run, or an endpoint and since.")
     name = parameters.split_name(body.endpoint, "endpoint")
