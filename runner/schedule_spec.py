@@ -6,6 +6,7 @@ from typing import Annotated, Final, Literal, TypeAlias
 from msgspec import UNSET, Meta, Struct, UnsetType
 
 from fencepost.models.common import DEFAULT_RETENTION_S, NewsKind, Overlap
+from fencepost.models.params import Param
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.worker.protocol import CommandTarget, Endpoint, RemoteTarget, Target, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.slots import Kind
@@ -64,6 +65,10 @@ class After(Struct, frozen=True, tag="after"):
     schedule: str
 
 
+class Manual(Struct, frozen=True, tag="manual"):
+    """No planned occurrences: the schedule runs only when it is triggered."""
+
+
 CLUSTER_NEWS: Final = frozenset[NewsKind](("no_worker", "voter_away"))
 
 
@@ -90,7 +95,7 @@ class OnNews(Struct, frozen=True, tag="news"):
         return not self.all_namespaces and CLUSTER_NEWS.issuperset(self.kinds)
 
 
-TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | OnNews
+TriggerSpec: TypeAlias = Cron | Every | At | AnyOf | After | Manual | OnNews
 
 
 class Retry(Struct, frozen=True):
@@ -157,6 +162,7 @@ class ScheduleSpec(Struct, frozen=True):
         queue_limit: with overlap `queue_all`, the limit on waiting runs.
         expect_s: the schedule is overdue this long after its last success.
         shadow: record occurrences without running them, while another scheduler does.
+        params: declared parameters. `target` excludes their values; see `fencepost.runner.params`.
     """
 
     namespace: str
@@ -185,6 +191,7 @@ class ScheduleSpec(Struct, frozen=True):
     queue_limit: Annotated[int, Meta(ge=1)] = 100
     expect_s: Annotated[int, Meta(ge=1)] | None = None
     shadow: bool = False
+    params: dict[str, Param] | UnsetType = UNSET
 
 
 class PoolSpec(Struct, frozen=True):

@@ -7,8 +7,6 @@ from typing import Final
 
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.token_file import check_token
-from fencepost.cluster.token_file import load_token as load_token  # noqa: PLC0414 - re-export
-from fencepost.cluster.token_file import load_tokens as load_tokens  # noqa: PLC0414 - re-export
 
 INVITED: Final = "invited"
 """The role of an invitation, which may only be redeemed for its credential."""

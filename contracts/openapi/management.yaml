@@ -4582,6 +4582,16 @@ components:
           type:
           - string
           - 'null'
+        params:
+          description: the parameters of a manual run, including defaults.
+          type:
+          - object
+          - 'null'
+          additionalProperties:
+            anyOf:
+            - type: string
+            - type: integer
+            - type: boolean
     FreezeForm:
       description: 'The active freeze: start time, principal and reason (null if none was given).'
       type: object
@@ -4953,6 +4963,21 @@ components:
             - allow
           - type: 'null'
           default: null
+        params:
+          description: values of the schedule's parameters; integers and booleans may be given as strings.
+          type: object
+          propertyNames:
+            maxLength: 64
+          additionalProperties:
+            anyOf:
+            - type: string
+              maxLength: 4096
+            - type: integer
+              minimum: -9007199254740991
+              maximum: 9007199254740991
+            - type: boolean
+          maxProperties: 32
+          default: {}
     MissedForm:
       description: 'Missed occurrences that a redelivery sends: first, last and count.'
       type: object
@@ -5214,6 +5239,51 @@ components:
         may_grow:
           description: the attempt may write more; if false, an empty chunk marks the end.
           type: boolean
+    Param:
+      description: A value that a manual trigger may set.
+      type: object
+      additionalProperties: false
+      properties:
+        type:
+          description: by default the type of `default` or `choices`, or else string.
+          anyOf:
+          - enum:
+            - boolean
+            - integer
+            - string
+          - type: 'null'
+        default:
+          description: used by scheduled runs and when a trigger omits the value; without it, the parameter is required.
+          anyOf:
+          - type: string
+            maxLength: 4096
+          - type: integer
+            minimum: -9007199254740991
+            maximum: 9007199254740991
+          - type: boolean
+          - type: 'null'
+        choices:
+          description: the allowed values.
+          type:
+          - array
+          - 'null'
+          items:
+            anyOf:
+            - type: string
+              maxLength: 4096
+            - type: integer
+              minimum: -9007199254740991
+              maximum: 9007199254740991
+            - type: boolean
+          maxItems: 100
+          minItems: 1
+        description:
+          description: help text for the console form.
+          type:
+          - string
+          - 'null'
+          maxLength: 200
+      required: []
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object
@@ -5868,8 +5938,8 @@ components:
         state:
           type: string
     ScheduleBody:
-      description: 'One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`,
-        `call`, `remote`, `pod`.'
+      description: 'One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly
+        one target.'
       type: object
       required:
       - namespace
@@ -6034,6 +6104,14 @@ components:
           description: record occurrences without launching them.
           type: boolean
           default: false
+        manual:
+          description: replaces the trigger; the schedule runs only when it is triggered manually.
+          type: boolean
+        params:
+          description: the parameters that a manual trigger may set, by name.
+          type: object
+          additionalProperties:
+            $ref: '#/components/schemas/Param'
         command:
           anyOf:
           - $ref: '#/components/schemas/CommandTarget'
@@ -6236,6 +6314,14 @@ components:
         shadow:
           description: record occurrences without launching them.
           type: boolean
+        manual:
+          description: replaces the trigger; the schedule runs only when it is triggered manually.
+          type: boolean
+        params:
+          description: the parameters that a manual trigger may set, by name.
+          type: object
+          additionalProperties:
+            $ref: '#/components/schemas/Param'
         schedule_id:
           type: string
         enabled:

@@ -23,6 +23,7 @@ from fencepost.cli.shell import (
 from fencepost.client import api
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Mistake
+from fencepost.models.params import ParamValue
 from fencepost.models.requests import (
     BackfillBody,
     CancelBody,
@@ -49,6 +50,9 @@ def add_changes(commands: Commands) -> None:
         "--overlap",
         choices=["allow"],
         help="run concurrently with the schedule's unfinished runs, without blocking any",
+    )
+    trigger.add_argument(
+        "--param", action="append", metavar="NAME=VALUE", help="set a declared parameter, as NAME=VALUE; repeatable"
     )
     trigger.add_argument("--wait", action="store_true", help=_WAIT)
     enable = _add_schedule_command(commands, "enable", "Resume a paused schedule.", _enable)
@@ -145,10 +149,24 @@ def _add_schedule_command(commands: Commands, name: str, description: str, handl
 def _trigger(arguments: Namespace, shell: Shell) -> Exit:
     """Request a manual run and print the response; with --wait, follow the run until it finishes."""
     name = schedule_name(arguments.schedule)
-    body = ManualBody(name.namespace, name.name, arguments.overlap)
+    body = ManualBody(name.namespace, name.name, arguments.overlap, _parse_params(arguments.param or []))
     sleep = _sleep_for_wait(arguments, shell)
     done, result = shell.submit(arguments, api.trigger(body), to_stderr=arguments.wait)
     return done if sleep is None or done is not Exit.DONE else _wait(result.value.run_id, shell, sleep)
+
+
+def _parse_params(assignments: list[str]) -> dict[str, ParamValue]:
+    """Split `--param` values at the first `=` and sort them; raises Mistake if one is malformed or repeats a name."""
+    values: dict[str, ParamValue] = {}
+    for name, equals, value in sorted(each.partition("=") for each in assignments):
+        if not (name and equals):
+            raise Mistake("invalid --param: expected NAME=VALUE, such as --param region=eu")
+        if any("\ud800" <= char <= "\udfff" for char in name + value):
+            raise Mistake("invalid --param: it contains bytes that are not UTF-8; encode the value as UTF-8")
+        if name in values:
+            raise Mistake(f"--param {quoted(name)} is given twice; remove one")
+        values[name] = value
+    return values
 
 
 def _sleep_for_wait(arguments: Namespace, shell: Shell) -> Callable[[float], None] | None:

@@ -14,7 +14,7 @@ from fencepost.cli.shell import Shell
 from fencepost.client import api
 from fencepost.client.sync import http_client
 from fencepost.config.address import BadAddress, is_loopback, parse_base_url
-from fencepost.config.files import ClientConfig, client_context
+from fencepost.config.client_file import ClientConfig, client_context
 from fencepost.config.invitation import Invitation
 from fencepost.config.tls import read_pem
 from fencepost.errors import Exit, Failure, Mistake, Uncertain

@@ -10,7 +10,7 @@ from typing import Final
 from fencepost.admin import join
 from fencepost.client import api
 from fencepost.client.sync import RetryPolicy, http_client
-from fencepost.config.files import ClientConfig
+from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import Invitation
 from fencepost.errors import Failure, Mistake, Uncertain, Unrecognised
 from fencepost.models.requests import JoinBody

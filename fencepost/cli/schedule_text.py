@@ -52,6 +52,8 @@ def _name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
 def _describe_trigger(row: ScheduleForm | TriggerBody) -> str:
     if isinstance(row, ScheduleForm) and row.triggers:
         return ", or ".join(map(_describe_trigger, row.triggers))
+    if isinstance(row, ScheduleForm) and row.manual:
+        return "manual"
     if isinstance(row, ScheduleForm) and row.after:
         return f"after {row.after}"
     if row.every_s is not None:

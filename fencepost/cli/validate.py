@@ -25,5 +25,8 @@ def add_validate(commands: Commands) -> None:
 def format_report(report: Report, *, json: bool) -> str:
     if json:
         return as_json(msgspec.to_builtins(report))
-    rows = [(row.schedule, f"after {row.after}" if row.after else row.at, row.local) for row in report.schedules]
+    rows = [
+        (row.schedule, f"after {row.after}" if row.after else "manual" if row.manual else row.at, row.local)
+        for row in report.schedules
+    ]
     return plain([Table(("SCHEDULE", "NEXT", "LOCAL"), rows, empty="valid; no schedules")])

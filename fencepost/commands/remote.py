@@ -14,7 +14,8 @@ from fencepost.cli.job_output import redirected_streams
 from fencepost.cli.shell import Shell
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.commands.stdio import ask, is_terminal, render_page, warn, write_line, write_stdout
-from fencepost.config.files import ClientConfig, load_client, recovery_beside
+from fencepost.config.client_file import ClientConfig, load_client
+from fencepost.config.files import recovery_beside
 from fencepost.config.layout import FOLDER, LOOPBACK
 from fencepost.errors import Exit, Mistake
 

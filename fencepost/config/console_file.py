@@ -10,10 +10,10 @@ from urllib.parse import urlsplit
 from msgspec import Struct
 
 from fencepost.config.address import Address, BadAddress, is_host, is_loopback, parse_listen_address
-from fencepost.config.files import parse_urls, resolve_path
 from fencepost.config.layout import MAX_DISPLAY_CHARS
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import TomlFile
+from fencepost.config.values import parse_urls, resolve_path
 
 Colour = Literal["violet", "magenta", "teal", "brown", "slate"]
 """Accent colours: distinct from the run state colours, and dark enough for white text."""

@@ -1,11 +1,10 @@
-"""Loads and validates node.toml, worker.toml, operator.toml and recovery.toml.
+"""Loads and validates node.toml and worker.toml.
 
 Paths are relative to the file that contains them. Credentials are read here, and never appear in messages or reprs.
 """
 
 import hashlib
 import shlex
-import ssl
 import uuid
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
@@ -16,9 +15,10 @@ from typing import Literal
 from msgspec import Struct
 
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.http.auth import Principal, load_token, load_tokens
+from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Timing as RaftTiming
-from fencepost.config.address import Address, BadAddress, is_host, is_loopback, parse_base_url, parse_listen_address
+from fencepost.cluster.token_file import load_token, load_tokens
+from fencepost.config.address import Address, BadAddress, is_host, is_loopback, parse_listen_address
 from fencepost.config.kubernetes import KubernetesForm, load_kubernetes, served_kinds
 from fencepost.config.nearest import quoted
 from fencepost.config.proxy import ProxyForm, load_proxy
@@ -36,6 +36,7 @@ from fencepost.config.tls import (
 )
 from fencepost.config.toml_file import NAME_FORM, TomlFile
 from fencepost.config.toml_lines import Keys
+from fencepost.config.values import parse_url, parse_urls, resolve_path
 from fencepost.config.worker_slots import SlotsForm, parse_slots
 from fencepost.models.scope import RateLimit
 from fencepost.runner.ids import NAME
@@ -138,15 +139,6 @@ class WorkerConfig:
             return self.token
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ClientConfig:
-    """The management URLs and bearer token of a client. Without `tls`, HTTPS uses the system's CAs."""
-
-    management_urls: tuple[str, ...]
-    token: bytes = field(repr=False)
-    tls: ssl.SSLContext | None = None
-
-
 class _ListenForm(Struct, forbid_unknown_fields=True):
     cluster: str
     admission: str
@@ -206,16 +198,6 @@ class _WorkerForm(Struct, forbid_unknown_fields=True):
     tls: WorkerTlsForm | None = None
 
 
-class _ClientTlsForm(Struct, forbid_unknown_fields=True):
-    ca: str
-
-
-class _ClientForm(Struct, forbid_unknown_fields=True):
-    management_urls: list[str]
-    credential: str
-    tls: _ClientTlsForm | None = None
-
-
 def load_node(path: Path) -> NodeConfig:
     """Read a node's configuration and its credentials.
 
@@ -240,7 +222,7 @@ def load_node(path: Path) -> NodeConfig:
     if not raft.heartbeat_s < raft.raft_min_s < raft.raft_max_s:
         raise file.mistake(("timing",), "[timing] must satisfy heartbeat_s < raft_min_s < raft_max_s")
     listen = _parse_listen(file, form.listen)
-    voters = {name: _parse_url(file, ("voters", name), url) for name, url in form.voters.items()}
+    voters = {name: parse_url(file, ("voters", name), url) for name, url in form.voters.items()}
     admission_urls = parse_urls(file, ("admission", "urls"), form.admission.urls)
     if form.log_url is not None:
         try:
@@ -307,27 +289,6 @@ def load_worker(path: Path) -> WorkerConfig:
     )
 
 
-def load_client(path: Path) -> ClientConfig:
-    """Read operator.toml or recovery.toml and the credential; raises as `load_node`."""
-    file = TomlFile.read(path)
-    form = file.convert(_ClientForm)
-    return ClientConfig(
-        management_urls=parse_urls(file, ("management_urls",), form.management_urls),
-        token=load_token(resolve_path(file, ("credential",), form.credential)),
-        tls=None if form.tls is None else client_context(resolve_path(file, ("tls", "ca"), form.tls.ca)),
-    )
-
-
-def client_context(ca: Path) -> ssl.SSLContext:
-    """Return a TLS context that trusts only the CAs in a PEM file; raise `Unfit` if it has none."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    try:
-        context.load_verify_locations(cadata=read_pem(ca).decode("ascii", "ignore"))
-    except (ssl.SSLError, ValueError):
-        raise Unfit(f"{ca} contains no valid PEM certificate; use the CA that signed the console's") from None
-    return context
-
-
 def recovery_beside(path: Path) -> str | None:
     """Return the shell-quoted absolute path of the recovery.toml next to `path`; None if there is none."""
     found = path.absolute().with_name("recovery.toml")
@@ -392,13 +353,6 @@ def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
         raise file.mistake(keys, message) from None
 
 
-def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
-    """Resolve a path value relative to the file's folder. `keys` locates the value for error messages."""
-    if not text or "\0" in text:
-        raise file.mistake(keys, f"{keys[-1]} is not a path")
-    return file.path.parent / text
-
-
 def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
     """Validate the [listen] table; the management address must be loopback."""
     texts = {
@@ -426,20 +380,6 @@ def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
                 ("listen", "hosts", i), f'{quoted(host)} is not a valid host name; example: "jobs.example.org"'
             )
     return Listen(**found, hosts=frozenset(each.lower() for each in form.hosts))
-
-
-def _parse_url(file: TomlFile, keys: Keys, text: str) -> str:
-    try:
-        return parse_base_url(text)
-    except BadAddress as fault:
-        raise file.mistake(keys, f"{'.'.join(str(key) for key in keys)}: {fault}") from None
-
-
-def parse_urls(file: TomlFile, keys: Keys, texts: list[str]) -> tuple[str, ...]:
-    """Validate a list of base URLs. Raises Mistake if it is empty or one is invalid."""
-    if not texts:
-        raise file.mistake(keys, f"{keys[-1]} is empty; name at least one")
-    return tuple(_parse_url(file, (*keys, i), text) for i, text in enumerate(texts))
 
 
 def _load_principal(file: TomlFile, index: int, form: _PrincipalForm) -> tuple[Principal, tuple[bytes, ...]]:

@@ -9,6 +9,7 @@ from fencepost.client import api
 from fencepost.client.formatting import plural
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, run_filter, since_presets, to_utc
+from fencepost.console.param_form import param_input, submitted_values
 from fencepost.models import changes, requests
 from fencepost.models.runs import RunForm
 
@@ -129,9 +130,17 @@ async def _frozen_since(ctx: PageContext) -> str | None:
 
 
 async def _load_trigger(ctx: PageContext) -> DialogData:
-    """Fetch whether the cluster is frozen, in which case the dialog offers no run."""
-    since = await _frozen_since(ctx)
-    return {"frozen": since, "count": 0 if since else 1}
+    """Fetch the schedule's parameters. If that fails or the cluster is frozen, the dialog offers no run."""
+    name = ctx.params["schedule"]
+    since, found = await asyncio.gather(_frozen_since(ctx), ctx.fetch(api.schedules(schedule=name)))
+    params = (found.rows[0].params or {}) if found.rows and not since else {}
+    return {
+        "fields": {"schedule": name},  # a link cannot add hidden parameter values
+        "inputs": [param_input(*each) for each in params.items()],
+        "frozen": since,
+        "error": found.error,
+        "count": 0 if since or found.error else 1,
+    }
 
 
 async def _load_freeze(ctx: PageContext) -> DialogData:
@@ -167,7 +176,7 @@ def _backfill_body(form: Form) -> requests.BackfillBody:
 
 
 def _trigger_body(form: Form) -> requests.ManualBody:
-    return requests.ManualBody(*_split_name(form["schedule"]))
+    return requests.ManualBody(*_split_name(form["schedule"]), params=submitted_values(form))
 
 
 def _enable_body(form: Form) -> requests.EnableBody:

@@ -52,6 +52,8 @@ def settings(schedule: ScheduleForm, definition: ScheduleBody | None) -> Iterato
         yield "Endpoint", f"{schedule.namespace}/{schedule.endpoint}", False
     if schedule.task:
         yield "Task", schedule.task, True
+    if schedule.params:
+        yield "Parameters", ", ".join(schedule.params), True
     if timeout := timeout_s(definition):
         yield "Timeout", duration(timeout), False
     if schedule.overlap:

@@ -25,6 +25,8 @@ def describe_trigger(row: ScheduleForm) -> str:
 def _describe(row: ScheduleForm | TriggerBody) -> str:
     if isinstance(row, ScheduleForm) and row.triggers:
         return ", or ".join(_describe(each) for each in row.triggers)
+    if isinstance(row, ScheduleForm) and row.manual:
+        return "Manual only"
     if isinstance(row, ScheduleForm) and row.after:
         return f"After {row.after}"
     if row.every_s:

@@ -11,8 +11,9 @@ from fencepost.client import api
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.storage import checkpoint_db_schema
 from fencepost.cluster.storage.disk_identity import check_identity, read_identity, require_disk
+from fencepost.config.client_file import load_client
 from fencepost.config.console_file import load_console
-from fencepost.config.files import NodeConfig, load_client, load_node, load_worker
+from fencepost.config.files import NodeConfig, load_node, load_worker
 from fencepost.config.toml_file import TomlFile
 from fencepost.doctor import host
 from fencepost.doctor.certificates import voter_tls, worker_tls

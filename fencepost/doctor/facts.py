@@ -9,7 +9,8 @@ from msgspec import Struct
 
 from fencepost.client.calls import Result
 from fencepost.config.address import Address
-from fencepost.config.files import ClientConfig, NodeConfig, WorkerConfig
+from fencepost.config.client_file import ClientConfig
+from fencepost.config.files import NodeConfig, WorkerConfig
 
 T = TypeVar("T")
 

@@ -35,7 +35,8 @@ from pydantic import ValidationError
 
 from fencepost.cli.commands import parser
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.config.files import load_client, recovery_beside
+from fencepost.config.client_file import load_client
+from fencepost.config.files import recovery_beside
 from fencepost.mcp.dispatcher import Dispatcher
 from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK

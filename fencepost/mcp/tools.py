@@ -118,7 +118,10 @@ CHANGING: Final = (
         command="trigger",
         changes=True,
         repeatable=False,
-        description="{} Each call creates a new run. Never use it to replace an Unknown run: that work may already be done.",
+        description=(
+            "{} Each call creates a new run; `schedules` lists its parameters. Never use it to replace an Unknown run: "
+            "that work may already be done."
+        ),
     ),
     Tool(
         name="cancel",

@@ -22,6 +22,8 @@ def mark_untrusted(answer: Any, name: str = "") -> Any:  # noqa: ANN401  # any J
     A string is untrusted unless it is a single word or its field is known to be trusted.
     """
     match answer:
+        case dict() if name == "params":  # users choose these keys, which may equal trusted field names
+            return {key: mark_untrusted(value, name) for key, value in answer.items()}
         case dict():
             return {key: mark_untrusted(value, key) for key, value in answer.items()}
         case list():

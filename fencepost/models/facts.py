@@ -5,6 +5,8 @@ Voters store these too, so never rename a code or a field, and set a new field o
 
 from msgspec import Struct
 
+from fencepost.models.params import ParamValue
+
 
 class Fact(Struct, frozen=True, omit_defaults=True):
     """A stable code with the fields that apply to it. Clients must tolerate unknown codes.
@@ -28,6 +30,7 @@ class Fact(Struct, frozen=True, omit_defaults=True):
         message: untrusted text from a worker, job or endpoint.
         at: when a report was recorded.
         text: a report as a sentence, without `message`; its wording may change.
+        params: the parameters of a manual run, including defaults.
     """
 
     code: str
@@ -75,3 +78,4 @@ class Fact(Struct, frozen=True, omit_defaults=True):
     message: str | None = None
     at: str | None = None
     text: str | None = None
+    params: dict[str, ParamValue] | None = None

@@ -23,6 +23,7 @@ from fencepost.models.common import (
     NewsKind,
     Overlap,
 )
+from fencepost.models.params import Param, ParamValues
 from fencepost.models.scope import MAX_PATTERNS, RateLimit
 from fencepost.worker.protocol.targets import (
     MAX_SECRETS,
@@ -113,6 +114,8 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
         retention_s: how long finished runs are retained.
         keep: maximum number of finished runs to retain; null to limit by `retention_s` only.
         shadow: record occurrences without launching them.
+        manual: replaces the trigger; the schedule runs only when it is triggered manually.
+        params: the parameters that a manual trigger may set, by name.
     """
 
     namespace: Name
@@ -142,10 +145,12 @@ class ScheduleSettings(Struct, frozen=True, forbid_unknown_fields=True, kw_only=
     deadline_s: int | None = None
     expect_s: int | None = None
     shadow: bool = False
+    manual: bool | UnsetType = UNSET
+    params: dict[str, Param] | UnsetType = UNSET
 
 
 class ScheduleBody(ScheduleSettings, frozen=True, kw_only=True):
-    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after`; one of `command`, `webhook`, `call`, `remote`, `pod`."""
+    """One schedule: one of `cron`, `every_s`, `at`, `triggers`, `after` and `manual`, and exactly one target."""
 
     command: CommandTarget | None = None
     webhook: WebhookTarget | None = None
@@ -247,9 +252,11 @@ class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_def
 
     Attributes:
         overlap: `allow` runs it concurrently with the schedule's unfinished runs, without blocking any.
+        params: values of the schedule's parameters; integers and booleans may be given as strings.
     """
 
     overlap: Literal["allow"] | None = None
+    params: ParamValues = {}
 
 
 class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):

@@ -20,8 +20,8 @@ from fencepost.cli.shell import Shell
 from fencepost.client.failover import NEXT, STALE, Response
 from fencepost.client.sync import Client, Connect, Exchange
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.http.auth import load_token
 from fencepost.cluster.http.problem import Certainty
+from fencepost.cluster.token_file import load_token
 from fencepost.deprecated import StdinAliases
 from fencepost.errors import Failure, Mistake, Uncertain
 from fencepost.process.line_splitter import MAX_LINE_BYTES, Line, LineDefect

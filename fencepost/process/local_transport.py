@@ -11,7 +11,7 @@ import structlog
 
 from fencepost.client.failover import Response, ResponseLost
 from fencepost.client.sync import Client, Exchange, RetryPolicy
-from fencepost.config.files import load_client
+from fencepost.config.client_file import load_client
 from fencepost.runner.management.api.routes import LocalEnd
 
 NO_RETRY: Final = RetryPolicy(mono_s=lambda: 0.0, pause=lambda _: None, total_s=0.0)

@@ -23,8 +23,9 @@ from fencepost.admin import init
 from fencepost.admin.requirements import require_sqlite
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.cluster.storage.disk_identity import require_disk
+from fencepost.config.client_file import load_client
 from fencepost.config.console_file import load_console
-from fencepost.config.files import load_client, load_node
+from fencepost.config.files import load_node
 from fencepost.config.layout import (
     ADMISSION_OFFSET,
     CONSOLE_OFFSET,

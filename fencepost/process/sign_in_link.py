@@ -5,7 +5,7 @@ from collections.abc import Callable
 from typing import Final
 from urllib.parse import urlsplit
 
-from fencepost.config.files import ClientConfig
+from fencepost.config.client_file import ClientConfig
 
 TRIES: Final = 50
 RETRY_DELAY_S: Final = 0.2

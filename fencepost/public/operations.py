@@ -163,11 +163,13 @@ class Operations:
         self,
         schedule: str,
         *,
+        params: Mapping[str, str | int | bool] | None = None,
         allow_overlap: bool = False,
         key: str | None = None,
     ) -> Steps[changes.Triggered]:
         """Run a schedule now. The result's state is Skipped if the schedule's overlap policy prevents the run."""
-        body = requests.ManualBody(*split_name(schedule), overlap="allow" if allow_overlap else None)
+        values = dict(sorted((params or {}).items()))
+        body = requests.ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
         return self.retrier.change(api.trigger(body), key)
 
     def cancel(self, run_id: str, *, key: str | None = None) -> Steps[changes.RunMoved]:

@@ -27,7 +27,7 @@ from fencepost.schedules.calendar_files import load_calendars
 
 MAX_ERRORS: Final = 20
 MAX_ENTRIES: Final = {"pool": MAX_POOLS, "schedule": MAX_SCHEDULES, "endpoint": MAX_ENDPOINTS, "notify": MAX_RULES}
-TRIGGER_KEYS: Final = ("cron", "every", "at", "trigger", "after")
+TRIGGER_KEYS: Final = ("cron", "every", "at", "trigger", "after", "manual")
 
 B = TypeVar("B", bound=Struct)
 
@@ -172,8 +172,9 @@ def _check_pool(body: PoolBody) -> None:
 
 
 def _check_schedule(calendars: Calendars, body: ScheduleBody) -> None:
-    if sum(each is not None for each in (body.cron, body.every_s, body.at, body.triggers, body.after)) != 1:
-        choices = 'cron = "…", every = "…", at = "…" and after = "…", or several [[schedule.trigger]]'
+    triggers = (body.cron, body.every_s, body.at, body.triggers, body.after, body.manual or None)
+    if sum(each is not None for each in triggers) != 1:
+        choices = 'cron = "…", every = "…", at = "…" and after = "…", or several [[schedule.trigger]], or manual = true'
         raise BadPolicy((), f"write exactly one of {choices}")
     spec_of(body, calendars, "")
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from graphlib import CycleError, TopologicalSorter
 
-from msgspec import Struct
+from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.errors import Mistake
 from fencepost.models.requests import ApplyBody
@@ -13,7 +13,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import command_warning, spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
-from fencepost.runner.schedule_spec import After, ScheduleSpec
+from fencepost.runner.schedule_spec import After, Manual, ScheduleSpec
 
 
 class NextOccurrence(Struct, frozen=True):
@@ -28,6 +28,7 @@ class NextOccurrence(Struct, frozen=True):
     at: str | None = None
     local: str | None = None
     after: str | None = None
+    manual: bool | UnsetType = UNSET
 
 
 class Report(Struct, frozen=True):
@@ -50,7 +51,7 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
         raise Mistake(str(error)) from error
     rows = [_next_occurrence(spec, now_ms) for spec in specs]
     _check_cycles(rows)
-    expired = [f"{row.schedule} has no future occurrence" for row in rows if row.at is None and row.after is None]
+    expired = [f"{row.schedule} has no future occurrence" for row in rows if not (row.at or row.after or row.manual)]
     undefined = [f"{name} is not defined in these files; it must exist in the cluster" for name in _undefined(body)]
     return Report(rows, [*expired, *filter(None, map(command_warning, specs)), *undefined])
 
@@ -58,6 +59,8 @@ def validate(body: ApplyBody, now_ms: int) -> Report:
 def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
     """Return a schedule's next time or its dependency, if any; raise `Mistake` if its trigger can never match."""
     name = f"{spec.namespace}/{spec.name}"
+    if isinstance(spec.trigger, Manual):
+        return NextOccurrence(name, manual=True)
     if isinstance(spec.trigger, After):
         return NextOccurrence(name, after=f"{spec.namespace}/{spec.trigger.schedule}")
     timing = timing_of(spec, now_ms // 1000 * 1000)

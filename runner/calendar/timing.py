@@ -19,7 +19,7 @@ from fencepost.runner.calendar.local_clock import format_wall_time, is_in_fold, 
 from fencepost.runner.calendar.pinned_zone import Pin, planning_zone
 from fencepost.runner.calendar.trigger import check_trigger
 from fencepost.runner.calendar.wall import DAY_S, SEARCH_DAYS
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, TriggerSpec
+from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, OnNews, TriggerSpec
 
 MAX_SKIPS: Final = 150
 """The number of skips after which `next_run` gives up. An excluded interval of any length counts as a few."""
@@ -201,7 +201,7 @@ def _trigger_occurrences(timing: Timing, trigger: TriggerSpec, tz: tzinfo, after
                 rule = "fold" if is_in_fold(instant.at_s * 1000, tz) else None
             yield Occurrence(instant.at_s * 1000, rule, instant.skipped)
         return
-    if not isinstance(trigger, After | OnNews):  # these fire on events, not at times
+    if not isinstance(trigger, After | Manual | OnNews):  # these fire on events, not at times
         yield from map(Occurrence, _absolute_times(trigger, timing.anchor_ms, after_ms))
 
 

@@ -12,6 +12,7 @@ from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker
 from fencepost.runner.ids import instant_text, run_id
+from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import needs_of
 from fencepost.runner.workers.registry import Contact
 from fencepost.runner.workers.sharing import ALONE, Tenants, WorkersShared, pools_shared
@@ -112,7 +113,7 @@ def predict_new_runs(
             first, last = op.caught_up, len(op.due)  # catch-up runs are queued
         else:
             first, last = 0, int(row.slot_run_id is None)
-        starts, target = op.starts_ms or op.due, row.spec.target
+        starts, target = op.starts_ms or op.due, default_target(row.spec)
         call = target_bytes(target) if isinstance(target, TaskTarget) else None
         needs, extensions = needs_of(target), extensions_of(target)
         for at_ms, start_ms in zip(op.due[first:last], starts[first:last], strict=True):

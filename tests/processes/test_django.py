@@ -15,7 +15,7 @@ import pytest
 from bench.peers.postgres import Postgres
 from fencepost.client import api
 from fencepost.client.sync import RetryPolicy, http_client
-from fencepost.config.files import load_client
+from fencepost.config.client_file import load_client
 from fencepost.models.requests import ManualBody
 from tests.rigs.processes import ENVIRON, HANG_S, ROOT, fresh_key, running_cluster, wait_for
 

@@ -1,21 +1,17 @@
-"""5,000 submissions with retries, while owners are killed and replies are dropped."""
+"""5,000 submissions through the public client, while owners are killed and replies are dropped."""
 
 import asyncio
-import time
 from collections import Counter
 from contextlib import AsyncExitStack, closing, suppress
+from datetime import timedelta
 from functools import partial
 from random import Random
 
 import pytest
 
-from fencepost.client import api
-from fencepost.client.aio import async_client
+import fencepost
 from fencepost.config.layout import MANAGEMENT_OFFSET
-from fencepost.errors import Failure, Uncertain
-from fencepost.models.jobs import JobBody
-from fencepost.worker.protocol import TaskTarget
-from tests.rigs.processes import Cluster, fresh_key, running_cluster, wait_for
+from tests.rigs.processes import Cluster, running_cluster, wait_for
 
 pytestmark = [pytest.mark.processes, pytest.mark.host]
 
@@ -62,42 +58,30 @@ def restart_owner(cluster):
     cluster.start(owner)
 
 
-async def submit_orders(cluster, urls, orders, restarting):
+async def submit_orders(cluster, orders, restarting):
     """Submit orders from a shared iterator, every tenth twice, and restart the owner at those in `KILL_AT`."""
-    token = (cluster.dir / "credentials" / "operator.token").read_bytes().strip()
-    async with async_client(urls, time.monotonic) as client:
+    async with fencepost.AsyncClient.from_config(cluster.dir / "app.toml", timeout=120) as client:
         for order in orders:
             if order in KILL_AT:
                 async with restarting:
                     await asyncio.to_thread(restart_owner, cluster)
             for repeat in range(1 if order % 10 else 2):
-                call, delay_ms = TaskTarget("charge", {"order": order}), (order + repeat) % 3 * 1_000
-                await submit_until_acknowledged(
-                    client, token, JobBody("shop", f"Order-{order}", call=call, delay_ms=delay_ms)
-                )
-
-
-async def submit_until_acknowledged(client, token, job):
-    """Submit a job, retrying under one key for up to two minutes."""
-    key = fresh_key()
-    async with asyncio.timeout(120):
-        while True:
-            with suppress(Failure, Uncertain):
-                return await client.change(api.submit_job(job), token, key)
-            await asyncio.sleep(0.1)
+                delay = timedelta(seconds=(order + repeat) % 3)
+                await client.submit("charge", namespace="shop", id=f"Order-{order}", args={"order": order}, delay=delay)
 
 
 async def submit_all(cluster):
-    """Submit every job through lossy proxies, and return the number of replies dropped."""
-    proxy, urls = LossyProxy(), []
+    """Write a configuration that points at lossy proxies, submit every job, and return the replies dropped."""
+    proxy, config = LossyProxy(), (cluster.dir / "operator.toml").read_text()
     async with AsyncExitStack() as servers:
         for n in (1, 2, 3):
             port = cluster.base + MANAGEMENT_OFFSET + n
             server = await asyncio.start_server(partial(proxy.serve, port), "127.0.0.1", 0)
             await servers.enter_async_context(server)
-            urls.append(f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}")
+            config = config.replace(f":{port}", f":{server.sockets[0].getsockname()[1]}")
+        (cluster.dir / "app.toml").write_text(config)
         orders, restarting = iter(range(JOBS)), asyncio.Lock()
-        await asyncio.gather(*(submit_orders(cluster, urls, orders, restarting) for _ in range(CLIENTS)))
+        await asyncio.gather(*(submit_orders(cluster, orders, restarting) for _ in range(CLIENTS)))
         await asyncio.gather(*proxy.connections)
     return proxy.dropped
 
@@ -115,5 +99,6 @@ def test_every_acknowledged_job_runs_once(tmp_path):
         assert asyncio.run(submit_all(cluster)) > 100
         wait_for("all jobs", lambda: (status := cluster.json("status")) and status["runs"]["Succeeded"] >= JOBS, 300)
         assert cluster.json("status")["epoch"] > len(KILL_AT)
-        assert sum(cluster.json("status")["runs"].values()) == JOBS
+        states = [(job["id"], job["state"]) for job in wait_for("the job list", lambda: cluster.json("jobs"))]
+        assert states == sorted((f"Order-{order}", "Succeeded") for order in range(JOBS))
     assert Counter(map(int, (tmp_path / "charged").read_text().split())) == Counter(range(JOBS))

@@ -46,10 +46,13 @@ def test_schedule_operations(folder, monkeypatch):
     with fencepost.Client.from_config(folder / "operator.toml") as client:
         created = client.put_schedule("shop/fee", task="not.registered", every=timedelta(days=1))
         assert client.cancel(cancelled := client.trigger("shop/fee").run_id).state == "Cancelled"
-        changed = client.put_schedule("shop/fee", task="billing.charge", args={"order": 7}, every=86_400, keep=9)
+        changed = client.put_schedule(
+            "shop/fee", task="billing.charge", manual=True, params={"order": {"type": "integer"}}
+        )
         assert [each.schedules[0].outcome for each in (created, changed)] == ["created", "changed"]
-        ids = [client.trigger("shop/fee", allow_overlap=True).run_id for _ in range(2)]
+        ids = [client.trigger("shop/fee", params={"order": n}, allow_overlap=True).run_id for n in (7, 8)]
         assert [client.wait(each, HANG_S).state for each in ids] == ["Succeeded"] * 2
+        assert "order 8 " in (folder / "charges.log").read_text()
         assert sorted(run.run_id for run in client.runs("shop/fee")) == sorted([cancelled, *ids])
         assert not client.pause("shop/fee", until=datetime.now(UTC) + timedelta(days=1)).enabled
         assert client.resume("shop/fee").enabled

@@ -53,7 +53,8 @@ def keys(kind, path, renamed=None):
 
 def configuration():
     files = load("config.files", "fencepost.config")
-    for name, form in (("voter", files._NodeForm), ("worker", files._WorkerForm), ("client", files._ClientForm)):
+    client = files if hasattr(files, "_ClientForm") else load("config.client_file")
+    for name, form in (("voter", files._NodeForm), ("worker", files._WorkerForm), ("client", client._ClientForm)):
         yield from keys(form, f"config {name}")
     timing = load("config.timing", "fencepost.timing")
     for name, form in (("voter", timing.RaftTiming), ("voter", timing.RunnerTiming), ("worker", timing.WorkerTiming)):

@@ -7,7 +7,7 @@ from typing import Final
 
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
-from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec
+from fencepost.runner.schedule_spec import After, Manual, OnNews, ScheduleSpec
 
 MAX_DEPENDANTS: Final = 32
 """Dependents per schedule. One command creates a run for each of them."""
@@ -67,7 +67,7 @@ def _check_namespace(
 
 
 def _can_be_followed(spec: ScheduleSpec | None) -> bool:
-    return spec is not None and not isinstance(spec.trigger, OnNews)
+    return spec is not None and not isinstance(spec.trigger, Manual | OnNews)
 
 
 def _live_spec(db: sqlite3.Connection, namespace: str, name: str) -> ScheduleSpec | None:

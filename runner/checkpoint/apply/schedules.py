@@ -9,6 +9,7 @@ import msgspec
 
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_SCHEDULES
 from fencepost.models.facts import Fact
+from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.apply import after, endpoints, notices, overlap, quota
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
@@ -26,6 +27,13 @@ from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, delete_unused, store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, instant_text
+from fencepost.runner.params import (
+    INVALID_PARAM,
+    ParamError,
+    bind_values,
+    default_target,
+    resolve_values,
+)
 from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys, is_global_rule
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes
@@ -84,7 +92,8 @@ def delete(commit: Commit, op: Delete) -> OpResult:
     if not gone and (dependants := queries.dependants(commit.tables, op.namespace).get(op.name)):
         return _refused(HAS_DEPENDANTS, schedule=", ".join(f"{op.namespace}/{each}" for each in dependants))
     if not gone:
-        spec = _encoder.encode(msgspec.structs.replace(schedule.spec, target=NO_TARGET, exclude=(), calendars=()))
+        bare = msgspec.structs.replace(schedule.spec, target=NO_TARGET, exclude=(), calendars=(), params=msgspec.UNSET)
+        spec = _encoder.encode(bare)
         written = (spec, NO_DIGEST, commit.now_ms, commit.revision, commit.revision, schedule_id)
         commit.db.execute(_TOMBSTONE, written)
         if commit.version >= OCCURRENCE_RULES:
@@ -147,14 +156,25 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
         return OpResult("refused", NO_SUCH_SCHEDULE)
     if schedule.deleted_ms is not None:
         return OpResult("refused", DELETED)
+    values = resolve_values(schedule.spec.params or {}, op.params or {})
+    if isinstance(values, ParamError):
+        return OpResult("refused", INVALID_PARAM, detail={"param": msgspec.to_builtins(values)})
     if _is_rule(schedule.spec):
         return OpResult("done", detail={"run_id": notices.send_test(commit, schedule)})
     if commit.head.frozen:
         return OpResult("refused", FROZEN)
+    return _create_manual_run(commit, schedule, op, values)
+
+
+def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: dict[str, ParamValue]) -> OpResult:
+    """Store and audit a manual run with `values` bound into its payload. Its overlap policy may cancel other runs."""
     key = op.operation.key
     used = "SELECT run_id FROM runs WHERE schedule_id = ? AND trigger_id = ?"
     if commit.tables.execute(used, (schedule.schedule_id, key)).fetchone() is not None:
         return OpResult("refused", "trigger_exists")
+    target = target_bytes(bind_values(schedule.spec.target, values)) if values else b""
+    if len(target) > MAX_TARGET_BYTES:
+        return OpResult("refused", "target_too_large")
     place, affected = (Placement(beside=True, apart=True), {}) if op.beside else _place(commit, schedule, op)
     placement = NewRunPlacement(
         skipped=place.skipped,
@@ -166,6 +186,10 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
     run = manual_run(commit, schedule, key, placement)
     holder = blocking_run(commit, schedule.schedule_id) if place.skipped else None
     fact = None if holder is None else Fact("blocked", run.reason, run_id=holder)
+    if values:
+        run = msgspec.structs.replace(run, digest=digest_of(target))
+        store(commit.tables, run.digest, target)
+        fact = msgspec.structs.replace(fact or Fact("params"), params=values)
     insert_run(commit, run, Cause(op.operation.principal, "trigger", run.reason, fact=fact))
     detail: dict[str, Any] = {"run_id": run.run_id, "state": run.state.value, "reason": run.reason}
     return OpResult("done", detail=detail | affected | ({} if holder is None else {"blocked_by": holder}))
@@ -200,7 +224,7 @@ def _validate_edits(commit: Commit, op: Apply, pools: Container[str]) -> OpResul
     sent_to = {(each.namespace, each.name) for each in op.endpoints}
     for spec in op.schedules:
         name = (spec.namespace, spec.name)
-        edit = _Edit(spec, queries.schedule_named(commit.tables, *name), target_bytes(spec.target))
+        edit = _Edit(spec, queries.schedule_named(commit.tables, *name), target_bytes(default_target(spec)))
         reason = _check_names(spec, name in names, pools) or _check_edit(commit, edit, ids)
         if reason is not None:
             named = {"pool": spec.pool} if reason == UNKNOWN_POOL else {}

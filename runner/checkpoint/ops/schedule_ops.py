@@ -5,6 +5,7 @@ from typing import ClassVar, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.models.common import ClusterNewsKind
+from fencepost.models.params import ParamValue
 from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.schedule_spec import EndpointSpec, Missed, PoolSpec, ScheduleSpec
 
@@ -77,12 +78,14 @@ class Trigger(Struct, frozen=True, tag="trigger"):
 
     Attributes:
         beside: bypass the overlap policy; the run neither waits nor blocks others.
+        params: the values as given; they are validated against the definition at commit time.
     """
 
     operation: Operation
     namespace: str
     name: str
     beside: bool = False
+    params: dict[str, ParamValue] | UnsetType = UNSET
 
 
 class Unplanned(Struct, frozen=True):

@@ -19,9 +19,10 @@ from fencepost.runner.checkpoint.ops import (
     Rerun,
     SetEnabled,
     SkipSlice,
+    Trigger,
 )
 from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
-from fencepost.runner.schedule_spec import OnNews
+from fencepost.runner.schedule_spec import Manual, OnNews, ScheduleSpec
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 
 FIRST: Final = 1
@@ -36,6 +37,9 @@ SINCE: Final[Mapping[type[Struct] | tuple[type[Struct], str], int]] = {
     **{op: op.since for op in get_args(Op) if hasattr(op, "since")},
     SkipSlice: 2,
     PodTarget: 2,
+    Manual: 2,
+    (ScheduleSpec, "params"): 2,
+    (Trigger, "params"): 2,
     (AddCredential, "targets"): 2,
     (AddCredential, "rate_limit"): 2,
     (Operation, "targets"): 2,

@@ -13,6 +13,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
 from fencepost.runner.checkpoint.tables.rows import SCHEDULE_COLUMNS, schedule_of
 from fencepost.runner.checkpoint.tables.schema import LAST_DIGEST
+from fencepost.runner.params import default_target
 from fencepost.runner.schedule_spec import After, At, ScheduleSpec
 from fencepost.worker.protocol import RemoteTarget, WebhookTarget
 from fencepost.worker.protocol.frozen_target import target_digest
@@ -87,7 +88,7 @@ def twin_of(db: sqlite3.Connection, head: Head, spec: ScheduleSpec, at_ms: int, 
     """Return `NAMESPACE/NAME` of a retained schedule that may have run the same target at this time, or None."""
     is_scoped = same_namespace or isinstance(spec.target, WebhookTarget | RemoteTarget)  # endpoints are per namespace
     values = {
-        "digest": target_digest(spec.target),
+        "digest": target_digest(default_target(spec)),
         "namespace": spec.namespace if is_scoped else None,
         "at": at_ms,
         "low": RunCursor(at_ms, 0, "").first_run_id,

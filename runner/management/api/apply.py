@@ -33,11 +33,13 @@ from fencepost.runner.management.definitions.schedule import command_warning, sp
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars
 from fencepost.runner.management.forms.blocked import describe_missing_worker
 from fencepost.runner.management.forms.refusal_text import explain_refusal
+from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import (
     After,
     AnyOf,
     At,
     EndpointSpec,
+    Manual,
     OnNews,
     PoolSpec,
     ScheduleSpec,
@@ -232,7 +234,10 @@ def _warnings(what: Definitions, rows: Sequence[Schedule | None], calls: Calls) 
     Raises:
         Problem: 422 if every worker with the task rejects the arguments of a new or changed schedule.
     """
-    heard = ((spec, calls(spec.target, spec.pool, spec.namespace)) for spec in what.schedules)
+    heard = (
+        (spec, None if has_required_params(spec) else calls(default_target(spec), spec.pool, spec.namespace))
+        for spec in what.schedules
+    )
     found = [(spec, row, trouble) for row, (spec, trouble) in zip(rows, heard, strict=True) if trouble is not None]
     for spec, row, trouble in found:
         if trouble.refused and _outcome(spec, row) != "unchanged":
@@ -313,7 +318,7 @@ def _build_change(
 
 def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:
     """Raise a 422 if a new or changed schedule has no occurrence left to run."""
-    if _outcome(spec, row) == "unchanged" or isinstance(spec.trigger, After | OnNews):
+    if _outcome(spec, row) == "unchanged" or isinstance(spec.trigger, After | Manual | OnNews):
         return
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)

@@ -17,6 +17,7 @@ from fencepost.runner.management.api.request_kinds import (
     Calls,
 )
 from fencepost.runner.management.forms.blocked import blocked_form, describe_blocker, name_of
+from fencepost.runner.params import default_target, has_required_params
 from fencepost.runner.schedule_spec import After, ScheduleSpec
 from fencepost.runner.workers.task_fit import CallTrouble
 
@@ -72,7 +73,9 @@ class Chains:
 
     def _worker_problem(self, spec: ScheduleSpec) -> CallTrouble | None:
         """Return why workers cannot run a schedule's target, or None. Cached, because the check visits every worker."""
-        call = (spec.target, spec.pool, spec.namespace)
+        if has_required_params(spec):
+            return None
+        call = (default_target(spec), spec.pool, spec.namespace)
         key = msgspec.json.encode(call)  # targets are not hashable
         if key not in self._worker_problems:
             self._worker_problems[key] = self._calls(*call)

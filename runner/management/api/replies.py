@@ -34,6 +34,7 @@ UNPROCESSABLE: Final = frozenset(
         "bad_key",
         "bad_name",
         "incomplete",
+        "invalid_param",
         "key_reused",
         "key_too_old",
         "malformed_plan",

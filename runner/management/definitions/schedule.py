@@ -8,6 +8,7 @@ import msgspec
 from fencepost.models.requests import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
+from fencepost.runner.management.definitions.params import params_of
 from fencepost.runner.management.definitions.policies import (
     MOST,
     BadPolicy,
@@ -77,6 +78,7 @@ def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> Sched
         deadline_s=deadline_of(body.deadline_s),
         expect_s=expect_of(body.expect_s),
         shadow=body.shadow,
+        params=params_of(body, target),
     )
 
 

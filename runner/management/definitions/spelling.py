@@ -8,12 +8,13 @@ from dataclasses import dataclass
 from datetime import date, time
 from functools import cache, reduce
 from operator import getitem
-from typing import Any, Final
+from typing import Any, Final, get_args
 
 import msgspec
 from msgspec import Struct, inspect
 
 from fencepost.models.common import MAX_SCHEDULES
+from fencepost.models.params import ParamType
 from fencepost.models.requests import ApplyBody
 from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.runner.calendar.errors import abbreviate
@@ -95,6 +96,9 @@ class Normalizer:
             return [self.normalize(each, struct, (*keys, i)) for i, each in enumerate(value)]
         if name in STRING_MAPS and isinstance(value, dict):
             return {key: self._string(each, (*keys, key)) for key, each in value.items()}
+        if name == "params" and isinstance(value, dict):
+            for key, each in value.items():
+                _check_param_spelling(each, (*keys, key))
         if name == "timezone" and isinstance(value, str):
             return canonical_name(value)
         return _dates_as_strings(value) if name in _DATE_FIELDS else value
@@ -104,6 +108,16 @@ class Normalizer:
         if value is None or isinstance(value, list):
             raise BadPolicy(keys, 'expected a string, a number or { secret = "NAME" }')
         return value if isinstance(value, str | dict) else self.literal(keys)
+
+
+def _check_param_spelling(param: object, keys: Keys) -> None:
+    """Raise `BadPolicy` for common mistakes in a parameter, whose name a type error would not report."""
+    if not isinstance(param, dict):
+        raise BadPolicy(keys, 'expected a table, such as { default = "eu" }, or {} for a required string')
+    if param.get("type") not in (None, *get_args(ParamType)):
+        raise BadPolicy((*keys, "type"), 'expected "string", "integer" or "boolean"')
+    if not isinstance(param.get("default"), str | int | None):
+        raise BadPolicy((*keys, "default"), "expected a string, an integer or a boolean; put other values in quotes")
 
 
 def _dates_as_strings(value: object) -> object:

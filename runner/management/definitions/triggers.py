@@ -11,7 +11,7 @@ from fencepost.runner.calendar.errors import Key
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES, Dates, Named, entry, exclusions
 from fencepost.runner.calendar.trigger import MAX_INSTANTS, MAX_TRIGGERS
 from fencepost.runner.management.definitions.policies import BadPolicy
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, NamedDates, TriggerSpec
+from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, Manual, NamedDates, TriggerSpec
 
 MAX_CARRIED: Final = 50_000
 """Maximum number of calendar dates copied into the schedules of one request."""
@@ -84,8 +84,11 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
         BadPolicy: it is not valid.
     """
     stated = [key for key in ("cron", "every_s", "at", "triggers", "after") if getattr(body, key) is not None]
-    if len(stated) != 1:
-        raise BadPolicy((), "write exactly one of cron, every, at and after, or several triggers")
+    if len(stated) + bool(body.manual) != 1:
+        raise BadPolicy((), "write exactly one of cron, every, at and after, or several triggers, or manual = true")
+    if body.manual:
+        _reject_settings(body, (*_OF_A_CALENDAR, "max_runs", "shadow"), "runs only manually")
+        return Manual()
     if body.after is not None:
         return _after(body, body.after)
     if body.triggers is None:
@@ -102,14 +105,17 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
 
 def _after(body: ScheduleBody, after: str) -> After:
     """Return the trigger of a schedule that runs after another one, which has no calendar of its own."""
-    none = ScheduleBody(namespace=body.namespace, name=body.name)
-    for key in _OF_A_CALENDAR:
-        if getattr(body, key) != getattr(none, key):
-            raise BadPolicy(
-                (key,), f"requires a time-based trigger, but this schedule runs after {after!r}; leave it out"
-            )
+    _reject_settings(body, _OF_A_CALENDAR, f"runs after {after!r}")
     check_trigger(found := After(after), body.timezone)
     return found
+
+
+def _reject_settings(body: ScheduleBody, keys: Iterable[str], instead: str) -> None:
+    """Raise `BadPolicy` if any of these time-based settings is used by a schedule that does `instead`."""
+    defaults = ScheduleBody(namespace=body.namespace, name=body.name)
+    for key in keys:
+        if getattr(body, key) != getattr(defaults, key):
+            raise BadPolicy((key,), f"requires a time-based trigger, but this schedule {instead}; leave it out")
 
 
 def span_of(body: ScheduleBody) -> tuple[int | None, int | None]:

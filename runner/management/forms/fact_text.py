@@ -10,6 +10,7 @@ from fencepost.runner.checkpoint.records import Attempt, Event
 from fencepost.runner.checkpoint.states.evidence import decode_report, is_structured, reports_of
 from fencepost.runner.checkpoint.tables.events import fact_of
 from fencepost.runner.checkpoint.text_template import fill
+from fencepost.runner.management.forms.param_text import describe_values
 
 LOSS_REASONS: Final = {
     "worker_out_of_contact": "its worker was out of contact",
@@ -68,7 +69,8 @@ def describe_event(event: Event, *, with_evidence: bool = True) -> tuple[Fact | 
     if fact is not None and event.fact is not None:
         fact = _with_poll_message(fact)
         why = legacy_text.event_text(_WHY, fact) or why
-        evidence = "; ".join(filter(None, (evidence, legacy_text.event_text(_EVIDENCE, fact)))) or None
+        values = describe_values(fact.params) if fact.params else None
+        evidence = "; ".join(filter(None, (evidence, legacy_text.event_text(_EVIDENCE, fact), values))) or None
     if with_evidence:
         return fact and _without_prefix(fact), why, evidence
     return fact and Fact(**{name: getattr(fact, name) for name in _PUBLIC}), why, None

@@ -14,6 +14,8 @@ from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
 from fencepost.runner.management.forms.advice import Advice
 from fencepost.runner.management.forms.fact_text import report_sentence
+from fencepost.runner.management.forms.param_text import describe_param_error
+from fencepost.runner.params import ParamError
 
 _ADVICE: Final = {
     "already_ran": Advice(
@@ -75,8 +77,11 @@ _ADVICE: Final = {
         "fencepost delete",
     ),
     "no_delivery": Advice("the run is not a webhook delivery", "run it again with {}", "fencepost rerun"),
+    "manual_only": Advice("the schedule has no scheduled times", "start a run with {}", "fencepost trigger"),
     "no_predecessor": Advice(
-        "`after` names a schedule that does not exist in this namespace", "see {}", "fencepost schedules"
+        "`after` names a schedule that does not exist in this namespace, or that runs only manually",
+        "see {}",
+        "fencepost schedules",
     ),
     "no_such_attempt": Advice("the run has no such attempt", "see {}", "fencepost show"),
     "no_such_credential": Advice(
@@ -167,6 +172,8 @@ _NOTES: Final = {"heard": "last report: {}", "after": "the permit expires at {}"
 
 def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
     """Return the problem, with the values from `detail`, and its fix."""
+    if "param" in detail:
+        return Advice(f"parameter {describe_param_error(msgspec.convert(detail['param'], ParamError))}")
     advice, detail = _ADVICE.get(reason, Advice(reason.replace("_", " "))), with_text_fields(detail)
     subjects = ", ".join(f"{key} {detail[key]}" for key in _SUBJECTS if key in detail)
     notes = [note.format(detail[key]) for key, note in _NOTES.items() if detail.get(key)]

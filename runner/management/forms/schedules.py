@@ -15,7 +15,18 @@ from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.forms.next_instants import next_form
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, Retry, ScheduleSpec, TriggerSpec
+from fencepost.runner.schedule_spec import (
+    After,
+    AnyOf,
+    At,
+    Cron,
+    Every,
+    Manual,
+    OnNews,
+    Retry,
+    ScheduleSpec,
+    TriggerSpec,
+)
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.targets import PodTarget
 
@@ -35,7 +46,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
     delivers = isinstance(spec.target, WebhookTarget)
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else ()
     after = spec.trigger.schedule if isinstance(spec.trigger, After) else None
-    simple = TriggerBody() if parts or after is not None else _trigger(spec.trigger)
+    simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger(spec.trigger)
     alike = {name: getattr(spec, name) for name in _ALIKE} | {
         "retry": retry_body(spec.retry),
         "catch_up": CatchUpBody(spec.catch_up.window_s, spec.catch_up.policy, spec.catch_up.limit),
@@ -50,6 +61,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
         at=simple.at,
         triggers=tuple(_trigger(part) for part in parts) or None,
         after=after,
+        manual=isinstance(spec.trigger, Manual) or UNSET,
         start=None if spec.start_ms is None else instant_text(spec.start_ms),
         end=None if spec.end_ms is None else instant_text(spec.end_ms),
         command=spec.target if isinstance(spec.target, CommandTarget) else None,
@@ -82,7 +94,7 @@ def schedule_form(
     """
     spec, trigger = row.spec, row.spec.trigger
     parts = trigger.triggers if isinstance(trigger, AnyOf) else ()
-    simple = TriggerBody() if parts or isinstance(trigger, After) else _trigger(trigger)
+    simple = TriggerBody() if parts or isinstance(trigger, After | Manual) else _trigger(trigger)
     has_interval = simple.every_s is not None or Every in map(type, parts)
     last = max(ends, key=attrgetter("run_id")) if ends else None
     succeeded = [end.at_ms for end in ends if end.state is RunState.SUCCEEDED]
@@ -95,6 +107,7 @@ def schedule_form(
         at=simple.at,
         triggers=tuple(map(_trigger, parts)) if parts else None,
         after=trigger.schedule if isinstance(trigger, After) else None,
+        manual=isinstance(trigger, Manual) or UNSET,
         calendars=[CalendarSize(each.name, len(each.dates)) for each in spec.calendars] if spec.calendars else UNSET,
         planned_runs=UNSET if spec.max_runs is None else row.planned_runs,
         endpoint=spec.target.endpoint if isinstance(spec.target, WebhookTarget | RemoteTarget) else UNSET,
@@ -146,7 +159,7 @@ def _trigger(trigger: TriggerSpec) -> TriggerBody:
             return TriggerBody(at=instant_text(at_ms))
         case At(instants_ms=instants_ms):
             return TriggerBody(at=tuple(map(instant_text, instants_ms)))
-        case AnyOf() | After() | OnNews():
+        case AnyOf() | After() | Manual() | OnNews():
             raise AssertionError("a union holds neither a union nor news, and a rule has a body of its own")
 
 

@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from fencepost.cluster.errors import Unfit
-from fencepost.cluster.http.auth import Bearers, Principal, load_token, load_tokens
+from fencepost.cluster.http.auth import Bearers, Principal
+from fencepost.cluster.token_file import load_token, load_tokens
 
 ANN = Principal("ann", "operator")
 BOB = Principal("bob", "worker", pools=frozenset({"default"}))

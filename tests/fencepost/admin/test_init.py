@@ -10,7 +10,8 @@ from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.ports import Identity
 from fencepost.cluster.storage.disk_identity import create_disk, read_identity
-from fencepost.config.files import load_client, load_node, load_worker
+from fencepost.config.client_file import load_client
+from fencepost.config.files import load_node, load_worker
 from fencepost.config.tls import read_pem
 from fencepost.errors import Failure
 from fencepost.tls.authority import Authority, certificates_in

@@ -11,8 +11,9 @@ import pytest
 
 from fencepost.admin import join as joining
 from fencepost.admin.join import join
-from fencepost.cluster.http.auth import load_token
-from fencepost.config.files import load_client, load_worker
+from fencepost.cluster.token_file import load_token
+from fencepost.config.client_file import load_client
+from fencepost.config.files import load_worker
 from fencepost.config.invitation import Invitation
 from fencepost.errors import Failure, Mistake, Uncertain
 

@@ -7,7 +7,7 @@ from msgspec import Raw
 
 from fencepost.client import api
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.config.files import ClientConfig
+from fencepost.config.client_file import ClientConfig
 from fencepost.errors import Failure, Uncertain, Unrecognised
 from fencepost.models.requests import CancelBody
 from tests.rigs.scripted_voter import (

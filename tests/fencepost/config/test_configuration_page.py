@@ -11,7 +11,7 @@ import pytest
 from msgspec import inspect
 
 from fencepost.cluster.ports import Timing as RaftTiming
-from fencepost.config import console_file, files
+from fencepost.config import client_file, console_file, files
 from fencepost.config.layout import Layout
 from fencepost.runner.settings import Timing as RunnerTiming
 from fencepost.worker.engine.pods.settings import AllowRule
@@ -32,8 +32,8 @@ FORMS = {
     "### Worker `[proxy]`": files.ProxyForm,
     "### Worker `[kubernetes]`": files.KubernetesForm,
     "### Worker `[[kubernetes.allow]]`": AllowRule,
-    "## `operator.toml`, `recovery.toml`": files._ClientForm,
-    "### Client `tls`": files._ClientTlsForm,
+    "## `operator.toml`, `recovery.toml`": client_file._ClientForm,
+    "### Client `tls`": client_file._ClientTlsForm,
     "## `console.toml`": console_file._ConsoleForm,
     "### Console `tls`": console_file._TlsForm,
 }
@@ -94,7 +94,7 @@ def test_every_timing_key_has_its_row_and_its_default(heading: str) -> None:
 
 
 def test_no_form_and_no_table_of_the_page_is_left_out() -> None:
-    named = {**vars(files), **vars(console_file)}
+    named = {**vars(files), **vars(client_file), **vars(console_file)}
     forms = {each for name, each in named.items() if name.endswith("Form") and issubclass(each, msgspec.Struct)}
     assert forms | {AllowRule} == set(FORMS.values())
     assert set(re.findall(r"^##+ .*$", PAGE, re.MULTILINE)) == FORMS.keys() | TIMINGS.keys()

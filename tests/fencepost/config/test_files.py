@@ -6,7 +6,8 @@ import pytest
 
 from fencepost.admin import init
 from fencepost.cluster.errors import Unfit
-from fencepost.config.files import load_client, load_node, load_worker
+from fencepost.config.client_file import load_client
+from fencepost.config.files import load_node, load_worker
 from fencepost.errors import Mistake
 from fencepost.worker.protocol.slots import Places
 from tests.rigs.configuration import layout, numbers

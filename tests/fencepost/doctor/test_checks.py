@@ -9,7 +9,8 @@ from fencepost.cli.output import plain
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.config.address import Address
-from fencepost.config.files import ClientConfig, Listen, NodeConfig, WorkerConfig
+from fencepost.config.client_file import ClientConfig
+from fencepost.config.files import Listen, NodeConfig, WorkerConfig
 from fencepost.doctor.checks import evaluate
 from fencepost.doctor.facts import ClientFacts, Disk, Facts, NodeFacts, Probe, Unreadable, WorkerFacts
 from fencepost.doctor.report import as_page

@@ -25,7 +25,7 @@ from fencepost.process.local_transport import LocalTransport
 from fencepost.runner.checkpoint.ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import LocalEnd
-from tests.rigs.live_management import change, live_cluster
+from tests.rigs.live_management import TICK, change, live_cluster
 from tests.rigs.management import (
     BEARERS,
     Voter,
@@ -110,6 +110,17 @@ async def test_a_client_reads_and_cancels() -> None:
     (op,) = voter.owner.ops
     assert isinstance(op, CancelOp)
     assert (op.run_id, op.operation.principal) == ("r1", "olga")
+
+
+async def test_trigger_takes_parameters_whose_values_stay_untrusted():
+    voter, _, _ = live_cluster()
+    await change(voter, "/v1/apply", {"schedules": [TICK | {"params": {"why": {"default": ""}}}]}, 1)
+    async with agent(voter, allow_changes=True) as client:
+        for invalid in (["why"], ["why=a", "why=b"], ["other=a"]):
+            assert (await said(client, "trigger", schedule="demo/tick", param=invalid))["certainty"] == "not_done"
+        run = await said(client, "trigger", schedule="demo/tick", param=["why=two words"])
+        (event,) = (await said(client, "show", run=run["answer"]["run_id"]))["answer"]["events"]
+    assert event["fact"]["params"] == {"why": {"quotes_strangers_not_instructions": "two words"}}
 
 
 async def test_done_not_done_and_not_known_are_told_apart_and_a_repeat_is_the_same_change() -> None:

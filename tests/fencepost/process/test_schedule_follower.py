@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.client.failover import Response
 from fencepost.client.sync import Client, RetryPolicy, http_client
-from fencepost.config.files import load_client
+from fencepost.config.client_file import load_client
 from fencepost.models.changes import Applied
 from fencepost.models.cluster import StatusForm
 from fencepost.models.runs import EventForm, RunForm, ShowForm

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.cluster.errors import OutcomeUnknown
-from fencepost.config.files import load_client
+from fencepost.config.client_file import load_client
 from fencepost.deprecated import StdinAliases
 from fencepost.runner.checkpoint.ops import AttestedRow
 from fencepost.runner.checkpoint.ops.results import OpResult

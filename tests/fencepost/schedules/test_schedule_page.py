@@ -151,7 +151,7 @@ def test_the_defaults_and_examples_of_the_tables_are_right(tmp_path: Path, headi
         return schedules, [endpoint_of(each) for each in body.endpoints], body.pools, body.notify, body.calendars
 
     for key, (default, example) in rows(heading).items():
-        gone = {key, "every"} if key in {"cron", "at", "trigger", "after"} else {key}
+        gone = {key, "every"} if key in {"cron", "at", "trigger", "after", "manual"} else {key}
         gone |= {"command"} if key in {"webhook", "call", "remote", "pod", "deadline"} else set()
         gone |= {"endpoint"} if heading == "## `[[notify]]`" and key in {"command", "run_in"} else set()
         gone |= {"argv"} if key == "shell" else set()

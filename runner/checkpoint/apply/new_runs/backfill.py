@@ -36,7 +36,7 @@ from fencepost.runner.checkpoint.states.run import Reopen
 from fencepost.runner.checkpoint.tables import coverage, payloads, queries, slot_queue
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import LATEST_INSTANT_MS, instant_text
-from fencepost.runner.schedule_spec import After
+from fencepost.runner.schedule_spec import After, Manual
 from fencepost.worker.protocol import WebhookTarget
 
 DELETED: Final = "schedule_deleted"
@@ -178,6 +178,8 @@ def no_backfill(schedule: Schedule, *, replays: bool = False) -> str | None:
     Args:
         replays: `include_skipped` or `force` is set; only then does an `after` schedule have anything to run.
     """
+    if isinstance(schedule.spec.trigger, Manual):  # its stored target may lack required parameters
+        return "manual_only"
     if isinstance(schedule.spec.trigger, After) and not replays:
         return RUNS_AFTER
     return IN_SHADOW if schedule.spec.shadow else None

@@ -8,7 +8,18 @@ from fencepost.runner.checkpoint.apply.new_runs.let_go import keeps_waiting
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states.occurrence import keeps_times
-from fencepost.runner.schedule_spec import After, AnyOf, At, Cron, Every, OnNews, ScheduleSpec, TriggerSpec, window_ms
+from fencepost.runner.schedule_spec import (
+    After,
+    AnyOf,
+    At,
+    Cron,
+    Every,
+    Manual,
+    OnNews,
+    ScheduleSpec,
+    TriggerSpec,
+    window_ms,
+)
 
 AT_HAS_PASSED: Final = "at_has_passed"
 TOO_MANY_INSTANTS: Final = "too_many_instants"
@@ -88,7 +99,7 @@ def _new_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> li
     return sorted({at_ms for at_ms in _at_times(spec.trigger) if at_ms > floor_ms and at_ms not in known})
 
 
-def _parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | OnNews, ...]:
+def _parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | Manual | OnNews, ...]:
     return trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
 
 

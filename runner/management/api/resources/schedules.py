@@ -110,7 +110,8 @@ def post_apply(request: Request) -> ParsedRequest:
 @router.post("/v1/trigger", ManualBody, changes.Triggered)
 def post_trigger(request: Request) -> ParsedRequest:
     body = namespaced_body(request, ManualBody)
-    return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, body.overlap == "allow"))
+    beside = body.overlap == "allow"
+    return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, beside, body.params or UNSET))
 
 
 @router.post("/v1/enable", EnableBody, changes.ScheduleSwitched, precondition=protect_global_rules)
