@@ -146,7 +146,7 @@ class OutputLog:
                     self._closing.wait(max(_POLL_S, followed * _POLL_S_PER_JOB))
 
     def _advance(self, key: Key, entry: _Entry) -> bool:
-        """Log new output, save the cursor and return True; once finished, log the result and delete the cursor."""
+        """Log new output, save the cursor and return True; else, if finished, log the result and delete the cursor."""
         result, cursor = entry.result, entry.cursor  # read first: once there is a result, the files are complete
         progress = [self._log_chunk(entry, stream, is_complete=result is not None) for stream in cursor.offsets]
         if any(progress):
@@ -159,7 +159,7 @@ class OutputLog:
         return any(progress)
 
     def _log_chunk(self, entry: _Entry, stream: str, *, is_complete: bool) -> bool:
-        """Read one chunk of a stream and log its complete lines; return whether there was more to read."""
+        """Log one chunk's complete lines and any gap, advancing the cursor; return whether any data was read."""
         cursor, held = entry.cursor, entry.unterminated.get(stream, b"")
         offset = cursor.offsets[stream] + len(held)
         start, data = self._output.read(cursor.run_id, cursor.attempt, stream, offset, _CHUNK_BYTES)

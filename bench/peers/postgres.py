@@ -48,7 +48,7 @@ class Postgres:
         _call([str(found / "initdb"), *words], self._user)
 
     def start(self) -> None:
-        """Start it, and wait until it answers."""
+        """Start the server and wait until it accepts connections."""
         settings = [f"--{name}={value}" for name, value in SETTINGS.items()]
         argv = [str(self._programs / "postgres"), "-D", str(self.folder / "data"), "-k", str(self.folder), *settings]
         self.processes.start("postgres", argv, self._user)

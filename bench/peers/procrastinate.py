@@ -83,7 +83,7 @@ class Procrastinate:
         return seen
 
     def late_ms(self, at_once: int, seconds: int) -> list[float]:
-        """See `jobs.System`: each job is inserted when due, and starts when a worker's transaction takes it.
+        """Insert `at_once` jobs each second, when due; return each one's delay until a worker takes it.
 
         Its own periodic tasks are inserted half a second late, by design.
         """
@@ -101,7 +101,7 @@ class Procrastinate:
         return [float(late) * MS for late in self._database.ask(f"{LATE} >= to_timestamp({first_s})").splitlines()]
 
     def burst_s(self, jobs: int) -> float:
-        """See `jobs.System`: the last job is done when its worker's last transaction begins."""
+        """Insert jobs that are due at once; return the seconds until the last one's final transaction begins."""
         self._start_workers(self.crew)
         due_s = math.ceil(time.time() + 1 + jobs / 2_000)
         self._database.ask(_insert(jobs, due_s, 1))
@@ -112,7 +112,7 @@ class Procrastinate:
         return float(self._database.ask(last)) - began_s
 
     def steady(self, each_second: int, counted_s: float) -> Steady:
-        """See `jobs.System`: all jobs for the window are inserted in advance."""
+        """Insert `each_second` jobs per second in advance; measure throughput and CPU time for `counted_s`."""
         self._start_workers(self.crew)
         first_s = math.ceil(time.time() + each_second / 500)
         self._database.ask(_insert(each_second, first_s, math.ceil(SETTLE_S + counted_s) + 1))

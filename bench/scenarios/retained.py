@@ -90,7 +90,7 @@ class Filled:
         read(self.db, wants, self.machine)
 
     def make_due(self) -> str:
-        """Materialise one run, so that there is something to admit; returns its id."""
+        """Advance the clock, commit one due run and return its ID."""
         self.now_ms += GAP_MS
         row = queries.schedule(self.db, _schedule_id(self.now_ms // GAP_MS % SCHEDULES))
         assert row is not None

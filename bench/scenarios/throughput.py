@@ -49,7 +49,7 @@ def run(folder: Path, repeats: int, warm_s: float, counted_s: float, *, with_etc
 
 
 def over_http(port: int, who: str, load: Load) -> Measured:
-    """Run the clients in a process of their own."""
+    """Run the load's clients in a subprocess and return their measurements. `who` is a bearer token, or `etcd`."""
     argv = [sys.executable, "-m", "bench.support.load_client", str(port), who, msgspec.json.encode(load).decode()]
     within_s = load.warm_s + load.counted_s + 60
     done = subprocess.run(argv, capture_output=True, text=True, env=ENVIRON, timeout=within_s, check=False)

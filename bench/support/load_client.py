@@ -57,7 +57,7 @@ class Client(asyncio.Protocol):
 
 
 async def measure(port: int, dialect: Dialect, load: Load) -> Measured:
-    """Run a load to completion."""
+    """Run the load's clients against a loopback port, and return their throughput and latency."""
     loop, fresh, window = asyncio.get_running_loop(), ops.fresh(), Window(load)
     clients = [Client(dialect, window, fresh, load.shape.ops) for _ in range(load.shape.clients)]
     for client in clients:

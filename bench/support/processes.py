@@ -31,7 +31,7 @@ class Processes:
         self._running: dict[str, subprocess.Popen[bytes]] = {}
 
     def start(self, name: str, argv: Sequence[str], user: str | None = None) -> None:
-        """Start a process under an unused name. Only root can set `user`."""
+        """Start a process under an unused name, appending its output to NAME.log. Only root can set `user`."""
         assert name not in self._running
         with (self._folder / f"{name}.log").open("ab") as log:
             self._running[name] = subprocess.Popen(

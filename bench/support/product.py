@@ -60,7 +60,7 @@ class Product:
         voters.processes.wait_for("the worker to connect", lambda: self._status()["workers"])
 
     def late_ms(self, at_once: int, seconds: int) -> list[float]:
-        """See `jobs.System`: each job is an occurrence of a schedule of one second."""
+        """Run `at_once` one-second schedules for `seconds`; return each occurrence's start delay, inf if skipped."""
         names, due = self.schedule_each_second(at_once, seconds)
         sleep_until(due.stop)
         self._wait_until(lambda runs: not runs["Pending"] + runs["Active"])
@@ -74,7 +74,7 @@ class Product:
         return self.add_schedules(schedules, every_s=1, start=timestamp(due[0]), end=timestamp(due[-1])), due
 
     def burst_s(self, jobs: int) -> float:
-        """See `jobs.System`: each job is a one-off schedule."""
+        """Return the seconds to finish `jobs` one-off schedules due at once; repeat if they were applied too late."""
         due_s, goal = self._soon_s(jobs), self._succeeded_count() + jobs
         self.add_schedules(jobs, at=timestamp(due_s))
         early_s = due_s - time.time()

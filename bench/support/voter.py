@@ -68,7 +68,7 @@ def routes(node: Node, peers: PeerLinks) -> list[Route | SocketRoute]:
 
 
 async def serve(plan: Plan, name: str) -> None:
-    """Serve until SIGTERM."""
+    """Run the benchmark voter `name`, with its peer links and HTTP listener, until SIGTERM."""
     stopping = asyncio.Event()
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
     async with AsyncExitStack() as stack:

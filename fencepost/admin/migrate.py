@@ -144,7 +144,10 @@ def _read_disks(
 
 
 def _source_folder(voter: _Voter) -> Path:
-    """Return where a voter's old data is: in place, or archived by an interrupted migration."""
+    """Return where a voter's old data is: in place, or archived by an interrupted migration.
+
+    Raises Failure if it is missing, in another format, or cannot be renamed to the archive path.
+    """
     if voter.is_vacant:
         if is_legacy(voter.archive):
             return voter.archive

@@ -19,7 +19,7 @@ from fencepost.schedules.schedule_set import load_set
 
 
 def add_apply(commands: Commands) -> None:
-    """Add the command."""
+    """Register the `apply` command."""
     apply = add_change(commands, "apply", "Create or update schedules from files, atomically.", _apply)
     several = "schedule file, or - for standard input; repeat to apply several files as one set"
     apply.add_argument("-f", "--file", type=Path, action="append", required=True, metavar="FILE", help=several)

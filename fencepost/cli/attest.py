@@ -30,7 +30,7 @@ _USAGE: Final = "specify RUN N, or --worker W --incarnation I (see `fencepost at
 
 
 def add_attest(commands: Commands) -> None:
-    """Add the command."""
+    """Register the `attest` command."""
     attest = add_change(
         commands,
         "attest",

@@ -115,7 +115,10 @@ def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
 
 
 def _save_download(folder: Path, copy: IO[bytes], headers: Mapping[str, str], chunks: Iterator[bytes]) -> None:
-    """Write a downloaded database to `copy` and verify its digest, if there is space for it and the backup."""
+    """Write a downloaded database to `copy` and verify its digest, if there is space for it and the backup.
+
+    Raises Failure if there is not, and ResponseLost if the digest differs.
+    """
     needed, free = 2 * int(headers.get("content-length", "0")) + LOW_BYTES, free_bytes_of(folder)()
     if free < needed:
         shortage = f"{free >> 20} MiB are free in {folder}, and {needed >> 20} MiB are needed temporarily"

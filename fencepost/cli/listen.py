@@ -36,7 +36,7 @@ _UNUSED_BINDING_FIELDS: Final = (
 
 
 def add_listen(commands: Commands) -> None:
-    """Add the command."""
+    """Register the `webhook listen` command."""
     webhook = add_command(commands, "webhook", "Test a webhook receiver during development.")
     actions = webhook.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = "Forward copies of new deliveries to your receiver. Deliveries to the real endpoints are unaffected."
@@ -99,7 +99,7 @@ def _runs(shell: Shell, schedule: str | None) -> list[RunForm]:
 
 
 def _forward(shell: Shell, run: RunForm, url: str, secret: SecretFiles) -> None:
-    """If the run is a webhook delivery, send a copy and print the response status."""
+    """If the run is a webhook delivery, send a copy to `url`, signed with `secret`, and print the response status."""
     name, at = schedule_of(run), first_due(run)
     target = next((each.webhook for each in shell.client.read(api.definition(name)).value.schedules), None)
     if target is None:

@@ -29,7 +29,7 @@ MAX_SUMMARY_CHARS: Final = 300  # of output in an attempt's summary line
 
 
 def add_logs(commands: Commands) -> None:
-    """Add the command."""
+    """Register the `logs` command."""
     logs = add_read(commands, "logs", "Print the output of a running or finished job.", _logs)
     which = "run ID or its last 8 digits, or a schedule name for its latest started run"
     logs.add_argument("run", metavar="RUN|NS/NAME", type=text_argument, help=which)

@@ -151,7 +151,10 @@ def change_steps(
 
 
 def _try_each_voter(voters: Sequence[str], call: Change[T], key: str) -> Steps[Result[T] | tuple[str, Response] | None]:
-    """Return the first success, or else the last transient refusal and its voter; None if none is reachable."""
+    """Return the first success, or else the last transient refusal and its voter; None if none is reachable.
+
+    Raises Uncertain as soon as the change may have been applied, and Failure on a permanent refusal.
+    """
     last = unauthorized = None
     for voter in voters:
         try:

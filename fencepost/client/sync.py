@@ -100,7 +100,10 @@ class Client:
         return self._run(read_steps(self._order, call, key))
 
     def read_all(self, call: Read[list[T]]) -> Result[list[T]]:
-        """Fetch every page of a list that is paged with `after`. The result is stale if any page is."""
+        """Fetch every page of a list that is paged with `after`. The result is stale if any page is.
+
+        If the client's `page` is set, only that page is fetched.
+        """
         if self.page:
             return next(self.read_pages(call))
         rows: list[object] = []

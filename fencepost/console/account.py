@@ -69,7 +69,10 @@ class Account:
     _is_late: bool = False
 
     async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
-        """Return a cached response, refreshing it if it is older than `fresh_s` or `version` has changed."""
+        """Return a cached response, refreshing it if it is older than `fresh_s` or `version` has changed.
+
+        If the refresh is slow, it continues in the background and the old data is returned with an error.
+        """
         assert not call.body, "the cache key is the URL"
         now_s = self.client.mono_s()
         self._cache = {target: entry for target, entry in self._cache.items() if now_s - entry.used_s <= EVICT_AFTER_S}

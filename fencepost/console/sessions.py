@@ -52,7 +52,10 @@ class Sessions:
     _by_digest: "OrderedDict[bytes, Session]" = field(default_factory=OrderedDict)
 
     def create(self, session: Session) -> str:
-        """Store a session and return its cookie, evicting the least recently used beyond `MAX_SESSIONS`."""
+        """Store a session and return its cookie, evicting the least recently used beyond `MAX_SESSIONS`.
+
+        Sessions with the same token share one account, and so its cache.
+        """
         cookie = self.token_hex(32)
         session.seen_s = self.mono_s()
         same = (each.account for each in self._by_digest.values() if each.account.token == session.account.token)

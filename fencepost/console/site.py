@@ -201,7 +201,10 @@ class Site:
         return _html(self.renderer.page(f"actions/{action.name}.html", self._common_data(request) | data))
 
     async def _submit(self, action: Action[Any, Any], request: web.Request, session: Session) -> web.StreamResponse:
-        """Perform a submitted action and render its outcome."""
+        """Perform a submitted action and render its outcome.
+
+        After a definite failure, the page gets a new idempotency key; otherwise a retry reuses the key.
+        """
         form = await _form(request)
         key, credential = form.pop("key", ""), form.pop("credential", None)
         outcome = await self._outcome(action, form, key, session, credential)

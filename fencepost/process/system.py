@@ -28,7 +28,10 @@ class SystemClock:
 
 
 def log_to_stderr(*, never_block: bool = False, **fields: str) -> None:
-    """Configure structlog to write JSON lines to standard error, adding the given fields to every event."""
+    """Configure structlog to write JSON lines to standard error, adding the given fields to every event.
+
+    With `never_block`, events are dropped while standard error is full.
+    """
     structlog.configure(
         processors=[
             *([_drop_if_stderr_is_full] if never_block else []),

@@ -139,7 +139,10 @@ class HttpAdmission:
         return answers.items
 
     async def _send(self, path: str, body: bytes, read: Callable[[bytes], T], timeout_s: float) -> T:
-        """Try each URL until one is the owner. Stop at a rejection or a lost reply."""
+        """Try each URL until one is the owner. Stop at a rejection or a lost reply.
+
+        Returns the response decoded with `read`. Raises NotAnswered, and moves a failing URL down the order.
+        """
         tried: dict[str, str] = {}
         for _ in self._route.order():
             url = next((each for each in self._route.order() if each not in tried), None)
@@ -159,7 +162,11 @@ class HttpAdmission:
         return self._decode_response(url, *await self._post(url, path, body, timeout_s), read)
 
     async def _post(self, url: str, path: str, body: bytes, timeout_s: float) -> tuple[int, Mapping[str, str], bytes]:
-        """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated."""
+        """POST to one voter and return status, headers and body. Retry a 401 if the token has been rotated.
+
+        Raises Unreachable, and marks the URL as failed, if it cannot connect; ReplyLost if the request may have been
+        sent.
+        """
         assert self._session is not None, "entered as a context manager"
         limits = aiohttp.ClientTimeout(total=timeout_s, sock_connect=_CONNECT_S)
         token = self._token

@@ -55,7 +55,10 @@ class LedgerPruner:
             await asyncio.sleep(pause_s)
 
     async def _prune_batch(self) -> float:
-        """Resend a batch of old reports, delete attempts that the owner has pruned, and return the seconds to wait."""
+        """Resend a batch of old reports, delete attempts that the owner has pruned, and return the seconds to wait.
+
+        Retention is extended for the other attempts.
+        """
         too_many = self._ledger.answered > MAX_ANSWERED_ROWS
         before_ms = self._clock.wall_ms() - (0 if too_many else int(self._timing.retention_s * 1_000))
         rows = self._ledger.settled(before_ms=before_ms, limit=BATCH)

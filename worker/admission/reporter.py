@@ -49,7 +49,7 @@ class Reporter:
         timing: Timing,
         answered: Callable[[], None],
     ) -> None:
-        """`answered` is called after answers have been stored."""
+        """Load the ledger's pending reports and follow its changes. `answered` is called once answers are stored."""
         self._ledger = ledger
         self._admission = admission
         self._incarnation = incarnation
@@ -149,7 +149,10 @@ class Reporter:
         return due[: self._batch.limit], None if due else min(waits_s, default=None)
 
     async def _send(self, due: Sequence[OpenReport]) -> float:
-        """Send reports and store the answers; return the delay before the next batch, in seconds."""
+        """Send reports and store the answers; return the delay before the next batch, in seconds.
+
+        On failure, shrink the batch size and sleep for any Retry-After first.
+        """
         fences = [report for report in due if isinstance(report, FenceRequest)]
         reports = [report for report in due if not isinstance(report, FenceRequest)]
         lineage = (self._incarnation.lineage.cluster_id, self._incarnation.lineage.generation)

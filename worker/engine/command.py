@@ -230,7 +230,10 @@ class CommandWork:
 
 
 async def _kill_orphans(run_id: str, attempt: int, limits: Limits) -> None:
-    """Terminate the known processes of an attempt whose keeper died; they have no timeout or output reader left."""
+    """Terminate the known processes of an attempt whose keeper died; they have no timeout or output reader left.
+
+    Sends SIGTERM, then SIGKILL after the grace period, and gives up silently after `limits.kill_s` more.
+    """
     loop = asyncio.get_running_loop()
     late_s = loop.time() + limits.stop_grace_s
     alive = host.find_by_environment(run_id, attempt)

@@ -117,7 +117,7 @@ class CommandTree:
         self._stop_mono_s, self._stop_ticks = now_s, host.now_ticks()
 
     def _terminate(self, now_s: float) -> float:
-        """Send SIGTERM, or SIGKILL after the grace period; return the seconds until the next scan.
+        """Send descendants SIGTERM, or SIGKILL after the grace period; return the seconds until the next scan.
 
         Processes started by cleanup handlers get no SIGTERM, and may use the rest of the grace period.
         """

@@ -38,7 +38,7 @@ _SHIELDED: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM
 
 
 def main() -> None:
-    """Fork keepers until the worker is gone."""
+    """Run the fork server: fork one keeper per request on the inherited socket, until the worker closes it."""
     requests = socket.socket(fileno=int(sys.argv[1]))
     requests.set_inheritable(False)
     limits = Limits(*json.loads(sys.argv[2]))

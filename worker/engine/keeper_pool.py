@@ -52,7 +52,7 @@ class OwnKeeper:
     """A reusable keeper created by this incarnation and reached through a socket. Implements `Keeper`."""
 
     def __init__(self, sock: socket.socket, path: Path, on_release: "Callable[[OwnKeeper], None]") -> None:
-        """`path` is the keeper's record file; `on_release` is called on release."""
+        """Start reading a keeper's records from `sock`. `path` is its record file; `release` calls `on_release`."""
         self.path = path
         self.is_reusable = True
         self.trouble: Record | None = None

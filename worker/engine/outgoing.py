@@ -41,7 +41,10 @@ class HttpClient:
         await self._proxied.close()
 
     async def send(self, method: str, request: Request, *, connect_s: float | None = None) -> aiohttp.ClientResponse:
-        """Send a request and return once the response headers have arrived. The caller sets the overall timeout."""
+        """Send a request and return once the response headers have arrived. The caller sets the overall timeout.
+
+        Uses the proxy unless the host bypasses it, and never follows redirects.
+        """
         proxy, url, host = self._proxy, request.url, request.url.raw_host or ""
         is_direct = proxy is None or matches(host, proxy.bypass)
         send = partial((self._direct if is_direct else self._proxied).request, method, allow_redirects=False)

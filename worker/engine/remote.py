@@ -109,7 +109,10 @@ class RemoteEngine:
         await self._client.close()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "RemoteJob":
-        """POST a job once. If the response is lost, `observe` looks it up by submission key (see `base.Engine`)."""
+        """POST a job once. If the response is lost, `observe` looks it up by submission key (see `base.Engine`).
+
+        Spends the capability. Raises Refused or TemporarilyRefused if the job definitely did not start.
+        """
         token = capability.spend(claim.binding.run_id, claim.binding.attempt)
         left_s = capability.expires_at_s - self.clock.mono_s()
         if left_s <= 0:
@@ -214,7 +217,7 @@ class RemoteEngine:
     async def _request(
         self, method: Method, claim: Claim, status_path: str, *, token: int | None, within_s: float
     ) -> tuple[Answer, str | None]:
-        """Do the HTTP exchange for `_send`, classifying errors as refused, not sent or unanswered."""
+        """Send one signed request, with any fencing `token`; return the response and its Location, if safe to store."""
         request = build_request(claim, self._secrets, now_ms=self.clock.wall_ms(), status_path=status_path)
         assert claim.endpoint is not None, "there is no request without one"
         limit_s = min(claim.endpoint.timeout_ms / 1000, within_s)

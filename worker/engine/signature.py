@@ -120,7 +120,10 @@ def _innermost(function: Function) -> Function:
 
 
 def _parameters(name: str, function: Function) -> list[inspect.Parameter]:
-    """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps."""
+    """Return the parameters after the run. A wrapper that names all its parameters overrides the function it wraps.
+
+    Raises Unfit if the run parameter is missing or another parameter cannot be passed by name.
+    """
     code = getattr(function, "__code__", None)
     forwards = code is None or bool(code.co_flags & (inspect.CO_VARARGS | inspect.CO_VARKEYWORDS))
     try:

@@ -55,7 +55,10 @@ def from_value(value: object) -> Result:
 
 
 def from_exception(fault: BaseException, run: Run, *, exit_succeeds: bool = True) -> Result:
-    """Return the result of a function that raised, and log the traceback. `sys.exit(0)` is a success."""
+    """Return the result of a function that raised, and log the traceback. `sys.exit(0)` is a success.
+
+    Without `exit_succeeds` it is a failure. Nothing is logged for a cancelled run.
+    """
     if exit_succeeds and exit_status(fault) == 0:
         return Result(succeeded=True, evidence="called sys.exit(0)")
     text = summary = describe_exception(fault)

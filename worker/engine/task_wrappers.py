@@ -39,7 +39,7 @@ def _needs_loop(function: Function) -> bool:
 
 
 async def _call_in_thread(call: Callable[[], object]) -> object:
-    """Wait for the call even when cancelled: it may complete the work, and its result must then count."""
+    """Run `call` in a thread and copy its context variables back. Even if cancelled, wait: it may complete the work."""
     context = contextvars.copy_context()
 
     def run() -> object:

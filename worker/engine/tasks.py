@@ -58,7 +58,10 @@ class TaskEngine:
             instrumentation.install()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "Call":
-        """Prepare a call. `observe` makes it, after the receipt is on disk (see `base.Engine`)."""
+        """Prepare a call. `observe` makes it, after the receipt is on disk (see `base.Engine`).
+
+        Spends the capability. Raises Refused for invalid arguments, and TemporarilyRefused for an unregistered task.
+        """
         token = capability.spend(claim.binding.run_id, claim.binding.attempt)
         target = claim.target
         assert isinstance(target, TaskTarget), "engines get targets of their kind"

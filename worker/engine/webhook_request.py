@@ -123,7 +123,7 @@ def _build_url(text: str, status_path: str) -> tuple[URL, str | None]:
 
 
 def _own_headers(own: Mapping[str, str], method: str) -> CIMultiDict[str]:
-    """Return the endpoint's headers on top of the defaults. Raises Unsendable."""
+    """Return the endpoint's headers on top of the defaults, without those the worker sets itself. Raises Unsendable."""
     # A GET that is answered from a cache would succeed without running the job.
     default = {"Cache-Control": "no-cache"} if method == "GET" else {"Content-Type": "application/json; charset=utf-8"}
     headers = CIMultiDict({**default, "User-Agent": "Fencepost"})

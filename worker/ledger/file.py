@@ -166,7 +166,10 @@ def _row_checksum(run_id: str, attempt: int, state: str, answered_ms: int | None
 
 
 def _lock(data_dir: Path, name: str, mode: int) -> int:
-    """Lock a file in the data directory and return its descriptor. Creates the directory, but not its parent."""
+    """Lock a file in the data directory and return its descriptor. Creates the directory, but not its parent.
+
+    Raises Unfit, without waiting, if the lock is held or the directory is unusable.
+    """
     try:
         data_dir.mkdir(mode=0o700, exist_ok=True)
         lock = os.open(data_dir / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
@@ -202,7 +205,7 @@ def _read_only(path: Path) -> Iterator[sqlite3.Connection]:
 
 
 def _inspect(path: Path, worker: str) -> None:
-    """Check format, owner and integrity before anything is changed."""
+    """Raise Unfit if an existing ledger is too new, another worker's or corrupt. Opens it read-only."""
     if not path.exists() or path.stat().st_size == 0:
         return
     with _read_only(path) as db:

@@ -66,7 +66,7 @@ class Occupancy:
     __slots__ = ("_by_kind", "_by_pool", "_counts", "_reserved", "_unreserved_by_kind", "places")
 
     def __init__(self, places: Places, taken: Iterable[Taken] = ()) -> None:
-        """`taken` may exceed the slot count if that was lowered while work was running."""
+        """Count the `taken` slots, which may exceed the limit if that was lowered while work was running."""
         self.places = places
         self._reserved = sum(places.pools.values())
         self._counts = Counter[tuple[str, str]]()

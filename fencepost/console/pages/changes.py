@@ -16,7 +16,10 @@ FRESH_S: Final = 2.0
 
 
 async def changes(ctx: PageContext) -> Mapping[str, object]:
-    """Load one page. Changes after it was opened are only counted, so that rows do not move under the reader."""
+    """Load one page. Changes after it was opened are only counted, so that rows do not move under the reader.
+
+    Returns the template data of the audit log of changes.
+    """
     params, candidates = await resolve_schedule(ctx)
     chosen = {"schedule": params["schedule"].strip()} if params.get("schedule", "").strip() else {}
     call = api.events(changes=True, limit=ROWS).with_query(**chosen)

@@ -19,7 +19,7 @@ FRESH_S: Final = 2.0
 
 
 async def cluster(ctx: PageContext) -> Mapping[str, object]:
-    """Load a voter's status and the owner's workers."""
+    """Load the cluster page's data: voters, quorum, workers, health problems, backup age and certificate expiry."""
     status, workers = await asyncio.gather(ctx.read(api.status()), ctx.read(api.workers(), fresh_s=FRESH_S))
     if status.value is None:
         return {"status": status, "view": None}

@@ -23,7 +23,10 @@ FILTERS: Final = ("schedule", "worker", "since", "until", "in", "state")
 
 
 async def runs(ctx: PageContext) -> Mapping[str, object]:
-    """Load one page. Runs after it was opened are only counted, so that rows do not move under the reader."""
+    """Load one page. Runs after it was opened are only counted, so that rows do not move under the reader.
+
+    Returns the template data of the filtered list of runs.
+    """
     params, candidates = await resolve_schedule(ctx)
     query = run_filter(params)
     top = params.get("top") or ctx.now.strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -87,7 +87,10 @@ def cron_timing(entry: Entry, review: Review) -> dict[str, Any]:
 
 
 def supercronic_timing(fields: Sequence[str], review: Review) -> dict[str, Any]:
-    """Return `ScheduleBody` fields for supercronic: a sixth field is the year, and seven start with seconds."""
+    """Return `ScheduleBody` fields for supercronic: a sixth field is the year, and seven start with seconds.
+
+    An unsupported year field blocks the job in `review`.
+    """
     if not STANDARD_FIELDS <= len(fields) <= WITH_SECONDS_AND_YEAR:
         return {"cron": " ".join(fields)}
     fields = ["*" if each == "?" else each for each in fields]

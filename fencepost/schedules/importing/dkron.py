@@ -227,7 +227,10 @@ def _split(command: str, review: Review) -> tuple[str, ...]:
 
 
 def _curl(config: Mapping[str, str]) -> tuple[str, ...]:
-    """Return a curl command that sends the HTTP executor's request."""
+    """Return a curl command that sends the HTTP executor's request.
+
+    With `expectCode`, a shell wrapper also checks the status. Raises Untranslatable for an invalid setting.
+    """
     url, timeout = config.get("url", ""), config.get("timeout") or str(_HTTP_TIMEOUT_S)
     if not url.lower().startswith(("http://", "https://")):
         raise Untranslatable(f"invalid URL {url!r}; expected http:// or https://")

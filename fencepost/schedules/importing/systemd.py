@@ -67,7 +67,10 @@ def _instantiate(names: list[str], units: UnitFiles, instances: tuple[str, ...])
 
 
 def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
-    """Convert the named timer and its service into a job; raise `Untranslatable` if a unit is missing."""
+    """Convert the named timer and its service into a job; raise `Untranslatable` if a unit is missing.
+
+    Settings without an equivalent become notes or blockers in the job's review.
+    """
     review = Review()
     timer = units.load(name)
     if timer is None:
@@ -100,7 +103,10 @@ def _translate(name: str, units: UnitFiles, defaults: Defaults) -> Job:
 
 
 def _service_of(timer: Unit, units: UnitFiles, specifiers: Specifiers) -> Unit:
-    """Return the service that a timer starts; the timer itself if both were concatenated into one file."""
+    """Return the service that a timer starts; the timer itself if both were concatenated into one file.
+
+    Raises Untranslatable if that unit is missing or is not a service.
+    """
     named = timer.values("Timer", "Unit")  # systemd ignores all but the first
     name = specifiers.expand(named[0]) if named else f"{timer.name.removesuffix('.timer') or 'NAME'}.service"
     prefix, instance, _ = unit_names.split(timer.name)
@@ -142,7 +148,10 @@ def _parse_triggers(timer: Unit, specifiers: Specifiers, review: Review) -> tupl
 
 
 def _timing(timer: Unit, specifiers: Specifiers, timezone: str, review: Review) -> dict[str, Any]:
-    """Return the trigger fields of a `ScheduleBody`, blocking the job if its triggers cannot be combined."""
+    """Return the trigger fields of a `ScheduleBody`, blocking the job if its triggers cannot be combined.
+
+    Raises Untranslatable if the timer has neither a calendar nor an interval.
+    """
     calendars, intervals = _parse_triggers(timer, specifiers, review)
     triggers = [each.trigger for each in calendars]
     if intervals:

@@ -59,7 +59,7 @@ class ServiceTranslator:
     """Builds the command of one service: plain argv where possible, otherwise a shell script."""
 
     def __init__(self, service: Unit, review: Review, *, system: bool | None) -> None:
-        """`system` tells a system unit from a user unit, and is None if that is unknown."""
+        """Expand the service's user and environment. `system` is False for a user unit and None if unknown."""
         self._service, self._review, self._system = service, review, system
         self._expand = Specifiers(service, review, system=system).expand
         self._env_files = [self._expand(each) for each in service.values("Service", "EnvironmentFile")]
@@ -125,7 +125,10 @@ class ServiceTranslator:
                     self._review.note("Environment= contains an invalid assignment, which systemd also ignores")
 
     def _timeout_ms(self) -> int | None:
-        """Return the run time limit. The start timeout covers the whole run only for `Type=oneshot`."""
+        """Return the run time limit. The start timeout covers the whole run only for `Type=oneshot`.
+
+        Timeouts that do not apply are noted in the review; an invalid one blocks the job.
+        """
         start, runtime = ("TimeoutStartSec", "TimeoutSec"), ("RuntimeMaxSec",)
         used, unused = (start, runtime) if self._value("Type") == "oneshot" else (runtime, start)
         for key, value in self._service.assignments("Service", *unused):
@@ -138,7 +141,10 @@ class ServiceTranslator:
             return None
 
     def _working_directory(self) -> tuple[str, list[str]]:
-        """Return `command.cwd`, and the shell command that changes directory if that must happen at run time."""
+        """Return `command.cwd`, and the shell command that changes directory if that must happen at run time.
+
+        A relative path blocks the job.
+        """
         value = self._value("WorkingDirectory") or ("~" if self._system is False else "/")
         path = value.removeprefix("-")
         if path == "~":
@@ -151,7 +157,10 @@ class ServiceTranslator:
         return ("/", [f"cd {shell_quote(path)}"]) if is_deferred(path) else (path, [])
 
     def _argv(self, setup: list[str]) -> tuple[str, ...]:
-        """Return a single plain command as is, or else a `/bin/sh` script that runs `setup` and every step."""
+        """Return a single plain command as is, or else a `/bin/sh` script that runs `setup` and every step.
+
+        Raises Untranslatable if the service has no commands.
+        """
         steps, loads, redirections = list(self._steps()), list(self._env_file_loads()), self._redirections()
         if not steps:
             raise Untranslatable(f"{self._service.name} has no ExecStart=")

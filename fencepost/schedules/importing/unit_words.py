@@ -111,7 +111,7 @@ class Specifiers:
     """Expands the `%` specifiers of one unit."""
 
     def __init__(self, unit: Unit, review: Review, *, system: bool | None) -> None:
-        """`system` tells a system unit from a user unit, and is None if that is unknown."""
+        """Prepare the values of a unit's % specifiers. `system` is False for a user unit and None if unknown."""
         self.system, self._review = system, review
         self._known = {"%": "%", "T": "/tmp", "V": "/var/tmp"}  # noqa: S108 - systemd's values
         if unit.name:

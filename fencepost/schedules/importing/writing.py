@@ -84,7 +84,7 @@ def render(header: str, found: Iterable[Job | Rejected], now_ms: int, defaults: 
 
 
 def _collect(found: Iterable[Job | Rejected]) -> list[Job | Rejected]:
-    """Consume the jobs, stopping as soon as they exceed a limit."""
+    """Return the jobs as a list, rejecting invalid Unicode; raise Mistake if there are none or they exceed a limit."""
     jobs: list[Job | Rejected] = []
     total = 0
     for job in found:
@@ -151,7 +151,7 @@ def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> s
 
 
 def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
-    """Return why a voter would reject a schedule, or None."""
+    """Return why a voter would reject a schedule, or that it has no future occurrence; None if it is usable."""
     try:
         spec = spec_of(msgspec.convert(msgspec.to_builtins(schedule), ScheduleBody), Calendars(), "")
         if schedule.after is not None:

@@ -145,7 +145,7 @@ class PodApi:
         *,
         timeout_s: float = _REQUEST_TIMEOUT_S,
     ) -> AsyncIterator[aiohttp.StreamReader]:
-        """Yield the body of a successful response. Errors while reading or decoding it also become ApiError."""
+        """Send a pod API request and yield the successful body. Any failure, or active throttling, raises ApiError."""
         if self._clock.mono_s() < self._throttled_until_s:
             raise ApiError("the Kubernetes API is rate limiting this worker", HTTPStatus.TOO_MANY_REQUESTS)
         await self.refresh_credentials()
