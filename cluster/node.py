@@ -189,7 +189,10 @@ class Node:
         return self._replica.hello_rejection(hello)
 
     def connected(self, link: Link) -> None:
-        """Register a link after its handshake, replacing any older link to the same peer."""
+        """Register a link after its handshake, replacing any older link to the same peer.
+
+        This also clears the handshake rejections that `status()` reports.
+        """
         self._refusals.clear()
         self._replica.connected(link)
         self._wake.set()
@@ -235,6 +238,7 @@ class Node:
     async def barrier(self) -> int:
         """Commit a no-op in the current term and return the index applied with it.
 
+        A pending cluster version raise is proposed first.
         A read that follows sees every command that was acknowledged, anywhere, before this call.
 
         Blocks: as `propose`.
@@ -286,6 +290,8 @@ class Node:
 
     async def copy(self) -> OpenCopy:
         """Copy the committed state in the background, for a backup. The caller closes the returned file.
+
+        If the copy reveals corruption, this voter's tables are marked as corrupt.
 
         Raises:
             NotApplied: the voter is closed or cannot make a copy now.

@@ -30,7 +30,7 @@ class SharedCredentials:
         bearers.catch_up = self.catch_up
 
     async def run(self) -> NoReturn:
-        """Sync until cancelled. `known` is set after the first load."""
+        """Reload the credentials on every change or token expiry, until cancelled; set `known` after the first load."""
         while True:
             left_s = await self._reload()
             self.known.set()

@@ -72,11 +72,11 @@ class Memory(Protocol):
         ...
 
     def schedule(self, db: sqlite3.Connection, schedule_id: str) -> Schedule | None:
-        """Return one schedule's row, or None; `db` as above."""
+        """Return one schedule's row, or None. `db` comes from `Node.read`."""
         ...
 
     def run(self, db: sqlite3.Connection, run_id: str) -> Run | None:
-        """Return one run's row, or None; `db` as above."""
+        """Return one run's row, or None. `db` comes from `Node.read`."""
         ...
 
     def run_counts(self) -> Mapping[RunCount, int]:

@@ -237,14 +237,17 @@ class GuardedConnection(web.RequestHandler):
             self._wire.abort()
 
     async def start(self) -> None:
-        """Serve requests until the connection ends; aiohttp runs this as the connection's task."""
+        """Serve requests until the connection closes, and pass any `FailStop` to the `fail_stop` callback."""
         try:
             await super().start()
         except FailStop as stop:
             self._fail_stop(stop)
 
     def data_received(self, data: bytes) -> None:
-        """Parse incoming bytes. After a rejection, discard them so that the client can finish and read the response."""
+        """Parse incoming bytes. After a rejection, discard them so that the client can finish and read the response.
+
+        The connection is closed once more than `LINGER_MAX_BYTES` were discarded.
+        """
         if not self._refused:
             self._head = data[: self.max_field_size]
             super().data_received(data)
@@ -278,7 +281,7 @@ class GuardedConnection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Respond to a malformed request: 431 if it is too large, 400 if it has a valid token, otherwise 401."""
+        """Log a malformed request and respond: 431 if it is too large, 400 if it has a valid token, otherwise 401."""
         del status, message  # both quote the request
         if request.writer.output_size > 0:
             raise ConnectionError("the response is already partly sent")
@@ -309,7 +312,7 @@ class GuardedConnection(web.RequestHandler):
             self._head_deadline = None
 
     async def _linger(self) -> None:
-        """Wait for the client to close, so that a TCP reset cannot discard the response."""
+        """Half-close, then wait up to `LINGER_S` for the client to close, so a reset cannot discard the response."""
         transport = self.transport
         if transport is None:
             return

@@ -281,7 +281,10 @@ class Listener:
         return _problem_response(answer)
 
     async def _serve(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Authenticate and dispatch a request, and report any 401 or 403 for auditing."""
+        """Authenticate and dispatch a request, and report any 401 or 403 for auditing.
+
+        Public routes skip authentication.
+        """
         is_open = self._open.get((_routed_method(request), request.rel_url.raw_path))
         if is_open is not None:  # skip the body, so that a slow anonymous sender cannot hold a slot
             return _response(await is_open.handler(_request(request, {}, ANYONE, b"")))

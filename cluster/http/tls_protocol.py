@@ -62,7 +62,7 @@ class _TlsProtocol(SSLProtocol):
         )
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Start the handshake if a connection slot is available."""
+        """Reserve a connection slot and start the handshake, or abort the connection if no slot is free."""
         assert isinstance(transport, asyncio.Transport)
         self._address = str((transport.get_extra_info("peername") or "?")[0])
         if self._guarded.reserve_slot(transport, shakes=True):

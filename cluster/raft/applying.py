@@ -94,7 +94,7 @@ class ApplyScheduler:
         return min(self._log.commit_index, self._log.synced_index)
 
     def _may_wait(self, applied: int, committed: int) -> bool:
-        """Whether the backlog is within all deferral limits.
+        """Add newly committed entries to the backlog counters; return whether it is within all deferral limits.
 
         Cluster entries other than no-ops are never deferred, because voting rights depend on them.
         """

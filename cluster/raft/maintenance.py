@@ -123,6 +123,7 @@ class Maintenance:
     def _install(self, copy: Copy) -> None:
         """Install a verified snapshot if it is newer than the applied index and this voter does not lead.
 
+        Installation waits for a later tick if the WAL cannot be emptied. Success is acknowledged to the leader.
         Discard it while the voters' state digests disagree: installing one side's state would destroy the evidence of
         which side is wrong.
         """
@@ -149,7 +150,7 @@ class Maintenance:
     # ---- backups
 
     def copy(self) -> Future[OpenCopy]:
-        """Start a background copy of the tables. Not allowed during a trial.
+        """Commit the tables and start a background copy of them. Not allowed during a trial.
 
         Raises:
             NotApplied: the tables may be corrupt, disk space is short, or too many copies are in progress.

@@ -23,6 +23,7 @@ class Window:
     def batches(self, log: LogStore, next_index: int) -> Iterator[Append]:
         """Yield batches from `next_index` until the window is full, or else one empty heartbeat.
 
+        Each yielded batch is counted as in flight.
         If that entry is compacted, the heartbeat refers to the log's start. A follower that has that entry continues
         from there; any other needs a snapshot.
         """

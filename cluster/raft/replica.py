@@ -302,6 +302,7 @@ class Replica:
         self._send_status(link.peer)
 
     def _drop_link(self, link: Link) -> None:
+        """Report a closed link to the peer table, Raft and snapshot transfer, unless a newer link replaced it."""
         if not self._peers.current(link):
             return
         self._peers.link_down(link)
@@ -315,7 +316,7 @@ class Replica:
         return not answers or followers.linked.get(peer) != (whole, whole + 1) or not followers.counts(peer)
 
     def _handle_frame(self, link: Link, frame: Frame, mono_s: float) -> None:
-        """Dispatch a frame unless its link was superseded. An impossible frame closes the link."""
+        """Record peer status and dispatch a frame, unless its link is stale. An impossible frame closes the link."""
         if not self._peers.current(link):
             return
         if (why := implausible(frame, self._voter.term, self._voter.role, self._log.last_index)) is not None:
@@ -378,7 +379,7 @@ class Replica:
         return waits and not (self._closed or self._disk_space.full)
 
     def read(self, query: Callable[[sqlite3.Connection], T]) -> T:
-        """Run a query on a consistent view of the committed state. A follower's tables may lag its log.
+        """Flush cached rows, then query a consistent view of the committed state, which may lag the log.
 
         Raises:
             NotApplied: the voter is closed or its disk failed. After a failure, the next tick raises without writing.
@@ -398,7 +399,7 @@ class Replica:
         return self._maintenance.copy()
 
     def close(self) -> None:
-        """Answer every proposal and close the stores. Idempotent.
+        """Answer every proposal, save the applied state if possible, and close the stores. Idempotent.
 
         The outcome of a pending proposal is unknown; a queued one is applied nowhere.
         """

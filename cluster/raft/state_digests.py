@@ -82,7 +82,10 @@ class ContentsComparison:
         )
 
     def compare(self, voter: str, digests: Iterable[IndexedDigest]) -> str | None:
-        """Record a voter's digests, possibly our own; return evidence that our tables are wrong, or None."""
+        """Record a voter's digests, possibly our own; return evidence that our tables are wrong, or None.
+
+        Sets `dispute` while digests differ and none has a majority.
+        """
         for index, digest in digests:
             self._digests.setdefault(index, {})[voter] = digest
         for index in sorted(self._digests)[:-CONTENTS_KEPT]:

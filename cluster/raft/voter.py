@@ -88,7 +88,7 @@ class Voter(RaftCore):
         clock: Clock,
         timing: Timing,
     ) -> None:
-        """Call this inside `pysyncobj_shim.patched_library`, which gives the library its log."""
+        """Set up Raft over the stores. Call this inside `pysyncobj_shim.patched_library`, which supplies the log."""
         self._log, self._checkpoint, self._voting_rights = log, checkpoint, voting_rights
         self._proposals, self._post = proposals, post
         self._now_s, self._timing = clock.mono_s, timing
@@ -332,7 +332,7 @@ class Voter(RaftCore):
         return self.role == "follower" and self.leader_node is not None
 
     def installed(self) -> None:
-        """Continue from an installed snapshot, which both stores hold now."""
+        """Reload the commit and applied indices from the stores after a snapshot was installed."""
         self.commit_index = self._log.commit_index
         self.applied_index = self._checkpoint.applied_index
 

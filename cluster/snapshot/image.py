@@ -197,7 +197,7 @@ def load(image: IO[bytes], db: sqlite3.Connection) -> Origin:
 
 
 def _records(db: sqlite3.Connection, counts: Counter[str]) -> Iterator[Table | list[Raw]]:
-    """Yield each table and its rows, and count them."""
+    """Yield each state machine table's schema, then its rows in batches; store the row totals in `counts`."""
     named = (
         "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'sqlite\\_%' ESCAPE '\\'"
         " AND name NOT LIKE 'cluster\\_%' ESCAPE '\\' ORDER BY name"

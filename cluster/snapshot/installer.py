@@ -95,7 +95,10 @@ def recover_stores(log: LogStore, checkpoint: CheckpointStore, *, alone: bool = 
 
 
 def _discard(log: LogStore, checkpoint: CheckpointStore, *, alone: bool) -> None:
-    """Replace a corrupt checkpoint with an empty one, to be filled from a snapshot or a single voter's log."""
+    """Replace a corrupt checkpoint with an empty one, to be filled from a snapshot or a single voter's log.
+
+    Raises `Unfit` instead if a single voter's log is compacted.
+    """
     if alone and log.first_index > INITIAL_INDEX:
         raise Unfit(
             f"{checkpoint.path}: the file is corrupt (checksum mismatch); {REPLACE_DISK}, or remove"

@@ -147,7 +147,7 @@ class SnapshotSender:
         return transfer.goal is not None and (lagging or matched >= transfer.goal)
 
     def pieces(self, post: Callable[[str, Piece], None]) -> None:
-        """Queue the chunks that fit in each voter's window."""
+        """Post the chunks that fit in each voter's window. A read error aborts all transfers."""
         if self._copy is None:
             return
         try:

@@ -246,6 +246,7 @@ class CheckpointStore:
     def apply(self, entry: Entry) -> object:
         """Apply the next committed entry in the open transaction and return the state machine's result.
 
+        This extends the state digest. A comparison entry also commits the tables and starts a contents scan.
         An entry that passed its trial is not applied again. Apply a whole batch before calling `commit()`.
 
         Raises:
@@ -447,7 +448,10 @@ class CheckpointStore:
             self.reading = None
 
     def give_way(self) -> None:
-        """Close the file and remove its empty WAL, so that a snapshot can replace it. Call `reopen()` next."""
+        """Close the file and remove its empty WAL, so that a snapshot can replace it. Call `reopen()` next.
+
+        Its checksums and any quarantined corrupt file are deleted too.
+        """
         self.close()
         with must_succeed("removing the WAL of checkpoint.db"):
             remove_wal(self.path)
@@ -461,7 +465,10 @@ class CheckpointStore:
         self.durable_index = self.applied_index
 
     def close(self) -> None:
-        """Close the file; entries that were not committed to it are applied again after the next start."""
+        """Close the file; entries that were not committed to it are applied again after the next start.
+
+        This stops any scan and syncs the page checksums, or deletes them if that fails.
+        """
         self.stop_scan()
         try:
             self._checksums.record_commits()

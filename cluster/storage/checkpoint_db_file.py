@@ -69,6 +69,8 @@ def is_quarantined(path: Path) -> bool:
 def quarantine_file(path: Path, *, is_needed: bool) -> None:
     """Rename a closed, corrupt file if it `is_needed` as the only local copy of its rows; otherwise delete it.
 
+    An earlier quarantined file is never replaced. The WAL and checksums are removed in either case.
+
     Raises:
         OSError: the disk failed.
     """

@@ -52,7 +52,7 @@ class DiskSpace:
         self.refresh()
 
     def refresh(self) -> None:
-        """Measure free space. Call it at the start of each tick."""
+        """Measure free space and update `full` and `low`, with hysteresis. Call it at the start of each tick."""
         self._free = self._free_bytes()
         self.full = self._free < RESERVE_BYTES + (RECOVERY_BYTES if self.full else 0)
         enough = LOW_BYTES + (RECOVERY_BYTES // 2 if self.low else 0)

@@ -126,7 +126,7 @@ class LogStore:
 
     @property
     def entitled(self) -> bool:
-        """False from a rollback until the voter has caught up."""
+        """Whether the log permits voting: False from a rollback until the voter has caught up."""
         return self.floor is None
 
     @property
@@ -358,7 +358,7 @@ class LogStore:
         self._unsynced = self._term_or_vote_unsynced = False
 
     def _commit(self) -> None:
-        """Commit and count a transaction that changes the log, term or vote."""
+        """Store the term, vote, commit index and an incremented sync count, and commit without an fsync."""
         self._syncs += 1
         row = (self.term, self.voted_for, self.commit_index, self._syncs, self.doubt)
         self._db.execute(_SET_STATE, (*row, state_checksum(row)))

@@ -222,7 +222,7 @@ class PeerLinks:
                     break
 
     async def _dial(self, session: aiohttp.ClientSession, peer: str) -> bool:
-        """Dial once and serve the link until it ends; returns whether there was one."""
+        """Dial once and serve the link until it closes; log failures, and return whether a link was established."""
         linked = False
         try:
             async with (

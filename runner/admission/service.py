@@ -147,7 +147,7 @@ class Admission:
         return answers(results, refused="denied")
 
     async def fences(self, principal: Principal, message: Fences) -> Answers | NotOwner:
-        """Decide fences that a worker asks for. Blocks and raises as `Runner.submit_all`. Idempotent."""
+        """Rule out permits for the listed attempts, unless granted. Idempotent; raises as `Runner.submit_all`."""
         if not self._runner.drives:
             return self._not_owner()
         await self._check_lineage(message)

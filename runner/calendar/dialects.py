@@ -98,7 +98,7 @@ def _recognize(text: str) -> tuple[list[str], list[str]]:
 
 
 def _from_extended(parts: list[str], dialect: str) -> dict[str, str]:
-    """Translate second, minute, hour, day, month, weekday and year."""
+    """Translate seven fields, second to year, into schedule settings; empty if there is no equivalent."""
     second, minute, hour, day, month, weekday, year = parts
     day, weekday = ("*" if each == "?" else each for each in (day, weekday))
     years = _YEARS.fullmatch(year)

@@ -56,7 +56,10 @@ def parse_duration_ms(text: str, *, min_ms: int = 1) -> int:
 
 
 def _split_terms(text: str) -> list[tuple[str, str]]:
-    """Return (number, lower-case unit) pairs; empty if the syntax is not recognized."""
+    """Return (number, lower-case unit) pairs; empty if the syntax is not recognized.
+
+    Raises `BadDuration` for a missing unit or an ambiguous `M`.
+    """
     if iso := _ISO.fullmatch(text):
         return [(number, unit) for unit, number in iso.groupdict().items() if number]
     if text == "0":

@@ -97,7 +97,7 @@ NONE: Final = Exclusions()
 
 
 def entry(text: str) -> Entry:
-    """Parse one item of `exclude`; raises BadExpression if it is invalid."""
+    """Parse one item of `exclude`: a calendar name, dates or a weekly window. Raises BadExpression if invalid."""
     if len(text) > MAX_CHARS:
         raise _invalid(text, f"has {len(text)} characters; {_EXAMPLES}")
     if match := _NAMED.fullmatch(text):

@@ -153,7 +153,10 @@ class Loop:
             self._wake_in(None)
 
     async def _turn(self, owned: OwnedEpoch) -> bool:
-        """Plan and commit one batch; return whether another turn should follow immediately."""
+        """Plan and commit one batch; return whether another turn should follow immediately.
+
+        This answers or requeues the dequeued callers and sets the next wake-up. It may end the epoch.
+        """
         self._record_progress()
         self._turning = True
         reckoning = self._update_time(owned)
@@ -246,7 +249,10 @@ class Loop:
         )
 
     async def _commit(self, owned: OwnedEpoch, found: TurnBatch) -> bool:
-        """Propose a batch, answer its callers, update the epoch and log events; return whether any row changed."""
+        """Propose a batch, answer its callers, update the epoch and log events; return whether any row changed.
+
+        The commit's duration sets the size of the next batch.
+        """
         now_ms = owned.reckoning.now_ms if owned.reckoning else owned.now_ms
         began_mono_s = self._clock.mono_s()
         done = await self._proposer.propose(owned, found.slots, now_ms) if found.slots else []

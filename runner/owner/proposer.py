@@ -111,7 +111,10 @@ class Proposer:
 
 
 def _supported_ops(slots: Sequence[BatchItem], version: int) -> list[BatchItem]:
-    """Return the operations that the cluster version supports, and reject callers' unsupported ones."""
+    """Return the operations that the cluster version supports, and reject callers' unsupported ones.
+
+    Fields that an older version can do without are removed first.
+    """
     if version == ops.VERSION:
         return list(slots)
     slots = [BatchItem(downgrade(slot.op, version), slot.entry, slot.needs) for slot in slots]

@@ -118,7 +118,10 @@ def _planning_limit(owned: OwnedEpoch, now_ms: int, budget: int) -> int:
 
 
 def update_epoch(owned: OwnedEpoch, view: View, timing: Timing, *, watching: bool) -> list[tuple[str, str]]:
-    """Update the epoch's state from a view; return (schedule ID, error) for schedules that cannot be planned."""
+    """Update the epoch's state from a view; return (schedule ID, error) for schedules that cannot be planned.
+
+    This refreshes attempt timers, scan cursors and fire times, and evicts departed workers.
+    """
     if owned.served.served_s < FRESH_POLLS * timing.poll_s:
         _await_worker_reports(owned, view)
     if watching:
@@ -220,6 +223,8 @@ def plan_turn(
     entries: Sequence[QueuedOp], view: View, owned: OwnedEpoch, now: TurnContext, timing: Timing
 ) -> TurnBatch:
     """Choose this turn's operations, without I/O.
+
+    This also updates the health watch in `owned`. Edits that must wait are returned in `put_back`.
 
     Args:
         entries: callers' operations, in queue order.

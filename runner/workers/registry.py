@@ -173,7 +173,7 @@ class ServedTime:
     _last_mono_s: float | None = None
 
     def turned(self, mono_s: float, *, could_commit: bool) -> None:
-        """Add the time since the previous turn, if this one could commit."""
+        """Add the time since the previous turn, at most `most_s`, to `served_s` if this turn could commit."""
         if could_commit and self._last_mono_s is not None:
             self.served_s += min(max(mono_s - self._last_mono_s, 0.0), self.most_s)
         self._last_mono_s = mono_s

@@ -102,7 +102,10 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
 
 
 def admit(commit: Commit, op: AdmitOp) -> OpResult:
-    """Grant the one permit of an attempt, or deny it with a reason; a repeated reservation gets the same permit again."""
+    """Grant the one permit of an attempt, or deny it with a reason; a repeated reservation gets the same permit again.
+
+    A new permit takes the next fencing token and is audited.
+    """
     found = run_with_history(commit, op.binding.run_id)
     attempt = None if found is None else find_attempt(found[1].attempts, op.binding.attempt)
     if found is None or attempt is None:

@@ -98,6 +98,7 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
 def join(commit: Commit, op: JoinCredential) -> OpResult:
     """Redeem an invitation for the first host that presents it. That host may retry.
 
+    The host's token becomes current; any previous token stays valid for `ROTATION_GRACE_MS`.
     Other hosts are refused, and the first such refusal is recorded in the audit log.
     """
     refused = join_refusal(commit.tables, op, commit.now_ms)

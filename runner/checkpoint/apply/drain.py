@@ -25,6 +25,7 @@ _UNDRAIN: Final = f"DELETE FROM drained WHERE {_WORKER_OR_INSTANCES}"  # noqa: S
 def set_drained(commit: Commit, op: SetDrained) -> OpResult:
     """Drain or undrain a worker, and count its unfinished and Unknown attempts.
 
+    A change is audited. An instance cannot be undrained while its whole credential is drained.
     A worker can be drained before its first poll.
     """
     if WORKER.fullmatch(op.worker) is None:

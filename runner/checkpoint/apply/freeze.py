@@ -37,6 +37,7 @@ class Freeze:
 def set_frozen(commit: Commit, op: SetFrozen) -> OpResult:
     """Freeze or unfreeze the cluster. While frozen, no run is created, claimed or permitted.
 
+    A change is audited. Notifications are exempt from the freeze.
     Running attempts continue, and the result counts them. After an unfreeze, catch-up policies handle missed
     occurrences.
     """

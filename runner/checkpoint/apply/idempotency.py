@@ -23,7 +23,10 @@ _encoder = msgspec.msgpack.Encoder()
 
 
 def apply_once(commit: Commit, operation: Operation, change: Callable[[], OpResult]) -> OpResult:
-    """Apply a change once per key, and return the stored result to retries. Refusals are stored too."""
+    """Apply a change once per key, and return the stored result to retries. Refusals are stored too.
+
+    A key is refused if it is too long, was used for another request, or predates a restore or pruning.
+    """
     kept = queries.stored_result(commit.cache.db, operation.key)  # results are not cached, so nothing is flushed
     if kept is not None:
         digest, result = kept

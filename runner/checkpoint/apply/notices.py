@@ -73,6 +73,7 @@ class Expected(TypedDict):
 def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> None:
     """Update a schedule's health after a run changes state, and notify matching rules.
 
+    A success also restarts the `expect` deadline.
     A failure is notified once until the next success. Unknown and missed runs are notified every time.
     """
     kind = _kind_of(run)
@@ -289,7 +290,10 @@ def _queue_alert(commit: Commit, rule: Schedule, news: News) -> str:
 
 
 def _add_to_batch(commit: Commit, rule: Schedule, news: News) -> str:
-    """Add an event to a rule's Pending notification, creating one if needed; return its run id."""
+    """Add an event to a rule's Pending notification, creating one if needed; return its run id.
+
+    A PagerDuty rule gets a separate run for each event instead.
+    """
     if isinstance(rule.spec.trigger, OnNews) and rule.spec.trigger.service == "pagerduty":
         return _queue_alert(commit, rule, news)
     found = batch_of(commit.tables, rule.schedule_id)

@@ -72,7 +72,7 @@ class SlotState:
         return replace(self, taken=displaced.slot_run_id is not None, held=False)
 
     def place(self, *, caught_up: bool) -> Placement:
-        """Decide the next occurrence's placement, and count it.
+        """Decide whether the next occurrence takes the slot, queues, runs concurrently or is skipped; count it.
 
         Args:
             caught_up: catch-up runs queue behind each other under every policy.
@@ -218,7 +218,7 @@ def _displace(commit: Commit, run_id: str, cause: Cause) -> bool:
 
 
 def _cancel(commit: Commit, run_id: str, cause: Cause) -> bool:
-    """Cancel a run; False if that was done before."""
+    """Cancel a run; return False if it is already Cancelling or finished."""
     found = run_with_history(commit, run_id)
     assert found is not None, "the slot holder has a row"
     run, history = found

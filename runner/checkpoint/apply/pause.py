@@ -23,7 +23,10 @@ _SWITCH: Final = (
 
 
 def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
-    """Start or stop planning. Disabling a disabled schedule replaces or clears the time at which it resumes."""
+    """Start or stop planning. Disabling a disabled schedule replaces or clears the time at which it resumes.
+
+    A change is audited. Enabling drops the occurrences of the pause unless `op.catch_up` is set.
+    """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     if schedule is None:
         return OpResult("refused", NO_SUCH_SCHEDULE)

@@ -88,7 +88,7 @@ def put_attempt(
 
 
 def pass_slot_on(commit: Commit, schedule_id: str) -> None:
-    """Give a slot that was freed to the next run in line, in the same commit."""
+    """Give a schedule's overlap slot to its next queued run, or free it if none is queued."""
     commit.take_slot(schedule_id, commit.cache.next_in_line(schedule_id))
 
 

@@ -230,7 +230,7 @@ def step(attempt: Attempt | None, command: Command, facts: Facts, *, now_ms: int
 
 
 def holds_capacity(attempt: Attempt) -> bool:
-    """Return whether it counts in its pool: from the claim until it is definite, attested or released."""
+    """Return whether an attempt occupies a pool slot: from its claim until it is terminal or released."""
     return attempt.state not in TERMINAL and not attempt.released
 
 
@@ -245,7 +245,7 @@ def was_given_back(attempt: Attempt) -> bool:
 
 
 def _step_new(command: Command, facts: Facts, now_ms: int) -> tuple[Attempt | None, Decision]:
-    """Decide a command for a launch that does not exist yet."""
+    """Create an attempt for an allowed Claim or a Restore, with the decision; deny any other command."""
     if isinstance(command, Claim):
         row, first = MOVES[None, Claim], claimed(command, now_ms)
         assert isinstance(row, Move)

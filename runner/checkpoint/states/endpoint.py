@@ -43,7 +43,9 @@ def after_claim(endpoint: Endpoint, now_ms: int) -> Endpoint:
 
 
 def after_attempt(endpoint: Endpoint, attempt: Attempt, now_ms: int, revision: int) -> Endpoint:
-    """Return the endpoint after a reported success or failure. Lost attempts do not count.
+    """Return the endpoint with its circuit breaker updated for a reported result. Lost attempts do not count.
+
+    Consecutive 410 responses to two different runs disable the endpoint.
 
     Args:
         revision: the command's revision, stored if the endpoint recovers.

@@ -29,7 +29,10 @@ _decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
 
 
 def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
-    """Append a report to the attempt's evidence, unless it is a duplicate. The oldest reports are dropped first."""
+    """Append a report to the attempt's evidence, unless it is a duplicate. The oldest reports are dropped first.
+
+    A report from the attempt's own ledger also updates `last_word`.
+    """
     fact = attestation_fact(report) if isinstance(report, Attest) else report_fact(report)
     if isinstance(report, Report):
         same_ledger = (facts.worker, report.ledger) == (attempt.worker, attempt.ledger)
@@ -48,7 +51,10 @@ def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) 
 
 
 def _append(evidence: str, line: str, time_separator: str) -> str:
-    """Add a line unless another differs from it only in its time. The new line is always kept whole."""
+    """Add a line unless another differs from it only in its time. The new line is always kept whole.
+
+    The oldest lines are dropped to fit `MAX_EVIDENCE_CHARS`.
+    """
     if not evidence:
         return line
     if line.partition(time_separator)[2] in {kept.partition(time_separator)[2] for kept in evidence.split("\n")}:

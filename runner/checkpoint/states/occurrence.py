@@ -77,7 +77,7 @@ class Coverage(NamedTuple):
 
 
 def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> Verdict:
-    """Return the class of the occurrence at a time that planning has passed."""
+    """Return whether a past occurrence never launched, may have launched or was declined, and why."""
     record = evidence.record
     if isinstance(record, Run):
         return classify_run(head, record, evidence.attempts)
@@ -94,7 +94,7 @@ def classify(head: Head, schedule: Schedule, at_ms: int, evidence: Evidence) -> 
 
 
 def classify_run(head: Head, run: Run, attempts: Sequence[Attempt]) -> Verdict:
-    """Return the class of an occurrence that has a run. An open run counts as launched, because it will be."""
+    """Return whether a run never launched, may have or was declined. An open run counts as launched."""
     if run.state is RunState.SKIPPED:
         if _is_restored(head, run.scheduled_for_ms or run.created_ms):
             return Verdict(Launch.POSSIBLE, RESTORED, run)

@@ -25,7 +25,10 @@ Spans = list[dict[str, int]]
 def count_spans(
     db: sqlite3.Connection, since_ms: int, span_ms: int, spans: int, namespaces: Collection[str] | None
 ) -> Spans:
-    """Count runs and skipped occurrences in `spans` buckets starting at `since_ms`."""
+    """Count runs and skipped occurrences in `spans` buckets starting at `since_ms`.
+
+    Run counts are capped at `MOST` per state and bucket. Deliberate skips are omitted.
+    """
     edges = [RunCursor(since_ms + n * span_ms, 0, "").first_run_id for n in range(spans + 1)]
     among, values = "", sorted(namespaces or ())
     if namespaces is not None:

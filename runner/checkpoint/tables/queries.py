@@ -75,7 +75,7 @@ def head(db: sqlite3.Connection) -> Head:
 
 
 def schedules(db: sqlite3.Connection) -> list[Schedule]:
-    """Return all schedules that are not deleted, by namespace and name."""
+    """Return the schedules by namespace and name, without deleted ones, notification rules or one-off jobs."""
     living = "WHERE deleted_ms IS NULL AND listens = 0 ORDER BY namespace, name"
     return list(map(schedule_of, db.execute(f"{_SCHEDULES} {living}")))
 
@@ -108,7 +108,10 @@ def schedules_after(db: sqlite3.Connection, schedule_id: str, limit: int) -> Ite
 
 
 def rules(db: sqlite3.Connection, namespace: str | None) -> tuple[Schedule, ...]:
-    """Return a namespace's enabled notification rules, or the cluster's for None, ordered by name."""
+    """Return a namespace's enabled notification rules, or the cluster's for None, ordered by name.
+
+    Rules for all namespaces are included in both cases.
+    """
     among, values = (
         ("listens >= 2", ()) if namespace is None else ("(listens = 3 OR listens = 1 AND namespace = ?)", (namespace,))
     )
@@ -176,7 +179,7 @@ def run(db: sqlite3.Connection, run_id: str) -> Run | None:
 
 
 def schedules_of(db: sqlite3.Connection, run_ids: Collection[str]) -> dict[str, tuple[str, str]]:
-    """Return namespace and name of the schedule of each of these runs that is kept, by run."""
+    """Map each run ID to its namespace and schedule name, omitting runs that do not exist."""
     among = "SELECT run_id, namespace, schedule FROM runs WHERE run_id IN (SELECT value FROM json_each(?))"
     return {run_id: (namespace, name) for run_id, namespace, name in db.execute(among, (json.dumps(list(run_ids)),))}
 

@@ -113,7 +113,10 @@ class Commit:
         to_state: str | None = None,
         run_state: str | None = None,
     ) -> int:
-        """Append an audit event and return its ordinal within this revision."""
+        """Append an audit event and return its ordinal within this revision.
+
+        The caller's `because` comment is prepended to the evidence, which is then truncated.
+        """
         comment = self.asked.because if self.asked is not None and self.asked.principal == cause.actor else None
         why, observed, fact = cause.why, cause.evidence, None
         if cause.fact is not None and self.version >= STORED_FACTS:

@@ -140,6 +140,7 @@ def empty_op(operation: Operation, _: DrawId) -> Redeliver:
 
 
 def _preview_form(steps: Steps[Selection]) -> Steps[RedeliveryForm]:
+    """Finish selecting the deliveries to resend, and return the selection as the dry-run response."""
     found = yield from steps
     missed = [
         MissedForm(
@@ -168,6 +169,7 @@ def _change(steps: Steps[Selection], asked: RedeliveryRequest) -> Steps[Change]:
 
 
 def _visible_endpoint(db: sqlite3.Connection, principal: Principal, named: tuple[str, str]) -> Endpoint:
+    """Return the endpoint (namespace, name); raise the same Problem whether it is missing or not accessible."""
     found = queries.endpoint(db, *named) if may_access(principal, named[0]) else None
     if found is None:
         raise refusal(NO_SUCH_ENDPOINT)

@@ -113,7 +113,7 @@ class _Series:
         self._lines: dict[str, list[str]] = {family: [] for family in _FAMILIES}
 
     def add(self, schedules: Iterable[Watched]) -> None:
-        """Add each schedule that is not there yet."""
+        """Append the metric samples of each schedule that was not added before."""
         troubled, succeeded, duration, expected, lateness, runs, _ = self._lines.values()
         for each in schedules:
             if each.schedule_id in self._seen:

@@ -34,7 +34,7 @@ M = TypeVar("M", RunCursor, EventCursor)
 
 
 def allow_only(request: Request, names: set[str]) -> None:
-    """Reject query parameters other than these."""
+    """Raise a 400 for a query parameter not in `names`. A POST may always have `because`."""
     if request.method == "POST":
         names = {*names, BECAUSE}
     for name in request.query:
@@ -44,7 +44,7 @@ def allow_only(request: Request, names: set[str]) -> None:
 
 
 def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None = None) -> B:
-    """Decode and validate a JSON body."""
+    """Decode a JSON body as `form`, or with `decode`; raise 415 for another content type, 400 if invalid."""
     if request.content_type not in {"", "application/json"}:
         raise Problem(415, "Unsupported Media Type", "Send the body as application/json.", "not_done")
     try:
@@ -60,7 +60,7 @@ def qualified_name(request: Request, parameter: str = "schedule") -> tuple[str, 
 
 
 def split_name(text: str, parameter: str) -> tuple[str, str]:
-    """Return the namespace and name of `NAMESPACE/NAME`."""
+    """Split `NAMESPACE/NAME`, or raise a 400 that names `parameter`."""
     namespace, slash, name = text.partition("/")
     if not (namespace and slash and name):
         raise bad_request(f"{parameter} is {text!r}; write NAMESPACE/NAME.")
@@ -135,7 +135,7 @@ def number(
 
 
 def flag(request: Request, name: str) -> bool:
-    """Return whether a parameter is true; false without it."""
+    """Parse a `true` or `false` query parameter, False if absent; raise a 400 for any other value."""
     text = request.query.get(name, "false")
     if text not in {"true", "false"}:
         raise bad_request(f"{name} is {text!r}; write true or false.")

@@ -41,7 +41,10 @@ class Reader:
     log_url: str | None
 
     async def reply(self, parsed: Read, stale_index: int | None = None) -> Reply:
-        """Evaluate a read completely, including lazy rows, and encode the response."""
+        """Evaluate a read completely, including lazy rows, and encode the response.
+
+        A run's details also get the configured log URL.
+        """
         form = await self.resolve(parsed)
         if isinstance(form, ShowForm) and self.log_url is not None:
             form = replace(form, log_url=render_log_url(self.log_url, form, self.clock.wall_ms()))

@@ -93,7 +93,7 @@ class Management:
     log_url: str | None = None
 
     async def answer(self, endpoint: Endpoint, request: Request) -> Reply:
-        """Answer a caller of this voter's own listener.
+        """Handle a management request as the owner, or relay it. A read falls back to this voter's stale tables.
 
         Blocks: for a read at most `BARRIER_S` or the relay's limit; for a change until its outcome is known or lost.
         Idempotent: a change is, by its key.
@@ -206,7 +206,10 @@ class Management:
         return operation
 
     async def _change(self, endpoint: Endpoint, parsed: Change | DeferredChange, request: Request) -> Reply:
-        """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect."""
+        """Submit a change and return its result, or raise a `Problem` that says whether it may have taken effect.
+
+        This charges the rate limit. A failed precondition is checked again after confirming leadership.
+        """
         operation = await self._admit(request)
         try:
             change, op = await self._build_op(endpoint, parsed, operation, request)

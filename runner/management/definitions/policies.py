@@ -112,7 +112,7 @@ def max_runs_of(max_runs: int | None) -> int | None:
 
 
 def max_concurrent_of(overlap: Overlap, max_concurrent: int | None) -> int | None:
-    """Return the concurrency limit, which only `allow` has."""
+    """Return the concurrency limit or its default under `allow`, else None; raise `BadPolicy` if invalid."""
     if overlap != "allow":
         _require_unset("max_concurrent", max_concurrent, "allow", overlap)
         return None
@@ -123,7 +123,7 @@ def max_concurrent_of(overlap: Overlap, max_concurrent: int | None) -> int | Non
 
 
 def queue_limit_of(overlap: Overlap, queue_limit: int | None) -> int:
-    """Return the queue limit, which only `queue_all` may set."""
+    """Return the queue limit or its default; raise `BadPolicy` if out of range or set without `queue_all`."""
     if overlap != "queue_all":
         _require_unset("queue_limit", queue_limit, "queue_all", overlap)
     if queue_limit is None:

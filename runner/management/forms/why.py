@@ -116,7 +116,7 @@ def never_planned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm:
 
 
 def classified(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:
-    """Add an occurrence's class to its explanation. A doubt replaces any claim that it did not run.
+    """Add to an explanation whether the occurrence launched. A doubt replaces any claim that it did not run.
 
     Args:
         row: the schedule that the verdict is about; for an `after` schedule it may be one upstream.

@@ -34,17 +34,17 @@ class NewRunPlacement(Struct, frozen=True, gc=False):
 
 
 def planned_run(commit: Commit, schedule: Schedule, instant_ms: int, placement: NewRunPlacement) -> Run:
-    """Return the run of a planned occurrence."""
+    """Build the run of a scheduled occurrence, without storing it."""
     return _run(commit, schedule, instant_text(instant_ms), instant_ms, placement, scheduled_for_ms=instant_ms)
 
 
 def manual_run(commit: Commit, schedule: Schedule, trigger_id: str, placement: NewRunPlacement) -> Run:
-    """Return a manually triggered run. It never replaces a scheduled occurrence."""
+    """Build a manually triggered run, without storing it. It never replaces a scheduled occurrence."""
     return _run(commit, schedule, manual_occurrence(trigger_id), commit.now_ms, placement, trigger_id=trigger_id)
 
 
 def notice_run(commit: Commit, rule: Schedule, notice_id: str, placement: NewRunPlacement) -> Run:
-    """Return a notification run, triggered now."""
+    """Build a notification run, triggered now, without storing it."""
     return _run(commit, rule, notice_occurrence(notice_id), commit.now_ms, placement, trigger_id=notice_id)
 
 

@@ -115,6 +115,7 @@ def _covers(skip: SkipRange, each: MissedInstants) -> bool:
 
 
 def _remainder(each: MissedInstants) -> list[skip_ranges.Part]:
+    """Return the parts of a skip range that stay skipped after redelivery, as (first_ms, last_ms, count)."""
     return [(part.first_ms, part.last_ms, part.count) for part in each.left]
 
 

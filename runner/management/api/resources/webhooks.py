@@ -83,6 +83,7 @@ def get_deliveries(request: Request) -> ParsedRequest:
     "/v1/redeliver", RedeliverBody, changes.Redelivered, RedeliveryForm, precondition=deliveries.check_redelivery
 )
 def post_redeliver(request: Request) -> ParsedRequest:
+    """Parse a request to resend one webhook, or an endpoint's since a given time; only the latter has a dry run."""
     body = plain_body(request, RedeliverBody)
     if body.run_id is not None and (body.endpoint, body.since, body.after, body.dry_run) == (None, None, None, False):
         run_ids = (body.run_id,)
@@ -101,6 +102,7 @@ def post_redeliver(request: Request) -> ParsedRequest:
 
 @router.get("/v1/notify", NotifyForm)
 def get_notify(request: Request) -> ParsedRequest:
+    """Parse a request to list notification rules."""
     return _by_name(request, rules)
 
 
@@ -133,6 +135,7 @@ def undelivered_notifications(db: sqlite3.Connection, principal: Principal) -> l
 
 
 def _rule_form(db: sqlite3.Connection, row: Schedule) -> NotifyForm:
+    """Describe a notification rule, with its endpoint's health and its waiting notifications."""
     target = row.spec.target
     sent_to = queries.endpoint(db, row.spec.namespace, target.endpoint) if isinstance(target, WebhookTarget) else None
     return notify_form(row, sent_to, *queries.waiting_notices(db, row.schedule_id))
