@@ -34,7 +34,10 @@ class LogSink:
         self._closed.set()
 
     def write(self, lines: Iterable[bytes]) -> None:
-        """Write lines of at most `MAX_LINE_BYTES`, waiting for as long as the reader is slow or absent."""
+        """Write lines of at most `MAX_LINE_BYTES`, waiting for as long as the reader is slow or absent.
+
+        Raises SinkClosed if the sink closes first.
+        """
         batch = b""
         for line in lines:
             if len(batch) + len(line) > MAX_LINE_BYTES:

@@ -54,7 +54,7 @@ def run(folder: Path, pulses: int) -> None:
 
 
 def _fill(filled: Filled, size: int) -> None:
-    """Apply schedules of which `DUE` fall due in each minute of the measurement, and the others much later."""
+    """Apply `size` schedules, of which `DUE` fall due in each minute and the others much later."""
     for first in range(0, size, MAX_SCHEDULES):
         specs = tuple(_spec(n, size) for n in range(first, first + MAX_SCHEDULES))
         filled.commit(ops.Apply(filled.operation(), (), specs))

@@ -108,7 +108,7 @@ def _take_latencies(url: str, query: str = "") -> list[float]:
 
 @contextmanager
 def _hook(folder: Path) -> Iterator[str]:
-    """Run an endpoint in a process of its own."""
+    """Run a webhook receiver in a subprocess for the duration of the block, and yield its URL."""
     place = folder / "hook"
     place.mkdir()
     processes, (port,) = Processes(place), free_ports(1)

@@ -26,7 +26,7 @@ async def measure(node: Node, load: Load) -> Measured:
 
 
 async def _client(node: Node, window: Window, fresh: Iterator[CompareAndSet], size: int) -> None:
-    """Propose commands of `size` operations, one at a time, until the window closes."""
+    """Propose commands of `size` operations, one at a time, until the window closes or one is not confirmed."""
     while True:
         command = encode(list(islice(fresh, size)))
         sent_s = time.perf_counter()

@@ -91,7 +91,7 @@ class Product:
         return replace(before.until(self.reading()), jobs_per_s=jobs / took_s)
 
     def steady(self, each_second: int, counted_s: float) -> Steady:
-        """See `jobs.System`: schedules of one second, which are added to those of the last load."""
+        """Add one-second schedules up to `each_second` in total; measure throughput and CPU time for `counted_s`."""
         self.add_schedules(each_second - self._offered, every_s=1)
         self._offered = each_second
         time.sleep(SETTLE_S)

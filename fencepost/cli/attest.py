@@ -84,7 +84,7 @@ def add_statement(command: Parser) -> None:
 
 
 def _statement(text: str) -> str:
-    """Validate text for the audit log."""
+    """Return an argument for the audit log; raise a usage error unless it is one non-blank line within the limit."""
     if not is_one_plain_line(text_argument(text)):
         raise argparse.ArgumentTypeError("expected one line of plain text, without control characters")
     if not text.strip() or len(text) > MAX_STATEMENT_CHARS:

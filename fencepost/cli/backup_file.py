@@ -105,7 +105,10 @@ def _back_up_stopped(folder: Path, data_dir: Path, shell: Shell) -> tuple[Path, 
 
 
 def _newest_change_ms(db: sqlite3.Connection, now_ms: int) -> int:
-    """Return the time of a stopped voter's last change, which is the effective time of its backup."""
+    """Return the time of a stopped voter's last change, which is the effective time of its backup.
+
+    It is at most `now_ms`, which is also the fallback if it is unreadable. Raises InvalidCopy if the voter has no data.
+    """
     with suppress(sqlite3.Error):  # `_write_backup` reports the damage
         (changed_ms,) = db.execute("SELECT now_ms FROM head").fetchone()
         if not changed_ms:

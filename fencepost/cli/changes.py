@@ -141,6 +141,7 @@ def _endpoint(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _add_schedule_command(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
+    """Add a mutating subcommand that takes a schedule's NS/NAME, and return its parser."""
     command = add_change(commands, name, description, handler)
     command.add_argument("schedule", metavar="NS/NAME", help="schedule name")
     return command
@@ -196,6 +197,7 @@ def _enable(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _disable(arguments: Namespace, shell: Shell) -> Exit:
+    """Disable a schedule; a relative `--until` counts from the idempotency key's time, so retries are identical."""
     name = schedule_name(arguments.schedule)
     key = shell.key(arguments)
     until = None if arguments.until is None else _resume_time(arguments.until, uuid7_ms(key) or shell.now_ms())

@@ -46,6 +46,7 @@ def schedules(rows: Sequence[ScheduleForm]) -> Page:
 
 
 def _name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
+    """Return `namespace/name`."""
     return f"{row.namespace}/{row.name}"
 
 
@@ -125,6 +126,7 @@ def deliveries(rows: Sequence[DeliveryOrRange]) -> Page:
 
 
 def _delivery_notes(row: DeliveryOrRange) -> Iterator[str]:
+    """Yield the last response or reason, and the number of occurrences if there are several."""
     if response := row.last_answer or row.reason:
         yield response
     if row.count > 1:

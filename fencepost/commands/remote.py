@@ -77,5 +77,6 @@ def _is_loopback_only(config: ClientConfig) -> bool:
 
 
 def _client(path: Path) -> Client:
+    """Return a retrying HTTP client for the configuration file at `path`."""
     config = load_client(path)
     return http_client(config, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), config.tls)

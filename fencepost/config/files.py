@@ -337,6 +337,7 @@ def _check_name(file: TomlFile, keys: Keys, name: str) -> None:
 
 
 def _check_cluster_id(file: TomlFile, text: str) -> None:
+    """Raise a configuration error unless `text` is a UUID in canonical lower-case form."""
     try:
         right = str(uuid.UUID(text)) == text
     except ValueError:

@@ -61,6 +61,7 @@ async def _load_run(ctx: PageContext) -> DialogData:
 
 
 async def _load_attest(ctx: PageContext) -> DialogData:
+    """Fetch the run and add the attestation dialog's evidence choices and required statement."""
     return {**await _load_run(ctx), "grounds": GROUNDS, "statement": STATEMENT, "typed": STATEMENT_PATTERN}
 
 
@@ -125,6 +126,7 @@ async def _load_redelivery(ctx: PageContext) -> DialogData:
 
 
 async def _frozen_since(ctx: PageContext) -> str | None:
+    """Fetch the time at which the cluster was frozen; None if it is not frozen or the status is unavailable."""
     status = (await ctx.fetch(api.status())).value
     return status.frozen.since if status and status.frozen else None
 

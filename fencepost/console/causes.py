@@ -37,7 +37,10 @@ class Cause:
 
 
 def group_by_cause(rows: Iterable[AnyRun]) -> list[Cause]:
-    """Group runs and skipped ranges. Failures come first, so that frequent skips cannot hide one."""
+    """Group runs and skipped ranges. Failures come first, so that frequent skips cannot hide one.
+
+    Intentional skips are omitted.
+    """
     groups: dict[tuple[object, ...], list[AnyRun]] = {}
     for row in sorted(rows, key=last_due, reverse=True):
         if row.reason not in INTENTIONAL:

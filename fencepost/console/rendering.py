@@ -36,7 +36,7 @@ class Renderer:
     """All templates, compiled once."""
 
     def __init__(self, shared: Mapping[str, object]) -> None:
-        """Make `shared` available to every template."""
+        """Set up the console's templates, with HTML escaping and with `shared` available to all of them."""
         self._templates = Environment(
             loader=PackageLoader("fencepost.console"),
             autoescape=True,
@@ -78,7 +78,10 @@ def sse_message(parts: Mapping[str, str]) -> bytes:
 
 
 def changed_regions(before: Mapping[str, str], now: Mapping[str, str], always: Iterable[str] = ()) -> dict[str, str]:
-    """Return the regions that differ, ignoring ages, which the browser updates itself."""
+    """Return the regions that differ, ignoring ages, which the browser updates itself.
+
+    Regions in `always` are included even if unchanged.
+    """
     return {
         name: text
         for name, text in now.items()

@@ -23,6 +23,7 @@ def describe_trigger(row: ScheduleForm) -> str:
 
 
 def _describe(row: ScheduleForm | TriggerBody) -> str:
+    """Describe a schedule's triggers in English."""
     if isinstance(row, ScheduleForm) and row.triggers:
         return ", or ".join(_describe(each) for each in row.triggers)
     if isinstance(row, ScheduleForm) and row.manual:
@@ -93,4 +94,5 @@ def _days(weekday: str) -> str | None:
 
 
 def _date(day: str) -> str | None:
+    """Describe a cron day-of-month field in English; None unless it is a single number."""
     return f"On day {int(day)} of the month" if _NUMBER.fullmatch(day) else None

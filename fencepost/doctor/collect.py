@@ -72,11 +72,12 @@ def peer_generation(config: NodeConfig, clocks: Clocks) -> int | None:
 
 
 def _files(path: Path) -> Iterable[Path]:
+    """Return the sorted TOML files of a directory, or `[path]` if it is not a directory."""
     return sorted(path.glob("*.toml")) if path.is_dir() else [path]
 
 
 def _facts(file: Path, clocks: Clocks, *, explicit: bool) -> Facts | None:
-    """Examine one file. One that cannot be examined is an error if it was named explicitly, and otherwise None."""
+    """Load a configuration and probe its voters. A file of another kind gives None, or an error if `explicit`."""
     try:
         kind = next((kind for key, kind in _KINDS.items() if key in TomlFile.read(file).table), None)
         match kind:

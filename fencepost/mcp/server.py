@@ -69,6 +69,7 @@ def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # a thread waits for input, and Python would wait for that thread
 
     def client(named: Path | None) -> Client:
+        """Return a retrying HTTP client for the configuration file `named`, or for the default one."""
         settings = load_client(named or config)
         return http_client(settings, RetryPolicy(mono_s=time.monotonic, pause=time.sleep), settings.tls)
 
@@ -91,6 +92,7 @@ def create_server(dispatcher: Dispatcher) -> Server[Any]:
         return ListToolsResult(tools=dispatcher.definitions)
 
     async def call_tool(_: ServerRequestContext[Any], params: CallToolRequestParams) -> CallToolResult:
+        """Run a tool in a thread and flag any result but `done` as an error; raise MCPError for an unknown tool."""
         if not dispatcher.has_tool(params.name):
             raise MCPError(INVALID_PARAMS, f"There is no tool {params.name!r}.")
         call = partial(dispatcher.call, params.name, params.arguments or {})
@@ -110,6 +112,7 @@ def create_server(dispatcher: Dispatcher) -> Server[Any]:
 
 
 async def _list_resources(_: ServerRequestContext[Any], __: PaginatedRequestParams | None) -> ListResourcesResult:
+    """List the only MCP resource, the recovery runbook."""
     description = "Runbook for Unknown runs, stuck cancellations and lost worker hosts."
     page = Resource(uri=RECOVERY, name="recovery.md", description=description, mime_type="text/markdown")
     return ListResourcesResult(resources=[page])

@@ -81,6 +81,7 @@ class Tool:
 
 
 def _described(text: str | None) -> dict[str, str]:
+    """Return a JSON Schema `description` entry, or an empty dictionary for None."""
     return {} if text is None else {"description": text}
 
 

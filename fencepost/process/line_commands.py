@@ -109,6 +109,7 @@ class LineCommands:
             arguments.json = True  # pass the owner's response through unchanged
 
         def write(text: str, content: object) -> None:
+            """Capture a command's text and structured result instead of printing them."""
             printed.append(text)
             answer.answer = content
 
@@ -208,6 +209,7 @@ def _connect_recording(connect: Connect, answer: LineResponse, bearer: Mapping[s
         return None
 
     def record_exchange(method: str, target: str, body: bytes, headers: Mapping[str, str]) -> Response:
+        """Send a request with the bearer token, and record its idempotency key and response in `answer`."""
         answer.key, answer.problem = headers.get("Idempotency-Key"), None
         response = exchange(method, target, body, {**headers, **bearer})
         _record_response(answer, response)

@@ -43,6 +43,7 @@ class LocalTransport:
             self._in_flight.cancel()
 
     def _connect(self, bearer: Mapping[str, str]) -> Exchange | None:
+        """Return a function that sends requests in process with this credential, or None after an abort."""
         return None if self._is_aborted else partial(self._send, bearer)
 
     def _send(

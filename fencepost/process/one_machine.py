@@ -77,6 +77,7 @@ def run(
         background = DaemonThread("follower")
 
         def pause(duration_s: float) -> None:
+            """Sleep, waking early if a stop is requested."""
             stopping.wait(duration_s)
 
         def supervise_during(call: Callable[[], object]) -> object:
@@ -174,6 +175,7 @@ def _stop_on_signal() -> Iterator[Event]:
     stopping = Event()
 
     def handle_signal(_: int, __: object) -> None:
+        """Request a graceful stop; raise KeyboardInterrupt if one was already requested."""
         if stopping.is_set():
             raise KeyboardInterrupt
         stopping.set()

@@ -53,7 +53,10 @@ class EmbeddedWorker(AsyncContextDecorator):
         return self._pid == os.getpid() and self.error is None
 
     def start(self) -> None:
-        """Start the worker in a background thread. It drains at `stop` or at normal interpreter exit."""
+        """Start the worker in a background thread. It drains at `stop` or at normal interpreter exit.
+
+        Blocks until the worker is ready, and raises any startup error. Does nothing in an isolated task's process.
+        """
         if IN_TASK_PROCESS.is_set():
             return
         thread = _WorkerThread(self)

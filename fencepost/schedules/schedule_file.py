@@ -91,6 +91,7 @@ class _Loader:
     """Converts the entries of one file and collects their errors."""
 
     def __init__(self, file: TomlFile) -> None:
+        """Start `errors` with the file's duplicate names."""
         self._file = file
         self._normalizer = Normalizer(file.literal, file_keys_only=True)
         self.errors = list(islice(_duplicate_names(file), MAX_ERRORS))
@@ -139,6 +140,7 @@ class _Loader:
         return body
 
     def _check_names(self, entry: dict[str, Any], at: Keys) -> None:
+        """Raise an error for the entry's first invalid name; a notification rule may use the namespace `*`."""
         for key in _NAME_KEYS:
             if (at[0], key, entry.get(key)) == ("notify", "namespace", "*"):
                 continue
@@ -167,11 +169,13 @@ class _Loader:
 
 
 def _check_pool(body: PoolBody) -> None:
+    """Raise BadPolicy if the pool's limit exceeds the maximum."""
     if body.limit > MOST:
         raise BadPolicy(("limit",), f"{body.limit} is too large; the maximum is {MOST}")
 
 
 def _check_schedule(calendars: Calendars, body: ScheduleBody) -> None:
+    """Raise unless the schedule has exactly one kind of trigger and converts to a valid specification."""
     triggers = (body.cron, body.every_s, body.at, body.triggers, body.after, body.manual or None)
     if sum(each is not None for each in triggers) != 1:
         choices = 'cron = "…", every = "…", at = "…" and after = "…", or several [[schedule.trigger]], or manual = true'

@@ -76,6 +76,7 @@ def _next_occurrence(spec: ScheduleSpec, now_ms: int) -> NextOccurrence:
 
 
 def _check_cycles(rows: Sequence[NextOccurrence]) -> None:
+    """Raise Mistake if the schedules' `after` dependencies form a cycle."""
     try:
         TopologicalSorter({row.schedule: [row.after] for row in rows if row.after}).prepare()
     except CycleError as error:

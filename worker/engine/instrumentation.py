@@ -82,7 +82,7 @@ def _wrap(owner: object, name: str, tracked: Original) -> None:
 
 
 def _run_with(tracker: Tracker, function: Original, /, *args: Any, **kwargs: Any) -> Any:
-    """Run a function in another thread as part of the attempt, so that work it hands on is tracked too."""
+    """Call a function in this thread with `tracker` as the current one, so that work it starts is tracked too."""
     token = CURRENT_TRACKER.set(tracker)
     try:
         return function(*args, **kwargs)
@@ -112,7 +112,7 @@ def _submit_to_pool(tracker: Tracker, init: Original, result: Any, pool: Any, /,
 
 
 def _pool_job_is_running(pool: Any, job: int, first_workers: list[Any]) -> bool:
-    """Read the pool's private state, because the result of a terminated or crashed job never becomes ready."""
+    """Check a job in the pool's private state, because a terminated or crashed job's result never becomes ready."""
     if job not in pool._cache:  # noqa: SLF001
         return False
     if pool._state == TERMINATE:  # noqa: SLF001

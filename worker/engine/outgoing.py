@@ -94,7 +94,7 @@ def _session(connections: aiohttp.TCPConnector, proxy: URL | None = None) -> aio
 
 
 async def _send_once(request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType) -> aiohttp.ClientResponse:
-    """Replace the errors on which aiohttp silently repeats a GET, PUT or DELETE: a permit covers one request."""
+    """Send a request, replacing the errors on which aiohttp would silently repeat it: a permit covers one request."""
     try:
         return await send(request)
     except aiohttp.ClientConnectorError:

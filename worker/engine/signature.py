@@ -161,7 +161,7 @@ def _uses_pydantic(kind: object) -> bool:
 
 
 def _pydantic_type(kind: object) -> tuple[Converter, dict[str, Any]]:
-    """Validate in JSON mode, in which strict models accept dates as strings.
+    """Return a converter and a schema. It validates in JSON mode, where strict models accept dates as strings.
 
     The schema is left empty: pydantic coerces values, so the owner would reject arguments that the model accepts.
     """
@@ -203,7 +203,7 @@ def _parameter(parameter: inspect.Parameter, schema: Mapping[str, Any], named: M
 
 
 def _parts(schema: Mapping[str, Any], named: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """Yield each of the types that a value may have."""
+    """Yield the alternatives of a JSON Schema, flattening `anyOf` and resolving `$ref` in `named`."""
     if "$ref" in schema:
         yield from _parts(named[schema["$ref"].rpartition("/")[2]], named)
     elif "anyOf" in schema:

@@ -91,7 +91,7 @@ def describe_exception(fault: BaseException) -> str:
 
 
 def log_exception(event: str, fault: BaseException, run: Run) -> None:
-    """Log a traceback. The application's handlers and filters may themselves raise."""
+    """Log a traceback, ignoring any exception from the application's handlers and filters."""
     with suppress(BaseException):
         info = (type(fault), fault, fault.__traceback__)
         _log.error("run %s, attempt %s: %s", run.id, run.attempt, event, exc_info=info)

@@ -123,7 +123,7 @@ class Tracker:
 
 
 def _may_be_alive(key: host.Key) -> bool:
-    """Unlike `host.is_alive`, do not mistake a shortage of file descriptors for the end of the process."""
+    """Return whether a process may be running. Unlike in `host.is_alive`, an unreadable /proc entry counts."""
     pid, started = key
     found = host.process(pid)
     if found is None:

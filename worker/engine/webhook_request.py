@@ -98,7 +98,10 @@ def build_request(claim: Claim, secrets: SecretFiles, *, now_ms: int, status_pat
 
 
 def _with_fields(body: bytes, fields: Mapping[str, str]) -> bytes:
-    """Add fields to a JSON object, leaving its other values as written."""
+    """Add fields to a JSON object, leaving its other values as written.
+
+    Raises Refused if the body is not a JSON object or a value is not UTF-8.
+    """
     try:
         return msgspec.json.encode({**msgspec.json.decode(body, type=dict[str, msgspec.Raw]), **fields})
     except (msgspec.DecodeError, UnicodeError):

@@ -184,7 +184,7 @@ def _lock(data_dir: Path, name: str, mode: int) -> int:
 
 
 def _make_private(path: Path) -> None:
-    """Set the ledger's files to mode 0600. New WAL files inherit the main file's mode."""
+    """Create the ledger file if it is missing, and set its files to mode 0600, which new WAL files inherit."""
     os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
     for each in (path, *(path.with_name(path.name + end) for end in ("-wal", "-shm"))):
         with suppress(FileNotFoundError):

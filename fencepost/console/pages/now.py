@@ -69,7 +69,7 @@ async def _problems(ctx: PageContext) -> PageData:
 
 
 async def _case(ctx: PageContext, row: UnknownForm) -> tuple[UnknownForm, ShowForm | None, AttemptInFull | None]:
-    """Add the details of an unconfirmed attempt and its run, if they are available."""
+    """Return `row` with its run's and attempt's details, fetched from the API; each is None if unavailable."""
     run = (await ctx.read(api.run(row.run_id), fresh_s=SLOW_REFRESH_S)).value
     attempts = run.attempts if run else []
     return row, run, next((attempt for attempt in attempts if attempt.n == row.attempt), None)

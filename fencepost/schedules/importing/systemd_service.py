@@ -91,7 +91,7 @@ class ServiceTranslator:
         return self._service.value("Service", *keys)
 
     def _matching(self, key: str, pattern: str) -> str:
-        """Return a directive's value if it has the supported form; otherwise add a note."""
+        """Return a directive's value if it matches `pattern`; otherwise add a review note and return ""."""
         value = self._value(key)
         if value and not re.fullmatch(pattern, value):
             self._review.note(f"not translated: {key}={value}")
