@@ -76,7 +76,7 @@ class Worker:
         self.incarnation = me.id
         self._ledger, self._engine, self._timing = ledger, engine, timing
         self._live, self._occupied = dict[Key, ActiveAttempt](), Occupancy(places)
-        self._ended, self._drain_asked = asyncio.Event(), asyncio.Event()
+        self._ended, self._drain_requested = asyncio.Event(), asyncio.Event()
         self._drain_s: float | None = timing.drain_s
         self._hands_over, self._host, self._output_log = hands_over, host, output_log
         self._group: asyncio.TaskGroup | None = None
@@ -136,7 +136,7 @@ class Worker:
                 for part in parts:
                     if part is not None:
                         self._track_task(group.create_task(part.run()))
-                await self._drain_asked.wait()
+                await self._drain_requested.wait()
                 await self._shut_down(group)
                 for task in self._tasks:
                     task.cancel()
@@ -152,7 +152,7 @@ class Worker:
     def drain(self) -> None:
         """Begin graceful shutdown: stop accepting claims, fence unlaunched attempts, and wait for running work."""
         self._poller.close()
-        self._drain_asked.set()
+        self._drain_requested.set()
 
     async def take(self, claims: Sequence[Claim]) -> bool:
         """Reserve claims in one commit and start the new ones; return whether any was started.
@@ -165,7 +165,7 @@ class Worker:
         fresh = [
             each for each, decision in zip(invocations, decisions, strict=True) if not isinstance(decision, Denied)
         ]
-        if self._drain_asked.is_set():
+        if self._drain_requested.is_set():
             await asyncio.gather(*(each.fence_if_unlaunched(_STOPPING) for each in fresh))
             return False
         for each in fresh:
@@ -221,7 +221,7 @@ class Worker:
 
     def retire(self) -> None:
         """After an attestation, stop launching and exit once running work finishes. A new incarnation may then start."""
-        if not self._drain_asked.is_set():
+        if not self._drain_requested.is_set():
             _log.error("retired", incarnation=self.incarnation, why="this incarnation was attested as stopped")
             self._drain_s, self._hands_over = None, False
             self.drain()

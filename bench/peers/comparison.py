@@ -48,12 +48,12 @@ class Peers:
         self._names = names
         self._python = packages.python()
         self._tried: Mapping[WorkerConfig, float] = {}
-        self._about = ""
+        self._database_description = ""
 
     def turn(self, folder: Path, size: Size) -> PeerResults:
         """Measure the selected peers on a new database in `folder`."""
         with postgres.running(folder) as database:
-            self._about = database.about()
+            self._database_description = database.about()
             burst_per_s = {
                 heading: size.burst / self._time_program(f"{name}_burst", database, size.burst, *arguments)
                 for name, heading, arguments in BURST_PROGRAMS
@@ -87,7 +87,7 @@ class Peers:
             "apscheduler": "BackgroundScheduler, SQLAlchemyJobStore, ten threads",
         }
         rows = [[f"{name} {versions[name]}", settings[name]] for name in self._names]
-        table(["peer", "settings"], [["PostgreSQL, unreplicated", self._about], *rows])
+        table(["peer", "settings"], [["PostgreSQL, unreplicated", self._database_description], *rows])
 
     def _time_program(self, module: str, database: Postgres, *arguments: int) -> float:
         """Run a module of this package in the peers' environment; return the seconds that it prints."""

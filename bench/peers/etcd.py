@@ -22,8 +22,8 @@ def version() -> str | None:
     path = shutil.which("etcd")
     if path is None:
         return None
-    told = subprocess.run([path, "--version"], capture_output=True, text=True, check=True, timeout=10).stdout
-    return told.partition("\n")[0].removeprefix("etcd Version: ")
+    output = subprocess.run([path, "--version"], capture_output=True, text=True, check=True, timeout=10).stdout
+    return output.partition("\n")[0].removeprefix("etcd Version: ")
 
 
 class Members:

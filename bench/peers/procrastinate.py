@@ -67,11 +67,11 @@ class Procrastinate:
         """Create the schema in an empty database. `python` is the interpreter that has the package."""
         self._database = database
         self._python = python
-        told = "from procrastinate.schema import SchemaManager; print(SchemaManager.get_schema())"
-        schema = subprocess.run([python, "-c", told], capture_output=True, text=True, check=True).stdout
+        script = "from procrastinate.schema import SchemaManager; print(SchemaManager.get_schema())"
+        schema = subprocess.run([python, "-c", script], capture_output=True, text=True, check=True).stdout
         database.ask(schema)
         self._processes = Processes(database.folder)
-        self._present: WorkerConfig | None = None
+        self._running_config: WorkerConfig | None = None
         self.crew = WORKER_CONFIGS[0]
 
     def try_configs(self) -> Mapping[WorkerConfig, float]:
@@ -124,11 +124,11 @@ class Procrastinate:
     def stop(self) -> None:
         """Stop the workers. Idempotent."""
         self._processes.stop()
-        self._present = None
+        self._running_config = None
 
     def _start_workers(self, crew: WorkerConfig) -> None:
         """Replace the running workers, unless they already match, and wait until the new ones register."""
-        if crew == self._present:
+        if crew == self._running_config:
             return
         self.stop()
         self._database.ask("DELETE FROM procrastinate_workers")  # killed workers leave their rows
@@ -141,7 +141,7 @@ class Procrastinate:
             f"{crew.workers} workers of procrastinate",
             lambda: int(self._database.ask("SELECT count(*) FROM procrastinate_workers")) == crew.workers,
         )
-        self._present = crew
+        self._running_config = crew
 
     def _reading(self) -> Reading:
         """Sample the finished job count and CPU times."""

@@ -59,14 +59,14 @@ async def _compare_rates(folder: Path, rounds: int, commands: int) -> tuple[list
 
 async def _commands_per_s(commands: int, one: Callable[[int], Awaitable[None]]) -> float:
     """Await `one(n)` for each command number, AT_ONCE at a time, and return the rate."""
-    room = asyncio.Semaphore(AT_ONCE)
+    semaphore = asyncio.Semaphore(AT_ONCE)
 
-    async def in_turn(number: int) -> None:
-        async with room:
+    async def run_limited(number: int) -> None:
+        async with semaphore:
             await one(number)
 
     began_s = time.perf_counter()
-    await asyncio.gather(*(in_turn(number) for number in range(commands)))
+    await asyncio.gather(*(run_limited(number) for number in range(commands)))
     return commands / (time.perf_counter() - began_s)
 
 

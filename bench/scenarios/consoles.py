@@ -24,7 +24,7 @@ FORM: Final = {"Content-Type": "application/x-www-form-urlencoded", "Sec-Fetch-S
 
 def run(folder: Path, rounds: int, each_second: int) -> None:
     """Measure one steady load alternately without and with viewers, and print the table."""
-    looked: dict[bool, list[Steady]] = {False: [], True: []}
+    by_viewers: dict[bool, list[Steady]] = {False: [], True: []}
     with runners.running(folder / "consoles") as voters:
         cluster = product.Product(voters, slots=1_000, worker=product.NOOP)
         voters.processes.start(
@@ -34,12 +34,12 @@ def run(folder: Path, rounds: int, each_second: int) -> None:
 
         def once() -> None:
             """Record one steady-load measurement without console pages open and one with them."""
-            looked[False].append(cluster.steady(each_second, STEP_S))
+            by_viewers[False].append(cluster.steady(each_second, STEP_S))
             with _open_pages(voters):
-                looked[True].append(cluster.steady(each_second, STEP_S))
+                by_viewers[True].append(cluster.steady(each_second, STEP_S))
 
         repeat(once, rounds, left_s)
-    alone, watched = looked[False], looked[True]
+    alone, watched = by_viewers[False], by_viewers[True]
 
     def row(what: str, name: str) -> list[str]:
         """Return a table row of process `name`'s CPU time per job without and with open pages."""

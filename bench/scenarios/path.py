@@ -25,14 +25,14 @@ class Round(msgspec.Struct, frozen=True):
 
     Attributes:
         moved: Fencepost's leadership changed during the round.
-        beside: the peers' results, if they ran.
+        peer_results: the peers' results, if they ran.
         bytes_per_run: growth of one voter's checkpoint under the steady load.
         voter_mib: the highest peak resident memory of any voter.
     """
 
     ours: RoundResult
     moved: bool
-    beside: PeerResults | None
+    peer_results: PeerResults | None
     bytes_per_run: float
     voter_mib: float
 
@@ -70,7 +70,7 @@ def run(folder: Path, most: int, size: Size, peer_names: Sequence[str], *, with_
     if peers:
         peers.print_settings()
         print_line("")
-    _print_tables([each.ours for each in rounds], [each.beside for each in rounds if each.beside], size)
+    _print_tables([each.ours for each in rounds], [each.peer_results for each in rounds if each.peer_results], size)
     _print_scaling(rounds, size)
     if moved := sum(each.moved for each in rounds):
         print_line(f"\nNote: leadership moved in {moved} rounds. The machine was overloaded; discard these results.")
@@ -101,9 +101,9 @@ def _peers(names: Sequence[str]) -> Peers | None:
         return None
 
 
-def _print_tables(ours: Sequence[RoundResult], beside: Sequence[PeerResults], size: Size) -> None:
+def _print_tables(ours: Sequence[RoundResult], peer_results: Sequence[PeerResults], size: Size) -> None:
     """Print throughput, start latency, burst and CPU tables that compare Fencepost with its peers."""
-    theirs = [each.procrastinate for each in beside if each.procrastinate]
+    theirs = [each.procrastinate for each in peer_results if each.procrastinate]
 
     def row(what: str, figure: Callable[[RoundResult], float], digits: int, wanted: str) -> list[str]:
         """Return a table row: the label, `figure` for Fencepost and Procrastinate, their ratio and the target."""
@@ -119,10 +119,10 @@ def _print_tables(ours: Sequence[RoundResult], beside: Sequence[PeerResults], si
     print_line("")
     table(
         ["jobs per second: start latency in ms, p50 / p99 / max", "fencepost", "procrastinate", "target"],
-        [[str(n), _late(ours, n), _late(theirs, n), LATENCY_TARGETS[n]] for n in AT_ONCE],
+        [[str(n), _format_latency(ours, n), _format_latency(theirs, n), LATENCY_TARGETS[n]] for n in AT_ONCE],
     )
     print_line("")
-    _print_bursts(ours, beside, size)
+    _print_bursts(ours, peer_results, size)
     table(
         ["steady: CPU ms per job", "median (min-max)"],
         [
@@ -165,7 +165,7 @@ def _print_scaling(rounds: Sequence[Round], size: Size) -> None:
     table(["metric", "fencepost", "target"], rows)
 
 
-def _late(turns: Sequence[RoundResult], at_once: int) -> str:
+def _format_latency(turns: Sequence[RoundResult], at_once: int) -> str:
     """Format the start latency percentiles over all rounds."""
     late_ms = [late for seen in turns for late in seen.late_ms[at_once]]
     if not late_ms:

@@ -24,9 +24,9 @@ def run(folder: Path, rows: int, times: int, warm_s: float, counted_s: float) ->
         empty_rss, empty = _rss(cluster), [cluster.load_inside(load).ops_per_s for _ in range(times)]
         took_s = cluster.fill(rows)
         filled, filled_rss = [cluster.load_inside(load).ops_per_s for _ in range(times)], _rss(cluster)
-        all_ms = [_all_restarted(cluster) * MS for _ in range(times)]
+        all_ms = [_time_full_restart(cluster) * MS for _ in range(times)]
         fresh_rss = _rss(cluster)
-        one_ms = [_one_restarted(cluster) * MS for _ in range(times)]
+        one_ms = [_time_follower_restart(cluster) * MS for _ in range(times)]
     print_line(
         f"\n### {rows:,} rows, made through the log in {took_s:.1f} s ({rows / took_s:,.0f} rows/s, 8 clients x 100)\n"
     )
@@ -51,7 +51,7 @@ def _rss(cluster: Voters) -> list[float]:
     return [cluster.processes.rss_mib(name) for name in cluster.ports]
 
 
-def _all_restarted(cluster: Voters) -> float:
+def _time_full_restart(cluster: Voters) -> float:
     """Kill all voters; return the seconds from restarting their processes to the first accepted change."""
     leader_of(cluster)
     cluster.processes.kill(*cluster.ports)
@@ -61,7 +61,7 @@ def _all_restarted(cluster: Voters) -> float:
     return asyncio.run(first_accepted(cluster, list(cluster.ports.values()))) - began_s
 
 
-def _one_restarted(cluster: Voters) -> float:
+def _time_follower_restart(cluster: Voters) -> float:
     """Kill a follower; return the seconds from restarting it until it has caught up."""
     leader = leader_of(cluster)
     follower = next(name for name in cluster.ports if name != leader)
@@ -76,8 +76,8 @@ def _one_restarted(cluster: Voters) -> float:
 def _caught_up(cluster: Voters, name: str, index: int) -> Callable[[], bool]:
     """Return a predicate for whether voter `name` knows a leader and has applied log entry `index`."""
 
-    def look() -> bool:
+    def has_caught_up() -> bool:
         view: Any = cluster.status(name)
         return bool(view and view["leader"] and view["applied_index"] >= index)
 
-    return look
+    return has_caught_up

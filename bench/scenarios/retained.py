@@ -204,11 +204,11 @@ def fill(filled: Filled, rows: int) -> float:
 
 
 _RUN: Final = {"run_id": "copies.run_id", "revision": "copies.revision"}
-_INSTANTS: Final = dict.fromkeys(
+_TIMESTAMP_COLUMNS: Final = dict.fromkeys(
     ("scheduled_for_ms", "not_before_ms", "closes_ms", "created_ms", "ended_ms"), "copies.at_ms"
 )
 _COPIED: Final = {
-    "runs": {**_RUN, **_INSTANTS, "schedule_id": "copies.schedule_id", "schedule": "copies.name"},
+    "runs": {**_RUN, **_TIMESTAMP_COLUMNS, "schedule_id": "copies.schedule_id", "schedule": "copies.name"},
     "attempts": {**_RUN, "token": "copies.revision", "claimed_ms": "copies.at_ms", "ended_ms": "copies.at_ms"},
     "routine_events": {
         "revision": "copies.revision",

@@ -32,7 +32,9 @@ def run(folder: Path, most: int, size: Size) -> None:
 
         repeat(once, most, left_s)
     plain, encrypted = turns[False], turns[True]
-    rates, costs = ([[figure(each) for each in turn] for turn in (plain, encrypted)] for figure in (_rate, _cost))
+    rates, costs = (
+        [[figure(each) for each in turn] for turn in (plain, encrypted)] for figure in (_jobs_per_s, _cpu_ms_per_job)
+    )
     print_line(f"\n{len(encrypted)} rounds of {size.burst:,} jobs due at once.\n")
     table(
         ["metric", "plain", "TLS", "TLS to plain", "target"],
@@ -43,9 +45,9 @@ def run(folder: Path, most: int, size: Size) -> None:
     )
 
 
-def _rate(seen: Steady) -> float:
+def _jobs_per_s(seen: Steady) -> float:
     return seen.jobs_per_s
 
 
-def _cost(seen: Steady) -> float:
+def _cpu_ms_per_job(seen: Steady) -> float:
     return seen.whole_cpu_ms

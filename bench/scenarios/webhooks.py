@@ -37,12 +37,12 @@ CALM_S: Final = 5.0
 
 def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> None:
     """Print deliveries per second, and healthy endpoints' latency while another is dead."""
-    with _hook(folder) as url:
+    with _running_receiver(folder) as url:
         theirs, ours = asyncio.run(_compare_rates(url, rounds, deliveries))
         with product.running(folder / "webhooks", slots, WORKER, MORE, TARGET) as system:
             system.apply([endpoint("hook", url, slots)])
             whole = [deliveries / system.burst_s(deliveries) for _ in range(rounds)]
-        well, beside = _late(folder / "late", url, slots, late_s)
+        well, degraded = _measure_latencies(folder / "late", url, slots, late_s)
     table(
         ["webhooks", "per second", "ratio to aiohttp"],
         [
@@ -72,7 +72,7 @@ def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> 
             ]
             for name, late, wanted in (
                 ("none dead", well, ""),
-                ("one dies, the others", beside, f"mean at most 1.1 x: {fmean(beside) / fmean(well):.2f} x"),
+                ("one dies, the others", degraded, f"mean at most 1.1 x: {fmean(degraded) / fmean(well):.2f} x"),
             )
         ],
     )
@@ -84,7 +84,7 @@ def endpoint(name: str, url: str, places: int) -> str:
     return f'[[endpoint]]\nnamespace = "bench"\nname = "{name}"\nurl = "{url}"\n{words}\n'
 
 
-def _late(folder: Path, url: str, slots: int, late_s: int) -> tuple[list[float], list[float]]:
+def _measure_latencies(folder: Path, url: str, slots: int, late_s: int) -> tuple[list[float], list[float]]:
     """Return delivery latencies in ms before and after one endpoint dies."""
     with product.running(folder, slots, WORKER, MORE) as system:
         names = [f"e{n}" for n in range(ENDPOINTS)]
@@ -107,20 +107,20 @@ def _take_latencies(url: str, query: str = "") -> list[float]:
 
 
 @contextmanager
-def _hook(folder: Path) -> Iterator[str]:
+def _running_receiver(folder: Path) -> Iterator[str]:
     """Run a webhook receiver in a subprocess for the duration of the block, and yield its URL."""
     place = folder / "hook"
     place.mkdir()
     processes, (port,) = Processes(place), free_ports(1)
     processes.start("hook", [sys.executable, "-m", "bench.support.webhook_receiver", str(port)])
     try:
-        processes.wait_for("the endpoint to listen", lambda: _listens(f"http://127.0.0.1:{port}"))
+        processes.wait_for("the endpoint to listen", lambda: _is_listening(f"http://127.0.0.1:{port}"))
         yield f"http://127.0.0.1:{port}"
     finally:
         processes.stop()
 
 
-def _listens(url: str) -> bool:
+def _is_listening(url: str) -> bool:
     """Return whether the receiver responds; the probe clears its recorded latencies."""
     try:
         _take_latencies(url)
@@ -144,14 +144,14 @@ async def _compare_rates(url: str, rounds: int, deliveries: int) -> tuple[list[f
 
 async def _deliveries_per_s(deliveries: int, one: Callable[[int], Awaitable[None]]) -> float:
     """Await `one(n)` for each delivery number, AT_ONCE at a time, and return the rate."""
-    room = asyncio.Semaphore(AT_ONCE)
+    semaphore = asyncio.Semaphore(AT_ONCE)
 
-    async def in_turn(number: int) -> None:
-        async with room:
+    async def run_limited(number: int) -> None:
+        async with semaphore:
             await one(number)
 
     began_s = time.perf_counter()
-    await asyncio.gather(*(in_turn(number) for number in range(deliveries)))
+    await asyncio.gather(*(run_limited(number) for number in range(deliveries)))
     return deliveries / (time.perf_counter() - began_s)
 
 

@@ -30,7 +30,7 @@ class Client(asyncio.Protocol):
         """Send the first request."""
         assert isinstance(transport, asyncio.Transport)
         self._transport = transport
-        self._ask()
+        self._send_next()
 
     def data_received(self, data: bytes) -> None:
         """Record each complete response and send the next request."""
@@ -41,7 +41,7 @@ class Client(asyncio.Protocol):
         self._buffer = answer.rest
         accepted = self._dialect.accepted(answer, self._size)
         if self._window.answered(self._sent_s, accepted=accepted):
-            self._ask()
+            self._send_next()
         else:
             self._transport.close()
 
@@ -49,7 +49,7 @@ class Client(asyncio.Protocol):
         del exc
         self.ended.set()
 
-    def _ask(self) -> None:
+    def _send_next(self) -> None:
         """Send a request for the next batch of operations and record the send time."""
         raw = self._dialect.request(list(islice(self._fresh, self._size)))
         self._sent_s = time.perf_counter()

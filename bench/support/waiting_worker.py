@@ -105,7 +105,7 @@ class Owner:
         return [Answer("recorded") for _ in message.items]
 
 
-async def _accepts(_: web.Request) -> web.Response:
+async def _accept_job(_: web.Request) -> web.Response:
     return web.Response(status=202)
 
 
@@ -113,7 +113,7 @@ async def _report_running(_: web.Request) -> web.Response:
     return web.json_response({"state": "running"})
 
 
-def _used() -> str:
+def _resource_usage() -> str:
     """Return this process's seconds of CPU and MiB of memory."""
     pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1])
     return f"{process_time()} {pages * os.sysconf('SC_PAGE_SIZE') / 2**20}"
@@ -135,7 +135,7 @@ async def _work(kind: str, count: int, url: str) -> None:
             randomness=SystemRandom(),
             timing=Timing(),
         )
-        before = _used()
+        before = _resource_usage()
         async with asyncio.TaskGroup() as group:
             group.create_task(worker.run())
             await owner.all_accepted.wait()
@@ -148,7 +148,7 @@ def main() -> None:
     kind, *rest = sys.argv[1:]
     if kind == "engine":
         app = web.Application()
-        app.add_routes([web.post("/jobs", _accepts), web.get("/jobs", _report_running)])
+        app.add_routes([web.post("/jobs", _accept_job), web.get("/jobs", _report_running)])
         web.run_app(app, host="127.0.0.1", port=int(rest[0]), print=None, access_log=None, backlog=4_096)
         return
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))

@@ -37,8 +37,8 @@ class Hook:
     async def late(self, request: web.Request) -> web.Response:
         """Return and reset the latencies, and optionally mark a path as dead."""
         self._dead = request.query.get("dead", self._dead)
-        told, self._late_ms = self._late_ms, []
-        return web.json_response(told)
+        latencies_ms, self._late_ms = self._late_ms, []
+        return web.json_response(latencies_ms)
 
 
 def main() -> None:

@@ -72,11 +72,11 @@ def join_cluster(arguments: Namespace) -> Exit:
     else:
         text = "" if sys.stdin is None else sys.stdin.read(MAX_CHARS)
     randomness = secrets.SystemRandom()
-    patience = RetryPolicy(mono_s=time.monotonic, pause=time.sleep)
+    retry = RetryPolicy(mono_s=time.monotonic, pause=time.sleep)
     next_step = redeem_invitation(
         arguments.folder,
         Invitation.read(text),
-        patience,
+        retry,
         lambda: uuid7(time.time_ns() // 1_000_000, randomness),
         secrets.token_hex,
     )

@@ -54,7 +54,7 @@ def paths(states: tuple[str, ...]) -> list[tuple[Kind, str]]:
     """Return one SVG path per kind of outcome for a schedule's recent states."""
     drawn: dict[Kind, str] = {}
     for n, state in enumerate(states, RECENT_COUNT - len(states)):
-        for post in _small(_SMALL_KINDS.get(state, "well"), n * SMALL_PITCH):
+        for post in _small_posts(_SMALL_KINDS.get(state, "well"), n * SMALL_PITCH):
             drawn[post.kind] = f"{drawn.get(post.kind, '')}M{post.x} {post.y}h3v{post.height}h-3z"
     return list(drawn.items())
 
@@ -64,7 +64,7 @@ def describe_recent(states: Sequence[str]) -> str:
     return f"The last {len(states)} occurrences: {describe_counts([SpanForm('', Counter(states))])}"
 
 
-def _small(kind: Kind, x: int) -> Iterator[Post]:
+def _small_posts(kind: Kind, x: int) -> Iterator[Post]:
     """Yield the rectangles that draw one run in the small chart."""
     match kind:
         case "unknown":

@@ -21,7 +21,7 @@ SYNCS: Final = 20
 MAX_SECRETS: Final = 10_000
 _BLOCK: Final = bytes(4096)
 _OTHERS: Final = 0o077
-_DIAL_S: Final = 1.0
+_CONNECT_TIMEOUT_S: Final = 1.0
 _LOCKS: Final = Path("/proc/locks")
 _ANY: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 -- compared, never bound
 
@@ -35,7 +35,7 @@ def port_state(address: Address) -> Port:
         except OSError:
             return "elsewhere"
     with socket.socket(family) as dialled:
-        dialled.settimeout(_DIAL_S)
+        dialled.settimeout(_CONNECT_TIMEOUT_S)
         return "free" if dialled.connect_ex((_ANY.get(address.host, address.host), address.port)) else "taken"
 
 

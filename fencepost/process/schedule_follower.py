@@ -66,7 +66,7 @@ class ScheduleFollower:
         self._last_error = ""
         self._since = self._last_event_at = instant_text(now_ms())
         self._reported: set[str] = set()
-        self._uncalled: set[str] = set()
+        self._reported_unrunnable: set[str] = set()
 
     def has_owner(self) -> bool:
         """Return whether the cluster is reachable and has an owner."""
@@ -177,9 +177,9 @@ class ScheduleFollower:
         with suppress(Failure):
             uncalled = self._client.read(api.status()).value.uncalled or ()
             says = {f"{each.name} cannot run: {each.says}" for each in uncalled}
-            for line in sorted(says - self._uncalled):
+            for line in sorted(says - self._reported_unrunnable):
                 self._write(cell(line))
-            self._uncalled = says
+            self._reported_unrunnable = says
 
     def _fetch_run(self, run_id: str) -> AnyRun:
         return self._client.read(api.run(run_id)).value

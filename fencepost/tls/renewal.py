@@ -47,19 +47,19 @@ class Renewal:
             keep: saves each new certificate and key for the next start.
         """
         self._contexts, self._issue, self._now_ms, self._keep = contexts, issue, now_ms, keep
-        self._shown: Certificate | None = None
-        self._why = ""
+        self._certificate: Certificate | None = None
+        self._last_failure = ""
 
     @property
     def shown(self) -> Certificate | None:
         """The certificate used for new connections."""
-        return self._shown
+        return self._certificate
 
     def show(self, certificate: bytes, key: bytes) -> None:
         """Install a certificate and key. On `Unusable`, the previous ones remain."""
         found = certificates_in(certificate)[0]
         self._contexts.present(certificate, key)
-        self._shown = found
+        self._certificate = found
 
     async def renew(self) -> None:
         """Obtain, install and save a certificate for a new key. On `NotIssued` or `Unusable`, the old one remains."""
@@ -71,45 +71,45 @@ class Renewal:
     async def run(self) -> NoReturn:
         """Renew whenever it is due, until cancelled; a failure is logged once until its reason changes."""
         while True:
-            is_apart = False
+            is_skewed = False
             if self._is_due():
                 try:
                     await self.renew()
                 except (NotIssued, Unusable) as fault:
                     self._log_failure_once(str(fault))
                 else:
-                    is_apart = self._is_due()
-                    self._log_renewed(is_apart=is_apart)
-            await asyncio.sleep(SKEW_RETRY_S if is_apart else CHECK_INTERVAL_S)
+                    is_skewed = self._is_due()
+                    self._log_renewed(is_skewed=is_skewed)
+            await asyncio.sleep(SKEW_RETRY_S if is_skewed else CHECK_INTERVAL_S)
 
     def _is_due(self) -> bool:
         """Return whether the certificate is missing or due for renewal."""
-        return self._shown is None or is_due(self._shown, self._now_ms())
+        return self._certificate is None or is_due(self._certificate, self._now_ms())
 
-    def _log_renewed(self, *, is_apart: bool) -> None:
-        """Clear the last failure and log the renewal, as a clock skew warning if `is_apart`."""
-        self._why = ""
-        if is_apart:
+    def _log_renewed(self, *, is_skewed: bool) -> None:
+        """Clear the last failure and log the renewal, as a clock skew warning if `is_skewed`."""
+        self._last_failure = ""
+        if is_skewed:
             todo = "compare `date` on this host and on a voter's"
             _log.warning(
                 "certificate renewed, but the issuer's clock is at least a day off",
                 todo=todo,
-                **_log_fields(self._shown),
+                **_log_fields(self._certificate),
             )
         else:
-            _log.info("certificate renewed", **_log_fields(self._shown))
+            _log.info("certificate renewed", **_log_fields(self._certificate))
 
     def _log_failure_once(self, why: str) -> None:
         """Log a failed renewal unless the reason is unchanged, with advice if the certificate has expired."""
-        if why != self._why:
-            self._why = why
-            has_ended = self._shown is not None and self._shown.ends_ms < self._now_ms()
+        if why != self._last_failure:
+            self._last_failure = why
+            has_ended = self._certificate is not None and self._certificate.ends_ms < self._now_ms()
             todo = (
                 {"todo": "the certificate has expired: correct the clock, or see docs/how-to/tls.md for a new one"}
                 if has_ended
                 else {}
             )
-            _log.warning("certificate not renewed", why=why, **_log_fields(self._shown), **todo)
+            _log.warning("certificate not renewed", why=why, **_log_fields(self._certificate), **todo)
 
 
 def _log_fields(certificate: Certificate | None) -> dict[str, str]:

@@ -64,7 +64,7 @@ class HttpAdmission:
             present_token: reloads the token; called after a 401 response.
             tls: the context for HTTPS; None for the system default.
         """
-        self._copy, self._present_token = copy, present_token or (lambda: token)
+        self._copy, self._reload_token = copy, present_token or (lambda: token)
         self._tls = tls
         self._route = Route(url.rstrip("/") for url in urls)
         self._token = token
@@ -185,7 +185,7 @@ class HttpAdmission:
             raise ReplyLost(
                 f"{url}{path}: the reply was lost ({describe_tls_error(fault) or type(fault).__name__})"
             ) from fault
-        if status == _UNAUTHORIZED and (present := self._present_token()) != token:
+        if status == _UNAUTHORIZED and (present := self._reload_token()) != token:
             self._token = present
             return await self._post(url, path, body, timeout_s)
         return status, headers, raw

@@ -50,7 +50,7 @@ class PodReconciler:
     def __init__(
         self, engine: PodEngine, ledger: Ledger, admission: Admission, me: Incarnation, clock: Clock, timing: Timing
     ) -> None:
-        self._engine, self._ledger, self._admission, self._me = engine, ledger, admission, me
+        self._engine, self._ledger, self._admission, self._incarnation = engine, ledger, admission, me
         self._clock, self._timing = clock, timing
         self._reported: dict[Key, set[str]] = {}
         self._lost_answers: dict[Key, Answer] = {}
@@ -120,8 +120,8 @@ class PodReconciler:
     async def _send(self, reports: Mapping[Key, AnyReport]) -> dict[Key, Answer]:
         """Send reports in batches and return their answers. Raises NotAnswered."""
         answers: list[Answer] = []
-        remaining, lineage = iter(reports.values()), self._me.lineage
+        remaining, lineage = iter(reports.values()), self._incarnation.lineage
         while batch := list(islice(remaining, _BATCH)):
-            message = Reports(VERSION, self._me.next_number(), batch, lineage.cluster_id, lineage.generation)
+            message = Reports(VERSION, self._incarnation.next_number(), batch, lineage.cluster_id, lineage.generation)
             answers += await self._admission.reports(message)
         return dict(zip(reports, answers, strict=True))

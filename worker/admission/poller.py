@@ -229,7 +229,7 @@ class Poller:
             self._handler.stop(stop)
         if reply.wanted:
             self._handler.send_output(reply.wanted)
-        mine = [claim for claim in reply.claims if self._is_mine(claim)]
+        mine = [claim for claim in reply.claims if self._should_take(claim)]
         if not self._closed:  # during shutdown, all claims are taken in order to fence them
             mine = self._claims_that_fit(mine)
         return bool(mine) and await self._handler.take(mine)
@@ -244,7 +244,7 @@ class Poller:
                 found.append(claim)
         return found
 
-    def _is_mine(self, claim: Claim) -> bool:
+    def _should_take(self, claim: Claim) -> bool:
         """Return whether a claim is valid, for this incarnation and not yet handled; log invalid or foreign ones."""
         binding = claim.binding
         key = (binding.run_id, binding.attempt)

@@ -58,7 +58,7 @@ class Reporter:
         self._timing = timing
         self._on_answered = answered
         self._batch = BatchSize()
-        self._wakened = asyncio.Event()
+        self._wakeup = asyncio.Event()
         self._flushed = asyncio.Event()
         self._changed = ledger.changes()
         self._pending = {
@@ -72,7 +72,7 @@ class Reporter:
     def wake(self) -> None:
         """Trigger a check for new reports."""
         self._flushed.clear()
-        self._wakened.set()
+        self._wakeup.set()
 
     def report_missing_row(self, key: Key) -> None:
         """Report that this ledger has no row for an attempt, which proves nothing. Idempotent."""
@@ -111,7 +111,7 @@ class Reporter:
     async def run(self) -> None:
         """Send due reports and store the answers until cancelled, releasing `wait_flushed` when none remain."""
         while True:
-            self._wakened.clear()
+            self._wakeup.clear()
             await self._ledger.steps([])  # wait for writes in progress, to report them in the same batch
             due, pause_s = self._due()
             if due:
@@ -120,7 +120,7 @@ class Reporter:
                 self._flushed.set()
             with suppress(TimeoutError):
                 async with asyncio.timeout(pause_s):
-                    await self._wakened.wait()
+                    await self._wakeup.wait()
 
     def _due(self) -> tuple[list[OpenReport], float | None]:
         """Refresh pending reports; return a batch of due ones, or else the seconds to wait (None: until `wake`)."""

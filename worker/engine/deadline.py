@@ -6,7 +6,7 @@ import signal
 import time
 from typing import Final
 
-_FAR_S: Final = 1e9
+_MAX_DEADLINE_S: Final = 1e9
 _SIGEV_SIGNAL: Final = 0
 _TIMER_ABSTIME: Final = 1
 
@@ -48,7 +48,7 @@ class Deadline:
 
     def set(self, at_s: float) -> None:
         """Arm the timer for an absolute `CLOCK_BOOTTIME` time. A past time kills the process immediately."""
-        whole, part = divmod(min(at_s, _FAR_S), 1)
+        whole, part = divmod(min(at_s, _MAX_DEADLINE_S), 1)
         self._arm(_Times(at_s=int(whole), at_ns=max(1, int(part * 1e9))))
 
     def clear(self) -> None:

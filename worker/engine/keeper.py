@@ -81,11 +81,11 @@ class Keeper:
         self._socket, self._file, self._limits, self._reset_signals = sock, file, limits, reset_signals
         self._boot, self._key = host.boot_id(), host.key_of(os.getpid())
         self._begin_by = Deadline()
-        self._stop_asked = False
+        self._stop_requested = False
         self._woken, wakes = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(wakes, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)  # only wakes the poll
-        signal.signal(STOP, lambda *_: setattr(self, "_stop_asked", True))
+        signal.signal(STOP, lambda *_: setattr(self, "_stop_requested", True))
         self._events = select.poll()
         self._events.register(self._woken, select.POLLIN)
 
@@ -124,7 +124,7 @@ class Keeper:
             self._events.register(stream.source, select.POLLIN)
         publish = partial(self._publish, record)
         tree = CommandTree(record, streams, limits=self._limits, job=job, publish=publish)
-        while (pause_s := tree.supervise(stop_asked=self._stop_asked)) is not None:
+        while (pause_s := tree.supervise(stop_asked=self._stop_requested)) is not None:
             self._wait(tree, pause_s)
         self._publish(record)
 

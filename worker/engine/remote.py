@@ -294,12 +294,12 @@ class RemoteJob:
         self._pause_s = pause_s
         self._now_s = engine.clock.mono_s
         self._deadline_s = self._now_s() + _time_left_s(claim, engine.clock.wall_ms() - began_ms)
-        self._stop_asked = asyncio.Event()
+        self._stop_requested = asyncio.Event()
         self._stop_reason: Literal["stopped", "timeout"] | None = None  # set once a stop request is sent
 
     def stop(self) -> None:
         """Make `observe` send a stop request to the service."""
-        self._stop_asked.set()
+        self._stop_requested.set()
 
     def release(self) -> None:
         """Do nothing: a remote job holds no local resources."""
@@ -354,10 +354,10 @@ class RemoteJob:
             return
         with suppress(TimeoutError):
             async with asyncio.timeout(max(0.0, min(delay_s, self._deadline_s - self._now_s()))):
-                await self._stop_asked.wait()
+                await self._stop_requested.wait()
 
     def _reason_to_stop(self) -> Literal["stopped", "timeout"] | None:
-        if self._stop_asked.is_set():
+        if self._stop_requested.is_set():
             return "stopped"
         return "timeout" if self._now_s() >= self._deadline_s else None
 

@@ -12,7 +12,7 @@ from fencepost.worker.ledger.row import End, KeepReceipt, LedgerRow, Lose, RowSt
 
 _RESTARTED: Final = "the host has rebooted, so the job is not running and cannot start"
 _EMPTIED: Final = "the previous worker's cgroup is empty, so the job is not running and cannot start"
-_CUT_OFF: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
+_SENDER_EXITED: Final = "the sending worker exited, so the request is no longer in flight and cannot start"
 
 _log = get_logger("worker.recovery")
 
@@ -44,7 +44,7 @@ def recover_rows(
             _log.info("attempt_resumed", run_id=key[0], attempt=key[1])
             continue
         loss = loss_command(row, engine)
-        proof = _CUT_OFF if row.kind in ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
+        proof = _SENDER_EXITED if row.kind in ENDS_WITH_WORKER else _proof_of_stop(row, engine, host)
         if proof is not None:
             loss = Lose(f"{proof}; before that: {loss.evidence}", quiet=True)
         commands.append((key, loss))

@@ -50,7 +50,7 @@ async def _problems(ctx: PageContext) -> PageData:
     status = await ctx.full_status()
     unknown = await ctx.read(api.unknown(limit=ROWS), fresh_s=SLOW_REFRESH_S, version=status and status.unresolved)
     held = sorted((row for row in unknown.rows if not row.released), key=lambda row: row.since or "")
-    cases = await asyncio.gather(*(_case(ctx, row) for row in held[:MAX_CASES]))
+    cases = await asyncio.gather(*(_fetch_attempt_details(ctx, row) for row in held[:MAX_CASES]))
     stalled = await _stalled_pools(ctx, status) if status else {}
     found = [*cluster_problems(status), *job_problems(status)] if status else []
     problems = [problem.message for problem in found if problem.code not in _SHOWN_SEPARATELY]
@@ -68,7 +68,9 @@ async def _problems(ctx: PageContext) -> PageData:
     }
 
 
-async def _case(ctx: PageContext, row: UnknownForm) -> tuple[UnknownForm, ShowForm | None, AttemptInFull | None]:
+async def _fetch_attempt_details(
+    ctx: PageContext, row: UnknownForm
+) -> tuple[UnknownForm, ShowForm | None, AttemptInFull | None]:
     """Return `row` with its run's and attempt's details, fetched from the API; each is None if unavailable."""
     run = (await ctx.read(api.run(row.run_id), fresh_s=SLOW_REFRESH_S)).value
     attempts = run.attempts if run else []
