@@ -34,6 +34,7 @@ _ADVICE: Final = {
         "pass the name before the slash to {}",
         "fencepost undrain",
     ),
+    "endpoint_disabled": Advice("its endpoint is disabled", "run {} first", "fencepost endpoint enable NS/NAME"),
     "endpoint_used": Advice(
         "the endpoint is still in use", "delete the schedule or change its endpoint, and cancel unfinished deliveries"
     ),
