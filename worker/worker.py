@@ -150,7 +150,7 @@ class Worker:
                 await self._output_log.close()
 
     def drain(self) -> None:
-        """Begin graceful shutdown: stop accepting claims, fence unlaunched attempts, and wait for running work."""
+        """Request graceful shutdown without blocking; `run` then fences unlaunched attempts and drains the rest."""
         self._poller.close()
         self._drain_requested.set()
 

@@ -75,7 +75,7 @@ class Procrastinate:
         self.crew = WORKER_CONFIGS[0]
 
     def try_configs(self) -> Mapping[WorkerConfig, float]:
-        """Return the burst rate of each candidate worker configuration."""
+        """Run a trial burst with each worker configuration and return the rates; `crew` is left at the last one."""
         seen = {}
         for crew in WORKER_CONFIGS:
             self.crew = crew

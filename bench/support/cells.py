@@ -45,7 +45,7 @@ class Cells:
         )
 
     def complete(self, db: sqlite3.Connection) -> None:
-        """Its tables never change."""
+        """Do nothing: the schema never changes."""
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
         """Apply one command. An invalid one has no effect and an empty result."""

@@ -46,10 +46,10 @@ class NoEngine(HostEngine):
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Leave nothing behind."""
+        """Do nothing: the engine holds no resources."""
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> NoopWork:
-        """Spend the capability as any engine does."""
+        """Spend the capability and return work that succeeds immediately."""
         capability.spend(claim.binding.run_id, claim.binding.attempt)
         return NoopWork(claim.binding.run_id, self._clock)
 
@@ -75,7 +75,7 @@ class NoEngine(HostEngine):
 
 
 def main() -> int:
-    """Work until asked to stop; returns the exit code."""
+    """Run a worker with the stub engine and the configuration in argv, until stopped; return the exit code."""
     with patch.object(worker_process, "CommandEngine", NoEngine):  # raises if that name no longer exists
         return worker_process.run(files.load_worker(Path(sys.argv[1])))
 

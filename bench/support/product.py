@@ -119,7 +119,7 @@ class Product:
         return {name: MS * (used - before.cpu_s[name]) / length_s for name, used in after.cpu_s.items()}
 
     def moved(self) -> bool:
-        """Return whether ownership has changed since it began."""
+        """Return whether the owner's epoch has changed since the worker was started."""
         return bool(self._status()["epoch"] != self._epoch)
 
     def reading(self) -> Reading:

@@ -108,7 +108,7 @@ async def serve(plan: Plan, name: str) -> None:
 
 
 def main(plan: str, name: str) -> None:
-    """Serve one voter of a plan."""
+    """Run voter `name` of the cluster described in the JSON file `plan`, until SIGTERM."""
     log_to_stderr(node=name)
     sys.setswitchinterval(SWITCH_S)
     asyncio.run(serve(msgspec.json.decode(Path(plan).read_bytes(), type=Plan), name))

@@ -94,7 +94,7 @@ class Owner:
         return [Answer("fenced") for _ in message.items]
 
     async def reports(self, message: Reports) -> Sequence[Answer]:
-        """Count accepted attempts."""
+        """Acknowledge all reports, and set `all_accepted` once every attempt has reported its acceptance."""
         self._open -= sum(isinstance(each, Accept) for each in message.items)
         if self._open == 0:
             self.all_accepted.set()

@@ -201,7 +201,7 @@ def _stamp(ms: int) -> str:
 
 
 def _delete_abandoned(folder: Path, now_s: float) -> None:
-    """Delete temporary files left by killed processes."""
+    """Delete the temporary files of killed backups once they are `_ABANDONED_S` old, ignoring errors."""
     for each in folder.glob(f"{_TEMP_PREFIX}*{_TEMP_SUFFIX}"):
         with suppress(OSError):  # another process finished or deleted it
             if now_s - each.stat().st_mtime > _ABANDONED_S:

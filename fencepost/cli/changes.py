@@ -308,7 +308,7 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _freeze(arguments: Namespace, shell: Shell) -> Exit:
-    """Freeze or unfreeze."""
+    """Freeze or unfreeze the cluster, depending on the command, and print the result."""
     mutation = api.freeze if arguments.command == "freeze" else api.unfreeze
     return shell.change(arguments, mutation(EmptyBody()))
 

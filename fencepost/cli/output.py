@@ -111,7 +111,7 @@ def as_json(value: object) -> str:
 
 
 def plain(page: Page, local: bool = False) -> str:  # noqa: FBT001, FBT002 -- signature of `Render`
-    """Render a page for a pipe."""
+    """Render a page as unstyled text, with timestamps in local time if `local`."""
     return page if isinstance(page, str) else "\n".join(_plain(part, local=local) for part in page)
 
 

@@ -40,7 +40,7 @@ class Snapshot:
 
 
 def add_top(commands: Commands) -> None:
-    """Add the command."""
+    """Register the `top` command."""
     top = add_client(commands, "top", "Watch problems and running, upcoming and finished jobs.", _top)
     top.add_argument("--local", action="store_true", help="show times in the local time zone instead of UTC")
 

@@ -67,7 +67,7 @@ class AsyncClient:
             return response
 
     async def _exchange(self, request: Request, token: bytes) -> Response | None:
-        """Send one request; return None if the voter is unreachable."""
+        """Send one request; return None if the voter is unreachable or TLS fails. May raise ResponseLost."""
         try:
             return await send_request(self.http, token, request, self.http.timeout)
         except aiohttp.ClientSSLError:

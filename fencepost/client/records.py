@@ -41,7 +41,7 @@ def blocking_run(run: AnyRun) -> str | None:
 
 
 def last_attempt(run: AnyRun) -> AttemptForm | None:
-    """Return None if the run was never claimed."""
+    """Return the run's latest attempt, or None if it was never claimed."""
     return run.attempts[-1] if run.attempts else None
 
 

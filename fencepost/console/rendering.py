@@ -51,7 +51,7 @@ class Renderer:
         )
 
     def page(self, template: str, data: Mapping[str, object]) -> str:
-        """Return a whole page, or a fragment."""
+        """Render a template, which may be a whole page or a fragment, to HTML."""
         return self._templates.get_template(template).render(data, keep=_pass_through)
 
     def parts(self, template: str, data: Mapping[str, object]) -> dict[str, str]:

@@ -57,7 +57,7 @@ class Authenticator:
     encrypted: bool
 
     def session(self, request: web.Request) -> Session | None:
-        """Return None if the request is not signed in."""
+        """Return the request's session and reset its idle timer; None if it is not signed in."""
         return self.sessions.get(request.cookies.get(self.name, ""))
 
     def is_signed_in(self, request: web.Request) -> bool:

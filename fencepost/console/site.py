@@ -319,7 +319,7 @@ def _root(request: web.Request) -> str:
 
 
 def _relative_url(request: web.Request) -> str:
-    """Return the page's URL relative to the console's root."""
+    """Return the page's URL relative to the console's root, without the live update parameter."""
     return str(request.rel_url.without_query_params(LIVE)).removeprefix("/")
 
 

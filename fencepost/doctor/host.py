@@ -88,7 +88,7 @@ def check_limits(config: WorkerConfig) -> str | None:
 
 
 def exposed_secrets(folder: Path) -> tuple[Path, ...]:
-    """Return the secret files that other users can access."""
+    """Return up to `MAX_SECRETS` secret files that other users can access."""
     return tuple(sorted(islice(_exposed_files(folder), MAX_SECRETS)))
 
 

@@ -81,7 +81,7 @@ def run(
             stopping.wait(duration_s)
 
         def supervise_during(call: Callable[[], object]) -> object:
-            """Run a call in the background thread and return its result; None on shutdown."""
+            """Run a call in a thread, restarting exited processes meanwhile; return its result, None on shutdown."""
             # A request can block on an unresponsive worker, so handle signals and restarts meanwhile.
             answer = background.submit(call)
             while not stopping.is_set():

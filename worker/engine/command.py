@@ -206,7 +206,10 @@ class CommandWork:
         return Receipt(f"{self._record.boot}/{pid}/{ticks}", self._record.started_ms)
 
     def stop(self) -> None:
-        """Ask the keeper to terminate the process tree. Ignored after `release`, when it may run another command."""
+        """Ask the keeper to terminate the process tree. Ignored after `release`, when it may run another command.
+
+        If the signal cannot be sent, it is retried in the background.
+        """
         if not self._is_released and not self._keeper.stop():
             asyncio.get_running_loop().call_later(_RETRY_S, self.stop)
 

@@ -166,7 +166,7 @@ def _start_process(tracker: Tracker, start: Original, process: Any, /, *args: An
 
 
 def _signal_process(tracker: Tracker, send: Original, process: Any, /, *args: Any, **kwargs: Any) -> None:
-    """Track a process's descendants before a signal orphans them, as `subprocess.run(timeout=...)` does."""
+    """Track a process's descendants, which the signal could orphan, then send the signal with `send`."""
     tracker.add_descendants(process.pid)
     send(process, *args, **kwargs)
 

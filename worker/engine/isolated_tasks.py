@@ -143,7 +143,7 @@ class IsolatedWork:
         self._command.stop()
 
     async def observe(self) -> Outcome:
-        """Wait until the whole process tree has exited."""
+        """Wait until the whole process tree has exited, and return the outcome with the task's stored result."""
         return task_outcome(await self._command.observe(), self._folder)
 
     def release(self) -> None:

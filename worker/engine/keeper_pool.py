@@ -82,7 +82,7 @@ class OwnKeeper:
         return record
 
     def stop(self) -> bool:
-        """Signal the keeper to stop its command and prevent its reuse; return whether the signal was sent."""
+        """Signal the keeper to stop its command and prevent its reuse; return False if this must be retried."""
         assert self._key is not None, "it has started a command"
         self.is_reusable = False  # the signal may come late, and must not hit another command
         return host.send(self._key, STOP)

@@ -25,7 +25,7 @@ class LoopWatchdog:
         self._started = False
 
     def start(self) -> None:
-        """Start the thread unless it is running."""
+        """Start the thread unless it is running. A failure is ignored, and the next call tries again."""
         if not self._started:
             with suppress(RuntimeError):  # out of threads; the next call tries again
                 threading.Thread(target=self._watch, name="fencepost-watchdog", daemon=True).start()

@@ -27,7 +27,7 @@ class Masker:
         return self._release(data, min(_partial_match_start(data, each) for each in self._secrets))
 
     def flush(self) -> bytes:
-        """Return the bytes still held at the end of the stream, masked."""
+        """Return the bytes held at the end of the stream; a long enough prefix of a secret is masked too."""
         if len(self._held) < MIN_TRUNCATED_BYTES:
             return self._release(self._held, len(self._held))
         rest = b"" if self._masked_to else MASK

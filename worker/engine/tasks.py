@@ -219,7 +219,7 @@ class Call:
                 self._body.cancel()
 
     def _may_start(self) -> bool:
-        """Check the permit at the last moment, because the process may have stalled since `submit`."""
+        """Return whether the call is not interrupted and its permit, which a stall may outlast, is still valid."""
         return self._cause is None and self._clock.mono_s() <= self._expires_at_s
 
     async def _run_async(self) -> None:
