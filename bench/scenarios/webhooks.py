@@ -42,7 +42,7 @@ def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> 
         with product.running(folder / "webhooks", slots, WORKER, MORE, TARGET) as system:
             system.apply([endpoint("hook", url, slots)])
             whole = [deliveries / system.burst_s(deliveries) for _ in range(rounds)]
-        well, degraded = _measure_latencies(folder / "late", url, slots, late_s)
+        baseline, degraded = _measure_latencies(folder / "late", url, slots, late_s)
     table(
         ["webhooks", "per second", "ratio to aiohttp"],
         [
@@ -71,8 +71,8 @@ def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> 
                 wanted,
             ]
             for name, late, wanted in (
-                ("none dead", well, ""),
-                ("one dies, the others", degraded, f"mean at most 1.1 x: {fmean(degraded) / fmean(well):.2f} x"),
+                ("none dead", baseline, ""),
+                ("one dies, the others", degraded, f"mean at most 1.1 x: {fmean(degraded) / fmean(baseline):.2f} x"),
             )
         ],
     )
@@ -94,9 +94,9 @@ def _measure_latencies(folder: Path, url: str, slots: int, late_s: int) -> tuple
         time.sleep(CALM_S)
         _take_latencies(url)
         time.sleep(late_s)
-        well = _take_latencies(url, "?dead=/e0")
+        baseline = _take_latencies(url, "?dead=/e0")
         time.sleep(late_s)
-        return well, _take_latencies(url)
+        return baseline, _take_latencies(url)
 
 
 def _take_latencies(url: str, query: str = "") -> list[float]:

@@ -80,14 +80,14 @@ class Processes:
         """Return the cumulative CPU time of a process and its descendants."""
         return _cpu_s(self._running[name].pid)
 
-    def wait_for(self, what: str, look: Callable[[], T | None], within_s: float = 60.0, every_s: float = POLL_S) -> T:
-        """Poll `look` and return its first truthy result. Raises `Failed` on timeout or if a process exits."""
+    def wait_for(self, what: str, check: Callable[[], T | None], within_s: float = 60.0, every_s: float = POLL_S) -> T:
+        """Poll `check` and return its first truthy result. Raises `Failed` on timeout or if a process exits."""
         deadline_s = time.monotonic() + within_s
-        while not (found := look()):
+        while not (found := check()):
             ended = [name for name, process in self._running.items() if process.poll() is not None]
             if ended or time.monotonic() > deadline_s:
-                told = "".join(f"\n{name}: {self._log_tail(name)}" for name in ended or self._running)
-                raise Failed(f"gave up waiting for {what}{told}")
+                log_tails = "".join(f"\n{name}: {self._log_tail(name)}" for name in ended or self._running)
+                raise Failed(f"gave up waiting for {what}{log_tails}")
             time.sleep(every_s)
         return found
 
