@@ -20,6 +20,7 @@ from fencepost.runner.checkpoint.apply.schedules import ALREADY_RAN, repeated_on
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCheck
 from fencepost.runner.checkpoint.ops import Apply, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
@@ -323,8 +324,9 @@ def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) ->
     # Past `at` times still run within the catch-up window.
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else (spec.trigger,)
     after_ms = head.now_ms - (window_ms(spec) + 1 if any(isinstance(part, At) for part in parts) else 0)
+    anchor_ms = first_watermark.planning_of(spec, row, head, OCCURRENCE_RULES).anchor_ms
     try:
-        check_timing(timing_of(spec, head.now_ms, head.now_ms), after_ms)
+        check_timing(timing_of(spec, anchor_ms, head.now_ms), after_ms)
     except BadExpression as fault:
         raise _problem(InvalidItem(_title(spec), str(fault))) from fault
 

@@ -275,3 +275,11 @@ async def test_next_stops_where_max_runs_does_and_knows_no_other_schedule() -> N
     for query in ({"n": "0"}, {"n": "1001"}, {"after": "noon"}, {"explain": "yes"}, {"tz": "UTC"}):
         reply = await voter.ask("GET", "/v1/next", namespace="demo", name="tick", **query)
         assert reply.status == 400, query
+
+
+@pytest.mark.parametrize(("at", "status"), [("2026-01-01T00:01:01Z", 200), ("2026-01-01T00:01:02Z", 422)])
+async def test_bounds_are_checked_against_an_interval_anchored_at_the_next_whole_second(at, status):
+    voter, _ = cluster()
+    voter.node.db.execute("UPDATE head SET now_ms = ?", (NOW_MS + 400,))
+    body = {"schedules": [EVERY | {"start": at, "end": at}]}
+    assert (await voter.ask("POST", "/v1/apply", body)).status == status
