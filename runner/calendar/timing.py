@@ -88,6 +88,11 @@ def occurrences(timing: Timing, after_ms: int) -> Iterator[Occurrence]:
     excluding = timing.exclusions != NONE
     if timing.start_ms is not None:
         after_ms = max(after_ms, timing.start_ms - 1)
+    if isinstance(timing.trigger, Every) and not excluding:  # an overloaded owner enumerates these for every run
+        times = _interval_times(timing.trigger, timing.anchor_ms, after_ms)
+        end_ms = times.stop if timing.end_ms is None else min(times.stop, timing.end_ms + 1)
+        yield from map(Occurrence, range(times.start, end_ms, times.step))
+        return
     for each in takewhile(
         lambda each: timing.reaches(each.at_ms), _trigger_occurrences(timing, timing.trigger, tz, after_ms)
     ):
@@ -209,6 +214,11 @@ def _absolute_times(trigger: Every | At, anchor_ms: int, after_ms: int) -> Itera
     """Return the ascending fire times after `after_ms` of a trigger that is independent of time zones."""
     if isinstance(trigger, At):
         return trigger.instants_ms[bisect_right(trigger.instants_ms, after_ms) :]
+    return _interval_times(trigger, anchor_ms, after_ms)
+
+
+def _interval_times(trigger: Every, anchor_ms: int, after_ms: int) -> range:
+    """Return an interval's fire times after `after_ms`. The anchor itself is not one."""
     interval_ms = trigger.interval_s * 1000
     first_ms = anchor_ms + max(1, (after_ms - anchor_ms) // interval_ms + 1) * interval_ms
     return range(first_ms, LAST_S * 1000, interval_ms)
