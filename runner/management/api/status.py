@@ -2,6 +2,7 @@
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cache
 from itertools import islice
 from typing import Final
 
@@ -25,7 +26,7 @@ from fencepost.runner.checkpoint.apply import backups
 from fencepost.runner.checkpoint.apply.freeze import Freeze, freeze_of
 from fencepost.runner.checkpoint.tables import attestable, queries, schedule_lists
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
-from fencepost.runner.checkpoint.tables.planned import task_schedules
+from fencepost.runner.checkpoint.tables.planned import Planned, task_schedules
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import may_access, may_read_output
 from fencepost.runner.management.api.ports import Owner
@@ -63,12 +64,16 @@ def _credential(worker: str) -> str:
 def _tasks_without_worker(db: sqlite3.Connection, owner: Owner, principal: Principal) -> Iterator[UncalledForm]:
     """Yield the accessible task schedules that wait for a capable worker, checking at most MOST_CALLS."""
     drained = queries.drained(db)
-    for place, name, digest in task_schedules(db, MOST_CALLS):
-        if may_access(principal, place.namespace):
-            target = queries.target(db, digest)
-            call = owner.call_trouble(target, place.pool, place.namespace, drained=drained)
-            if call is not None and call.waits:
-                yield UncalledForm(f"{place.namespace}/{name}", describe_missing_worker(call))
+
+    @cache
+    def missing_worker(scope: Planned, digest: str) -> str | None:
+        """Explain why no worker can run a target, or return None. Many schedules may share one target."""
+        call = owner.call_trouble(queries.target(db, digest), scope.pool, scope.namespace, drained=drained)
+        return describe_missing_worker(call) if call is not None and call.waits else None
+
+    for scope, name, digest in task_schedules(db, MOST_CALLS):
+        if may_access(principal, scope.namespace) and (why := missing_worker(scope, digest)) is not None:
+            yield UncalledForm(f"{scope.namespace}/{name}", why)
 
 
 def _blocked_endpoints(db: sqlite3.Connection, principal: Principal) -> Iterator[HeldUpForm]:
