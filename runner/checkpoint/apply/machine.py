@@ -269,6 +269,8 @@ def _fits(value: object) -> bool:
     if type(value) is int:
         return EARLIEST_INSTANT_MS <= value <= LATEST_INSTANT_MS
     if type(value) is tuple:
+        if len(value) > 1 and set(map(type, value)) == {int}:  # a deferred plan lists many times
+            return _fits(min(value)) and _fits(max(value))
         return all(map(_fits, value))
     return not isinstance(value, Struct) or _is_storable(value)
 

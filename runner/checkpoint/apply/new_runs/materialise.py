@@ -1,7 +1,9 @@
 """Turns a plan into runs and skip ranges. Each occurrence is recorded once, however often it is proposed."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from heapq import merge
+from operator import lt
 from typing import Any
 
 from msgspec import Struct
@@ -81,7 +83,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
     made: list[str] = []
     skipped = {"overlap": 0}
     missed = 0
-    for each in in_order:
+    for index, each in enumerate(in_order):
         if planning.has_run_out:
             break
         if not isinstance(each, _Due):
@@ -99,6 +101,10 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
             else:
                 _collect_blocked(commit, planning, each.at_ms, place.skipped)
                 skipped[place.skipped] = skipped.get(place.skipped, 0) + 1
+                if rest := _also_skipped(commit, op, index):
+                    planning.blocked += rest
+                    skipped[place.skipped] += len(rest)
+                    break
     _write_blocked(commit, planning)
     commit.cache.move_schedule(
         op.schedule_id,
@@ -167,7 +173,7 @@ def _forbidden_reason(commit: Commit, schedule: Schedule, op: Materialise) -> st
     return None
 
 
-def _in_order(schedule: Schedule, op: Materialise) -> list[Missed | _Due] | None:
+def _in_order(schedule: Schedule, op: Materialise) -> Iterable[Missed | _Due] | None:
     """Merge a plan's skip ranges and due occurrences, oldest first.
 
     Returns None for a malformed plan: items must ascend within (after, until], and starts must be within the jitter.
@@ -178,11 +184,11 @@ def _in_order(schedule: Schedule, op: Materialise) -> list[Missed | _Due] | None
     longest_ms = schedule.spec.jitter_ms
     if not all(0 <= start_ms - at_ms <= longest_ms for at_ms, start_ms in zip(op.due, op.starts_ms, strict=False)):
         return None
-    found: list[Missed | _Due] = [
-        _Due(at_ms, start_ms, n < op.caught_up) for n, (at_ms, start_ms) in enumerate(zip(op.due, starts, strict=True))
-    ]
-    if op.missed:
-        found = list(merge(found, op.missed, key=_first_ms))
+    due = map(_Due, op.due, starts, (n < op.caught_up for n in range(len(op.due))))
+    if not op.missed:
+        ascends = all(map(lt, (op.after_ms, *op.due), (*op.due, op.until_ms + 1)))
+        return due if ascends else None
+    found: list[Missed | _Due] = list(merge(due, op.missed, key=_first_ms))
     latest_ms = op.after_ms
     for each in found:
         if _first_ms(each) <= latest_ms or not (isinstance(each, _Due) or _is_valid_range(each)):
@@ -220,6 +226,16 @@ def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement
     planning.tail_skip_ms = None
     planning.planned_runs += 1
     return run.run_id
+
+
+def _also_skipped(commit: Commit, op: Materialise, index: int) -> tuple[int, ...]:
+    """Return a plan's occurrences after the skipped one at `index`, or none if they need separate decisions.
+
+    A skip leaves the slot unchanged, so the overlap policy would skip the rest for the same reason.
+    """
+    if op.missed or index < op.caught_up or commit.version < OCCURRENCE_RULES:
+        return ()
+    return op.due[index + 1 :] if op.due[index] > commit.cache.line(op.schedule_id).newest_ms else ()
 
 
 def _collect_blocked(commit: Commit, planning: _Planning, at_ms: int, reason: str) -> None:
