@@ -1,5 +1,9 @@
 """One-off jobs in the CLI and the console."""
 
+import shlex
+import subprocess
+from pathlib import Path
+
 import pytest
 
 from fencepost.console.pages.now import ROWS
@@ -33,3 +37,15 @@ async def test_jobs_do_not_displace_schedules_in_the_console():
         run_page = await site.get(f"runs/{run_id}")
         assert "ops/job:" in run_page
         assert "schedules/ops/job:" not in run_page
+
+
+def test_documented_bulk_attestation_includes_restored_jobs():
+    book = night.a_bad_night()
+    run_id = submit(book, namespace="ops").detail["run_id"]
+    book.restore()
+    page = (Path(__file__).parents[2] / "docs/how-to/disaster-recovery.md").read_text()
+    awk = shlex.split(page.partition("$ fencepost unknown | ")[2].partition(" > waiting")[0])
+    listing = night.screen(night.voters(book.db)[0], ["unknown"])
+    selected = subprocess.check_output(awk, input=listing, text=True).splitlines()
+    (arguments,) = (line for line in selected if line.startswith(run_id))
+    assert f"fencepost attest {arguments} --config" in listing
