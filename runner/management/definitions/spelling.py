@@ -1,4 +1,4 @@
-"""Normalizes the spellings that schedule files and `POST /v1/apply` accept into the canonical request types.
+"""Normalizes the spellings that schedule files, apply and job requests accept into the canonical request types.
 
 Only the canonical form is replicated, so respelling a definition changes neither its revision nor its digest.
 """
@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from datetime import date, time
 from functools import cache, reduce
 from operator import getitem
-from typing import Any, Final, get_args
+from typing import Any, Final, TypeVar, get_args
 
 import msgspec
 from msgspec import Struct, inspect
@@ -47,6 +47,7 @@ _MAY_BE_ZERO: Final = frozenset({"backoff_ms", "jitter_ms", "max_ms"})
 _COMMAND_HINT: Final = 'write command.shell = "…" for a shell command line, or command.argv = ["program", "argument"]'
 
 Keys = tuple[str | int, ...]
+Body = TypeVar("Body", bound=Struct)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,8 +130,13 @@ def _dates_as_strings(value: object) -> object:
 
 def decode_apply(raw: bytes) -> ApplyBody:
     """Decode a JSON apply request in any accepted spelling; raises the same errors as `msgspec.json.decode`."""
+    return decode_any_spelling(raw, ApplyBody)
+
+
+def decode_any_spelling(raw: bytes, struct: type[Body]) -> Body:
+    """Decode JSON that may use the keys and durations of schedule files; raises like `msgspec.json.decode`."""
     try:
-        return msgspec.json.decode(raw, type=ApplyBody)
+        return msgspec.json.decode(raw, type=struct)
     except msgspec.ValidationError:
         verbatim = msgspec.json.Decoder(float_hook=str).decode(raw)
 
@@ -139,7 +145,7 @@ def decode_apply(raw: bytes) -> ApplyBody:
         return value if isinstance(value, str) else str(value).lower()
 
     try:
-        return msgspec.convert(Normalizer(literal).normalize(msgspec.json.decode(raw), ApplyBody), ApplyBody)
+        return msgspec.convert(Normalizer(literal).normalize(msgspec.json.decode(raw), struct), struct)
     except BadPolicy as error:
         path = "".join(f"[{key}]" if isinstance(key, int) else f".{key[:100]}" for key in error.keys)
         raise msgspec.ValidationError(f"{error} - at `${path}`") from error

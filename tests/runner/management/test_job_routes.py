@@ -48,6 +48,7 @@ async def test_at_accepts_python_isoformat():
         ({"at": "soon"}, "not a valid timestamp"),
         ({"delay_ms": 10**30}, "3650 days"),
         ({"retention_s": 0}, "retention_s"),
+        ({"retry": {"backoff": "soon"}}, "retry.backoff"),
     ],
 )
 async def test_invalid_job_is_explained(fields, message):
@@ -58,3 +59,12 @@ async def test_invalid_job_is_explained(fields, message):
 def test_submission_lost_to_a_restore_is_unknown_and_final():
     reply = result_reply(OpResult("refused", "job_outcome_unknown"))
     assert (reply.status, decoded(reply)["certainty"]) == (409, "unknown")
+
+
+async def test_job_accepts_the_durations_of_a_schedule_file():
+    owner, _, _ = live_cluster()
+    call = {"task": "charge", "args": {"timeout": "1m", "price": 1.5, "coupon": None}}
+    spelled = {"call": call | {"timeout": "1m"}, "retry": {"attempts": 3, "backoff": "5s"}, "deadline": "1h"}
+    assert decoded(await change(owner, "/v1/jobs", JOB | spelled, 1))["created"]
+    assert decoded(await owner.ask("GET", "/v1/job", namespace="demo", id="Order-42"))["deadline_s"] == 3_600
+    assert not decoded(await change(owner, "/v1/jobs", JOB | {"call": call | {"timeout_ms": 60_000}}, 2))["created"]

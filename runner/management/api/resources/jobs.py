@@ -23,6 +23,7 @@ from fencepost.runner.management.api.request_kinds import MOST_ROWS, PLAIN_ROWS,
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.definitions.job import NO_DEADLINE_S, job_spec
 from fencepost.runner.management.definitions.policies import BadPolicy
+from fencepost.runner.management.definitions.spelling import decode_any_spelling
 from fencepost.worker.protocol import TaskTarget, WebhookTarget
 
 STATES: Final = (SCHEDULED, *(state.value for state in RunState))
@@ -33,7 +34,8 @@ router: Final = Router()
 @router.post("/v1/jobs", JobBody, JobChanged)
 def post_job(request: Request) -> ParsedRequest:
     """Validate a submission and return the change that creates or finds its job."""
-    body = parameters.plain_body(request, JobBody)
+    parameters.allow_only(request, set())
+    body = parameters.body_of(request, JobBody, partial(decode_any_spelling, struct=JobBody))
     require_access(request.principal, body.namespace)
     try:
         spec = job_spec(body, 0 if body.at is None else parameters.parse_timestamp(body.at, "at"))
