@@ -52,6 +52,25 @@ def to_json(value: object) -> str:
     return json.dumps(plain, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
 
 
+def to_webhook_body(body: object) -> str:
+    """Return a string or UTF-8 bytes as the same text, and any other value as JSON."""
+    if not isinstance(body, bytes | bytearray | memoryview):
+        return body if isinstance(body, str) else to_json(body)
+    try:
+        return str(body, "utf-8")
+    except UnicodeDecodeError:
+        raise ValueError("body is not valid UTF-8; encode binary data as text, such as Base64") from None
+
+
+def to_call(task: object, args: object) -> dict[str, object]:
+    """Return the `call` field for a task name and an optional mapping of arguments."""
+    if not isinstance(task, str):
+        raise TypeError(f"task must be the task's name, such as 'billing.charge', not {type(task).__name__}")
+    if args is not None and not isinstance(args, Mapping):
+        raise TypeError(f"args must map parameter names to values, such as {{'order': 42}}, not {type(args).__name__}")
+    return {"task": task, "args": dict(args or {})}
+
+
 def without_none(fields: Mapping[str, object]) -> dict[str, object]:
     """Return the fields that are set."""
     return {name: value for name, value in fields.items() if value is not None}

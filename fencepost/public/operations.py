@@ -17,9 +17,11 @@ from fencepost.models.runs import RunForm, ShowForm
 from fencepost.public.arguments import (
     Duration,
     split_name,
+    to_call,
     to_json,
     to_seconds,
     to_timestamp,
+    to_webhook_body,
     to_whole_units,
     without_none,
 )
@@ -73,13 +75,13 @@ class Operations:
     ) -> Steps[JobChanged]:
         """Call a task once, now or later. The same `id` returns the same job; another call raises `Conflict`."""
         timeout_ms = to_whole_units("run_timeout", run_timeout, per_second=1_000)
-        return self._submit({"call": {"task": task, "args": dict(args or {}), "timeout_ms": timeout_ms}}, options)
+        return self._submit({"call": to_call(task, args) | {"timeout_ms": timeout_ms}}, options)
 
     def submit_webhook(
         self, endpoint: str, *, body: object = "{}", method: str | None = None, **options: Unpack[JobOptions]
     ) -> Steps[JobChanged]:
-        """Deliver one webhook, at least once. A string `body` is sent verbatim, and any other value as JSON."""
-        webhook = {"endpoint": endpoint, "body": body if isinstance(body, str) else to_json(body), "method": method}
+        """Deliver one webhook, at least once. A `body` of str or UTF-8 bytes is sent verbatim, any other as JSON."""
+        webhook = {"endpoint": endpoint, "body": to_webhook_body(body), "method": method}
         return self._submit({"webhook": without_none(webhook)}, options)
 
     def _submit(self, target: Mapping[str, object], options: JobOptions) -> Steps[JobChanged]:
@@ -131,7 +133,7 @@ class Operations:
         if task is None and args is not None:
             raise TypeError("args requires task")
         namespace, name = split_name(schedule)
-        call = None if task is None else {"task": task, "args": dict(args or {})}
+        call = None if task is None else to_call(task, args)
         every_s = to_whole_units("every", every)
         fields = without_none({"namespace": namespace, "name": name, "cron": cron, "every_s": every_s, "call": call})
         if repeated := fields.keys() & settings.keys():

@@ -125,6 +125,7 @@ class Retrier:
 
     def change(self, call: Change[T], key: str | None) -> Steps[T]:
         """Apply a change once, or raise `NotDone` or `OutcomeUnknown`. A given `key` may have been sent before."""
+        key = None if key is None else str(key)  # a database may return a stored key as a UUID
         if key is not None and uuid7_ms(key) is None:
             raise ValueError("key must be a lower-case UUIDv7; use fencepost.new_key() or OutcomeUnknown.key")
         tries = _Tries(call, key or new_key(), self.mono_s() + self._timeout_s, maybe_done=key is not None)

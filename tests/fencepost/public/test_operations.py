@@ -162,6 +162,7 @@ def test_arguments_are_converted_to_their_api_form():
         ({"at": datetime.fromisoformat("2031-01-02")}, "no time zone"),
         ({"delay": -1}, "not negative"),
         ({"delay": "30m"}, "timedelta"),
+        ({"args": ["ab"]}, "parameter names"),
         ({"dealy": 1}, "dealy"),
         ({"args": {"x": float("nan")}}, "JSON"),
         ({"args": {"x": object()}}, "unsupported"),
@@ -173,3 +174,26 @@ def test_an_invalid_argument_sends_nothing(options, message):
     with pytest.raises((TypeError, ValueError), match=message):
         script.submit(**options)
     assert script.sent == []
+
+
+def test_a_function_in_place_of_a_task_name_is_explained():
+    with pytest.raises(TypeError, match="task's name"):
+        Script().operations.submit(print, namespace="shop", id="1")
+
+
+def test_a_stored_key_may_be_a_uuid_object():
+    script, key = Script(ok()), new_key()
+    script.submit(key=UUID(key))
+    assert script.sent[0].headers["Idempotency-Key"] == key
+
+
+@pytest.mark.parametrize("body", ['{"a":"é"}', '{"a":"é"}'.encode(), {"a": "é"}])
+def test_a_webhook_body_is_encoded_only_once(body):
+    script = Script(ok())
+    script.run(script.operations.submit_webhook("crm", namespace="shop", id="1", body=body))
+    assert json.loads(script.sent[0].body)["webhook"]["body"] == '{"a":"é"}'
+
+
+def test_a_binary_webhook_body_is_rejected():
+    with pytest.raises(ValueError, match="Base64"):
+        Script().operations.submit_webhook("crm", namespace="shop", id="1", body=b"\xff")
