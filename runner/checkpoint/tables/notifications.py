@@ -39,7 +39,7 @@ _COVERING: Final = (
     " WHERE listens > 0 AND enabled AND deleted_ms IS NULL AND value IN ('failed', 'unknown')"
 )
 _IN_USE: Final = (
-    "SELECT namespace FROM stored WHERE EXISTS (SELECT 1 FROM schedules"
+    "SELECT namespace FROM stored WHERE jobs > 0 OR EXISTS (SELECT 1 FROM schedules"
     " WHERE namespace = stored.namespace AND listens = 0 AND deleted_ms IS NULL) ORDER BY namespace"
 )
 _BATCH: Final = "SELECT run_id, count, news, quiet_until_ms FROM notices WHERE schedule_id = ?"
@@ -97,7 +97,7 @@ def global_rules(db: sqlite3.Connection) -> list[ScheduleSpec]:
 
 
 def uncovered_namespaces(db: sqlite3.Connection, among: Collection[str] | None, limit: int) -> list[str]:
-    """Return the namespaces that have schedules but no enabled rule for `failed` or `unknown`."""
+    """Return the namespaces that have schedules or jobs but no enabled rule for `failed` or `unknown`."""
     covered = {name for (name,) in db.execute(_COVERING)}
     if "*" in covered:
         return []

@@ -1,4 +1,4 @@
-"""Lists the namespaces with enabled schedules per pool and target kind, with one index seek each."""
+"""Lists the namespaces with enabled schedules or retained jobs per pool and target kind, with one index seek each."""
 
 import sqlite3
 from collections.abc import Iterator
@@ -14,11 +14,13 @@ MAX_PLANNED: Final = 200
 
 _AMONG: Final = f"FROM schedules INDEXED BY schedules_planned WHERE {PLANNED} AND {PLANS}"
 _NEXT: Final = f"SELECT {PLANS} {_AMONG} > ? ORDER BY {PLANS} LIMIT 1"
+_JOBS: Final = "FROM schedules INDEXED BY jobs_planned WHERE listens < 0"
+_NEXT_OF_JOBS: Final = f"SELECT {PLANS} {_JOBS} AND {PLANS} > ? ORDER BY {PLANS} LIMIT 1"
 _OF_PLACE: Final = f"SELECT name, digest {_AMONG} = ? AND NOT IFNULL(json_extract(spec, '$.shadow'), 0) LIMIT ?"
 
 
 class Planned(Struct, frozen=True, gc=False):
-    """A namespace that has an enabled schedule of a kind of work in a pool."""
+    """A namespace that has an enabled schedule or a retained job of a kind of work in a pool."""
 
     pool: str
     kind: Kind
@@ -26,10 +28,18 @@ class Planned(Struct, frozen=True, gc=False):
 
 
 def planned_work(db: sqlite3.Connection) -> tuple[Planned, ...]:
-    """Return each combination of pool, kind and namespace that has an enabled schedule."""
+    """Return each combination of pool, kind and namespace that has an enabled schedule or a retained job.
+
+    Finished jobs count, because an application that submits without a delay has no job waiting in advance.
+    """
+    return tuple(dict.fromkeys(_distinct_scopes(db, _NEXT) + _distinct_scopes(db, _NEXT_OF_JOBS)))
+
+
+def _distinct_scopes(db: sqlite3.Connection, next_query: str) -> tuple[Planned, ...]:
+    """Return up to `MAX_PLANNED` scopes by repeating a query for the POOL/KIND/NAMESPACE after a given one."""
     found: list[Planned] = []
     latest = ("",)
-    while len(found) < MAX_PLANNED and (latest := db.execute(_NEXT, latest).fetchone()) is not None:
+    while len(found) < MAX_PLANNED and (latest := db.execute(next_query, latest).fetchone()) is not None:
         pool, kind, namespace = latest[0].split("/")
         found.append(Planned(pool, kind, namespace))
     return tuple(found)
@@ -37,7 +47,7 @@ def planned_work(db: sqlite3.Connection) -> tuple[Planned, ...]:
 
 def task_schedules(db: sqlite3.Connection, most: int) -> Iterator[tuple[Planned, str, str]]:
     """Yield the scope, name and target digest of up to `most` enabled task schedules."""
-    for place in planned_work(db):
+    for place in _distinct_scopes(db, _NEXT):
         if place.kind == "task" and most > 0:
             of = f"{place.pool}/{place.kind}/{place.namespace}"
             rows = db.execute(_OF_PLACE, (of, most)).fetchall()

@@ -273,6 +273,7 @@ _INDEXES: Final = (
     f"CREATE INDEX schedules_sending ON schedules (namespace, {SENDS_TO}) WHERE listens >= 0 AND {SENDS_TO} IS NOT NULL",
     "CREATE INDEX jobs_due ON schedules (job_due_ms) WHERE job_due_ms IS NOT NULL",
     "CREATE INDEX jobs_due_in_namespace ON schedules (namespace, job_due_ms) WHERE job_due_ms IS NOT NULL",
+    f"CREATE INDEX jobs_planned ON schedules ({PLANS}) WHERE listens < 0",
     "CREATE INDEX jobs_expiring ON schedules (job_check_ms) WHERE job_check_ms IS NOT NULL",
     "CREATE INDEX skips_by_time ON skips (last_ms, schedule_id)",
     "CREATE INDEX skips_of_schedule ON skips (schedule_id, last_ms)",

@@ -7,6 +7,8 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
 from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_lists, watched
+from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
+from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
 from fencepost.runner.ids import job_name
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.resources.jobs import find_job
@@ -241,3 +243,14 @@ def test_jobs_that_no_worker_accepts_neither_slow_scans_nor_block_others(book, m
         offers.append([run.run_id for run in found])
     assert offers == [[runs[-1]]] * 4 + [[runs[15], runs[-1]]]
     assert len(examined) == 5 * 9 + 6
+
+
+def test_namespace_with_only_jobs_shares_slots_and_needs_a_rule_until_they_expire(book):
+    before = planned_work(book.db)
+    for job_id in "ab":
+        submit(book, job_id, namespace="shop")
+        book.do(CancelJob(book.operation(), "shop", job_name(job_id)))
+    assert planned_work(book.db) == (*before, Planned("default", "task", "shop"))
+    assert uncovered_namespaces(book.db, None, 10) == ["demo", "shop"]
+    turn(book, DAY_MS)
+    assert (planned_work(book.db), uncovered_namespaces(book.db, None, 10)) == (before, ["demo"])
