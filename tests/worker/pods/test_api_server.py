@@ -234,10 +234,12 @@ async def test_a_pod_lost_in_an_outage_is_found_and_can_be_cancelled(kube, proxy
 
 
 async def test_an_expired_watch_is_replaced(kube, proxy, engine):
+    kube.api.kill()  # a restart discards the server's event history
+    await asyncio.to_thread(kube.api.start)
+    _, observer = await start(engine)
     with pytest.raises(ApiError) as expired:
         await anext(engine.api.watch(kube.name, "", "1"))
     assert expired.value.status == 410
-    _, observer = await start(engine)
     unused = proxy.fail_once(WATCH=web.json_response({"type": "ERROR", "object": {"kind": "Status", "code": 410}}))
     proxy.cut_watches()
     await until(lambda: not unused)
