@@ -41,6 +41,7 @@ def find_invalid_dependency(
 
 
 def _trigger_unchanged(spec: ScheduleSpec, stored: Schedule | None) -> bool:
+    """Return whether the schedule exists, is not deleted and already has the trigger of `spec`."""
     return stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger
 
 
@@ -67,9 +68,11 @@ def _check_namespace(
 
 
 def _can_be_followed(spec: ScheduleSpec | None) -> bool:
+    """Return whether `spec` can be an upstream schedule: it exists and is not a notification rule."""
     return spec is not None and not isinstance(spec.trigger, Manual | OnNews)
 
 
 def _live_spec(db: sqlite3.Connection, namespace: str, name: str) -> ScheduleSpec | None:
+    """Return a schedule's definition, or None if it is missing or deleted."""
     stored = queries.schedule_named(db, namespace, name)
     return None if stored is None or stored.deleted_ms is not None else stored.spec

@@ -83,6 +83,7 @@ _UPDATE_SCHEDULE: Final = (
 def delete(commit: Commit, op: Delete) -> OpResult:
     """Delete a schedule. Unfinished runs continue with their stored targets, and the result counts them.
 
+    Refused while other schedules run after it.
     A tombstone keeps the id and watermark, so that reapplying the name plans no occurrence twice. Idempotent.
     """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
@@ -287,6 +288,7 @@ def _check_edit(commit: Commit, edit: _Edit, ids: Container[str]) -> str | None:
 
 
 def _is_rule(spec: ScheduleSpec) -> bool:
+    """Return whether the definition is a notification rule."""
     return isinstance(spec.trigger, OnNews)
 
 
@@ -298,6 +300,7 @@ def _listens(spec: ScheduleSpec) -> int:
 
 
 def _is_within_limits(spec: ScheduleSpec) -> bool:
+    """Return whether the catch-up, deadline, queue, concurrency and jitter settings are within their maximums."""
     return (
         spec.catch_up.window_s <= MAX_WINDOW_S
         and spec.deadline_s <= MAX_WINDOW_S
@@ -351,7 +354,10 @@ def _outcome(spec: ScheduleSpec, stored: Schedule | None) -> str:
 
 
 def _write_schedule(commit: Commit, spec: ScheduleSpec, stored: Schedule | None, target: bytes) -> None:
-    """Write the schedule, its planning state and its payload. Writing a rule also re-arms failure notifications."""
+    """Write the schedule, its planning state and its payload. Writing a rule also re-arms failure notifications.
+
+    A replaced payload is deleted if nothing else uses it.
+    """
     digest, now_ms = digest_of(target), commit.now_ms
     living = None if stored is None or stored.deleted_ms is not None else stored
     well_ms = now_ms if living is None or living.well_ms is None or living.spec.shadow else living.well_ms

@@ -73,6 +73,7 @@ def _read_schedule(db: sqlite3.Connection, span: Span, principal: Principal, new
     planned_ms = planned_until_ms(line[-1], queries.head(db), held)
 
     def forms(after_ms: int) -> Iterator[tuple[int, PlannedForm]]:
+        """Return the explained occurrences after `after_ms` with their times, from the chain's root calendar."""
         found = occurrence_forms(line[-1], after_ms, planned_ms, explain=True, blocked=held, meets=met)
         return found if len(line) == 1 else once_succeeded(found, row, line[1])
 
@@ -107,6 +108,7 @@ def _enumerate(
         raise unprocessable(str(fault)) from fault
 
     def compare(skips: Sequence[SkipRange]) -> Steps[Read]:
+        """Find which occurrences the recorded skips cover, then return the read that explains the whole range."""
         slices = yield from calendar_evidence.slices_of(line[-1], skips, span.first_ms, span.last_ms)
         calendar = _Calendar(planned, frozenset(at_ms for each in slices for at_ms in each.instants))
         return Read(
@@ -140,6 +142,7 @@ def _latest_part(span: Span, planner: Schedule) -> Steps[Span]:
 
 
 def _revisions(line: Chain) -> list[int]:
+    """Return the definition revision of each schedule in a dependency chain."""
     return [each.definition_revision for each in line]
 
 
@@ -151,7 +154,10 @@ def _explain_all(
     newest: bool,  # noqa: FBT001 -- by its name, as all of them
     calls: Calls,
 ) -> list[WhyForm]:
-    """Explain each occurrence, including recorded ones from earlier definitions."""
+    """Explain each occurrence, including recorded ones from earlier definitions.
+
+    Raises `Problem` if a definition changed meanwhile, or if there are too many and `newest` is not set.
+    """
     row = queries.schedule_named(db, span.namespace, span.name)
     lines = Chains(db, calls)
     line = () if row is None else lines.of(row)
@@ -193,6 +199,7 @@ def _decided_by(
 def _explain_one(
     db: sqlite3.Connection, head: Head, line: Chain, at_ms: int, form: ExplainedForm | None, held: BlockedForm | None
 ) -> WhyForm:
+    """Explain one occurrence: by its run or skip, else by its upstream schedules, else as unplanned or to come."""
     row, found = line[0], queries.run_or_skip_at(db, line[0].schedule_id, at_ms)
     if isinstance(found, Run):
         return explain_run(instant_text(at_ms), found, held)

@@ -135,11 +135,13 @@ def _check_secret_fields(target: WebhookTarget) -> None:
 
 
 def _check_body(kind: str, body: str) -> None:
+    """Raise BadPolicy if a target's request body exceeds half of MAX_TARGET_BYTES."""
     if len(body.encode()) > MAX_TARGET_BYTES // 2:
         raise BadPolicy((kind, "body"), f"it is longer than {MAX_TARGET_BYTES // 2} bytes")
 
 
 def _check_limit(kind: str, timeout_ms: int | None) -> None:
+    """Raise BadPolicy if a target's timeout exceeds MOST."""
     if timeout_ms is not None and timeout_ms > MOST:
         raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MOST}")
 

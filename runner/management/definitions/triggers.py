@@ -159,6 +159,7 @@ def _simple_trigger(body: TriggerBody, timezone: str, within: Keys) -> Simple:
 
 
 def _checked(trigger: Simple, timezone: str, keys: Keys) -> Simple:
+    """Validate a trigger and return it; an error is reported at the key path `keys`."""
     _with_key_path(keys, partial(check_trigger, trigger, timezone))
     return trigger
 
@@ -177,6 +178,7 @@ def _instants(texts: tuple[str, ...], timezone: str, keys: Keys) -> tuple[int, .
 
 
 def _instant(text: str, timezone: str, keys: Keys, key: Key) -> int:
+    """Parse a timestamp to Unix milliseconds; an error is reported at the key path `keys`."""
     return _with_key_path(keys, partial(parse_timestamp_ms, text, timezone, key))
 
 

@@ -105,6 +105,7 @@ def evidence_lines(attempt: Attempt) -> str:
     """Return the reports in the line format of the `evidence` field, which released clients parse."""
 
     def convert(line: str) -> str:
+        """Render a stored evidence line as a timestamp and version 1 text."""
         report = _with_poll_message(decode_report(line))
         return f"{report.at} {legacy_text.report_line(report, is_delivery=attempt.timeout_ms is not None)}"
 
@@ -112,6 +113,7 @@ def evidence_lines(attempt: Attempt) -> str:
 
 
 def _with_poll_message(fact: Fact) -> Fact:
+    """Return the fact with a message on the worker's last poll, or unchanged if it has no poll data."""
     if fact.polled is None:
         return fact
     if not fact.polled:

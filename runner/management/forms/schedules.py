@@ -150,6 +150,7 @@ def _form_template(shared_settings: bytes) -> ScheduleForm:
 
 
 def _trigger(trigger: TriggerSpec) -> TriggerBody:
+    """Convert a cron, interval or `at` trigger back to its request format. Other kinds are not accepted."""
     match trigger:
         case Cron(expression=expression):
             return TriggerBody(cron=expression)

@@ -60,7 +60,10 @@ class Selection:
 
 
 def backfill(commit: Commit, op: Backfill) -> OpResult:
-    """Queue a run for each selected occurrence, with the current definition. They do not count toward `max_runs`."""
+    """Queue a run for each selected occurrence, with the current definition. They do not count toward `max_runs`.
+
+    Selected occurrences are removed from their skip ranges, and Skipped runs are reopened.
+    """
     schedule = queries.schedule_named(commit.tables, op.namespace, op.name)
     reason = NO_SUCH_SCHEDULE if schedule is None else _refusal(commit, schedule, op)
     if schedule is None or reason is not None:
@@ -120,12 +123,16 @@ def select_v1(db: sqlite3.Connection, head: Head, schedule: Schedule, op: Backfi
 
 
 def _listed(op: Backfill, reasons: Mapping[int, str]) -> list[dict[str, str]]:
+    """List the occurrences that a backfill does not run, each with its reason, in time order."""
     left = sorted([*((each.at_ms, each.why) for each in op.unplanned), *reasons.items()])
     return [{"scheduled_for": instant_text(at_ms), "why": why} for at_ms, why in left]
 
 
 def enqueue(commit: Commit, schedule: Schedule, at_ms: int, backlog: Backlog | None, cause: Cause) -> str:
-    """Queue the run of a past occurrence regardless of the overlap policy, and return its id."""
+    """Queue the run of a past occurrence regardless of the overlap policy, and return its id.
+
+    An existing Skipped run is reopened. Queued runs that a backfill overtakes no longer expire.
+    """
     delivers = isinstance(schedule.spec.target, WebhookTarget)
     if backlog is not None and not delivers and not commit.cache.line(schedule.schedule_id).backfilled:
         _delay_waiting(commit, schedule)

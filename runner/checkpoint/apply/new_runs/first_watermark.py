@@ -100,10 +100,12 @@ def _new_instants(spec: ScheduleSpec, stored: Schedule | None, head: Head) -> li
 
 
 def _parts(trigger: TriggerSpec) -> tuple[Cron | Every | At | After | Manual | OnNews, ...]:
+    """Return the members of an AnyOf trigger, or else the trigger alone."""
     return trigger.triggers if isinstance(trigger, AnyOf) else (trigger,)
 
 
 def _at_times(trigger: TriggerSpec) -> Iterator[int]:
+    """Return the timestamps, in ms, of all `at` parts of a trigger."""
     return (at_ms for part in _parts(trigger) if isinstance(part, At) for at_ms in part.instants_ms)
 
 

@@ -90,6 +90,7 @@ def get_count(request: Request) -> ParsedRequest:
 
 @router.get("/v1/schedules/{namespace}/{name}", ApplyBody)
 def get_definition(request: Request) -> ParsedRequest:
+    """Parse a request for a schedule's definition, in the format that apply accepts."""
     allow_only(request, set())
     name = request.params["namespace"], request.params["name"]
     return Read(partial(definition, principal=request.principal, named=name))
@@ -97,6 +98,7 @@ def get_definition(request: Request) -> ParsedRequest:
 
 @router.post("/v1/apply", ApplyBody, changes.Applied, PreviewForm, precondition=protect_global_rules)
 def post_apply(request: Request) -> ParsedRequest:
+    """Parse and validate a request to apply definitions, or with `dry_run` to preview the changes."""
     allow_only(request, {"dry_run", "force"})
     body = parameters.body_of(request, ApplyBody, decode_apply)
     check(body, request.principal)
@@ -109,6 +111,7 @@ def post_apply(request: Request) -> ParsedRequest:
 
 @router.post("/v1/trigger", ManualBody, changes.Triggered)
 def post_trigger(request: Request) -> ParsedRequest:
+    """Parse a request to start a manual run of a schedule."""
     body = namespaced_body(request, ManualBody)
     beside = body.overlap == "allow"
     return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, beside, body.params or UNSET))
@@ -124,6 +127,7 @@ def post_enable(request: Request) -> ParsedRequest:
 
 @router.post("/v1/disable", DisableBody, changes.ScheduleSwitched, precondition=protect_global_rules)
 def post_disable(request: Request) -> ParsedRequest:
+    """Parse a request to pause a schedule, indefinitely or until a given time."""
     body = namespaced_body(request, DisableBody)
     until_ms = UNSET if body.until is None else parameters.parse_timestamp(body.until, "until")
     return Change(
@@ -184,6 +188,7 @@ def schedules(
 
 
 def _recent(db: sqlite3.Connection, row: Schedule, most: int) -> list[str] | UnsetType:
+    """Return the states of up to `most` recent runs of a schedule, or UNSET if `most` is 0."""
     return schedule_lists.recent(db, row.schedule_id, most) if most else UNSET
 
 
