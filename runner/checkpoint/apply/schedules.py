@@ -14,7 +14,7 @@ from fencepost.runner.checkpoint.apply import after, endpoints, notices, overlap
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.limits import MAX_JITTER_MS, MAX_WAITING, MAX_WINDOW_S
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
-from fencepost.runner.checkpoint.apply.new_runs.let_go import skip_awaited
+from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_awaited
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run

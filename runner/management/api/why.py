@@ -18,7 +18,7 @@ from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api import calendar_evidence
 from fencepost.runner.management.api.backfill import Span, span_of, too_many, unprocessable
 from fencepost.runner.management.api.calendar_evidence import STEP
-from fencepost.runner.management.api.lines import Chain, Chains, describe_slot_holder
+from fencepost.runner.management.api.dependency_chains import Chain, Chains, describe_slot_holder
 from fencepost.runner.management.api.permissions import visible_schedule
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import Calls, Read, Steps

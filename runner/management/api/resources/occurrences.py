@@ -29,7 +29,7 @@ from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.management.api import backfill, parameters, why
-from fencepost.runner.management.api.lines import Chains, describe_slot_holder
+from fencepost.runner.management.api.dependency_chains import Chains, describe_slot_holder
 from fencepost.runner.management.api.parameters import (
     allow_only,
     namespaced_body,

@@ -34,7 +34,7 @@ from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check, empty_op, prepare, preview
-from fencepost.runner.management.api.lines import Chains
+from fencepost.runner.management.api.dependency_chains import Chains
 from fencepost.runner.management.api.parameters import (
     allow_only,
     namespaced_body,
