@@ -27,7 +27,7 @@ _WORKERS: Final = Access(frozenset({"worker"}), Reach.GIVEN)
 _NUMBERS: Final = Access(_READERS, Reach.ALIKE, stdin=True)
 _READ: Final = Access(_READERS, Reach.OWN, stdin=True, remote=True)
 _INVITED: Final = Access(frozenset({INVITED}), Reach.ALIKE)
-_HAND_OUT: Final = Access(frozenset(HANDS_OUT), Reach.NOTHING)
+_MANAGE_CREDENTIALS: Final = Access(frozenset(HANDS_OUT), Reach.NOTHING)
 _CHANGE_NAMED: Final = Access(_OPERATOR, Reach.NAMED, stdin=True, remote=True)
 _CHANGE_FOUND: Final = Access(_OPERATOR, Reach.OWN, stdin=True, remote=True)
 _CHANGE_ALL: Final = Access(_OPERATOR, Reach.NOTHING, stdin=True)
@@ -106,9 +106,9 @@ MANAGEMENT: Final[Paths] = MappingProxyType(
         ("POST", "/v1/attest"): Access(_RECOVERY, Reach.OWN),
         ("POST", "/v1/attest/incarnation"): Access(_RECOVERY, Reach.NOTHING),
         ("GET", "/v1/credentials"): Access(_READERS - {VIEWER}, Reach.NOTHING, stdin=True),
-        ("POST", "/v1/credentials/add"): _HAND_OUT,
-        ("POST", "/v1/credentials/rotate"): _HAND_OUT,
-        ("POST", "/v1/credentials/revoke"): _HAND_OUT,
+        ("POST", "/v1/credentials/add"): _MANAGE_CREDENTIALS,
+        ("POST", "/v1/credentials/rotate"): _MANAGE_CREDENTIALS,
+        ("POST", "/v1/credentials/revoke"): _MANAGE_CREDENTIALS,
         ("POST", JOIN): _INVITED,  # any voter passes it on to the owner
     }
 )

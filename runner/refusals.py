@@ -43,7 +43,7 @@ class RefusalAuditor:
 
     def __init__(self, *, name: str, owner: Owner, tell: Callable[[str, bytes], Awaitable[bool]]) -> None:
         """`tell` sends a summary to the named voter's `take` and returns whether that succeeded."""
-        self._name, self._owner, self._tell = name, owner, tell
+        self._name, self._owner, self._send_summary = name, owner, tell
         self._refusals = Refusals()
         self._any = asyncio.Event()
 
@@ -85,7 +85,7 @@ class RefusalAuditor:
             if self._owner.drives:
                 await self._owner.submit(note)
                 return True
-            return owner is not None and await self._tell(owner, msgspec.msgpack.encode(note))
+            return owner is not None and await self._send_summary(owner, msgspec.msgpack.encode(note))
         except (NotApplied, OutcomeUnknown) as fault:
             _log.info("rejected requests not yet written to the audit log", why=str(fault))
             return False

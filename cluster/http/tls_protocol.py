@@ -49,13 +49,13 @@ class _TlsProtocol(SSLProtocol):
         self._note = note
         self._address = "?"
         self._received_data = False
-        shaken: asyncio.Future[None] = loop.create_future()
-        shaken.add_done_callback(self._log_handshake_failure)
+        handshake: asyncio.Future[None] = loop.create_future()
+        handshake.add_done_callback(self._log_handshake_failure)
         super().__init__(
             loop,
             connection,
             context,
-            shaken,
+            handshake,
             server_side=True,
             ssl_handshake_timeout=HANDSHAKE_S,
             ssl_shutdown_timeout=GOODBYE_S,
@@ -80,9 +80,9 @@ class _TlsProtocol(SSLProtocol):
         self._guarded.release_slot()
         super().connection_lost(exc)
 
-    def _log_handshake_failure(self, shaken: asyncio.Future[None]) -> None:
+    def _log_handshake_failure(self, handshake: asyncio.Future[None]) -> None:
         """Log a failed handshake, except for port probes that sent no data."""
-        fault = shaken.exception()
+        fault = handshake.exception()
         if fault is None or not self._received_data:
             return
         if isinstance(fault, ConnectionResetError):

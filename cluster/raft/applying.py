@@ -46,10 +46,10 @@ class ApplyScheduler:
             alone: this is a single-voter cluster.
         """
         self._log, self._checkpoint, self._now_s = log, checkpoint, now_s
-        self._later_s, self._later_bytes = patience * MAX_DEFERRED_S, patience * MAX_DEFERRED_BYTES
+        self._max_deferred_s, self._max_deferred_bytes = patience * MAX_DEFERRED_S, patience * MAX_DEFERRED_BYTES
         self._counted, self._bytes, self._since_s = 0, 0, 0.0
         self._wanted, self._alone = 0, alone
-        self._gave_way = False
+        self._yielded = False
 
     def due(self, *, follows: bool) -> Iterable[Entry]:
         """Return this tick's entries to apply, rolling back a partly committed trial. A follower may defer them."""
@@ -65,8 +65,8 @@ class ApplyScheduler:
 
     def _yields_to_ack(self, *, follows: bool) -> bool:
         """Whether to skip applying so that new entries are acknowledged first; never twice in a row."""
-        self._gave_way = follows and not self._gave_way and self._log.last_index > self._log.synced_index
-        return self._gave_way
+        self._yielded = follows and not self._yielded and self._log.last_index > self._log.synced_index
+        return self._yielded
 
     def pending(self, *, follows: bool) -> bool:
         """Whether a committed entry must be applied now."""
@@ -79,7 +79,7 @@ class ApplyScheduler:
     def due_mono_s(self) -> float:
         """When deferred entries must be applied; infinity if there are none."""
         waits = self._checkpoint.applied_index < self._committed
-        return self._since_s + self._later_s if waits else float("inf")
+        return self._since_s + self._max_deferred_s if waits else float("inf")
 
     def catch_up(self) -> int:
         """Stop deferring the entries committed so far, for a reader; return the last one's index."""
@@ -104,8 +104,8 @@ class ApplyScheduler:
             content = entry.command[:1] == REGULAR or entry.command == NO_OP
             self._bytes += len(entry.command) if content else MAX_DEFERRED_BYTES
             self._counted = entry.index
-        few = committed - applied < MAX_DEFERRED_ENTRIES and self._bytes < self._later_bytes
-        return few and self._now_s() < self._since_s + self._later_s
+        few = committed - applied < MAX_DEFERRED_ENTRIES and self._bytes < self._max_deferred_bytes
+        return few and self._now_s() < self._since_s + self._max_deferred_s
 
     def _next_batch(self, applied: int, committed: int) -> Iterable[Entry]:
         """Yield one tick's worth of entries, so that a long replay cannot delay heartbeats."""

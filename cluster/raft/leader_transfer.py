@@ -25,7 +25,7 @@ class LeaderTransfer:
     """
 
     def __init__(self, voters: int, timing: Timing) -> None:
-        self._majority, self._again_s = voters // 2 + 1, timing.raft_min_s
+        self._majority, self._retry_s = voters // 2 + 1, timing.raft_min_s
         self.due_mono_s = float("-inf")
         self.active = False
 
@@ -53,5 +53,5 @@ class LeaderTransfer:
         drained = applied_index == view.last_index == matched[best]
         if not drained or view.now_s < self.due_mono_s:
             return None
-        self.due_mono_s = view.now_s + self._again_s
+        self.due_mono_s = view.now_s + self._retry_s
         return best

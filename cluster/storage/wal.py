@@ -12,7 +12,7 @@ from pathlib import Path
 from fencepost.cluster.storage import fsync
 from fencepost.cluster.storage.sqlite import BUSY_MS, unusable
 
-_NOT_NOW = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_FULL})
+_RETRY_LATER_CODES = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_FULL})
 
 
 def size(path: Path) -> int:
@@ -63,7 +63,7 @@ def backfill(path: Path) -> None:
             reader.execute("PRAGMA schema_version").fetchall()
             db.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
     except sqlite3.OperationalError as error:
-        if error.sqlite_errorcode not in _NOT_NOW:
+        if error.sqlite_errorcode not in _RETRY_LATER_CODES:
             raise
     finally:
         db.close()
@@ -85,7 +85,7 @@ def finish(db: sqlite3.Connection) -> tuple[bool, bool]:
     try:
         busy, frames, copied = db.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchone()
     except sqlite3.OperationalError as error:
-        if error.sqlite_errorcode not in _NOT_NOW:
+        if error.sqlite_errorcode not in _RETRY_LATER_CODES:
             raise
         return False, False
     finally:

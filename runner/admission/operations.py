@@ -19,12 +19,12 @@ def permit_op(who: Principal, request: PermitRequest) -> AdmitOp:
         worker=who.name,
         binding=request.binding,
         reservation=request.reservation,
-        pools=_names(who.pools),
-        namespaces=_names(who.namespaces),
+        pools=_sorted_names(who.pools),
+        namespaces=_sorted_names(who.namespaces),
     )
 
 
-def _names(names: frozenset[str] | None) -> tuple[str, ...] | None:
+def _sorted_names(names: frozenset[str] | None) -> tuple[str, ...] | None:
     return None if names is None else tuple(sorted(names))
 
 

@@ -52,7 +52,7 @@ class _Held:
 
     contact: Contact
     owned: OwnedEpoch
-    bell: HeldPoll
+    held_poll: HeldPoll
     begun_mono_s: float
     wait_s: float
 
@@ -116,13 +116,13 @@ class Admission:
         self._runner.request_turn()
         may_wait = contact.complete and self._held_polls < MAX_HELD_POLLS  # the next poll completes a partial list
         wait_s = min(message.wait_s, self._longest_s) if may_wait else 0.0
-        bell = owned.workers.polls.hold(worker)
+        held_poll = owned.workers.polls.hold(worker)
         self._held_polls += 1
         try:
-            listing = await self._hold_poll(_Held(contact, owned, bell, mono_s, wait_s))
+            listing = await self._hold_poll(_Held(contact, owned, held_poll, mono_s, wait_s))
         finally:
             self._held_polls -= 1
-            owned.workers.polls.release(worker, bell)
+            owned.workers.polls.release(worker, held_poll)
         owned.workers.record_answer(contact, listing.keys)
         return self._reply(owned, listing, owned.outputs.take_unsent(worker), relist=not contact.known)
 
@@ -190,10 +190,10 @@ class Admission:
 
     async def _hold_poll(self, held: _Held) -> Listing:
         """Hold a poll until it must respond and return its listing; also resume attempts and flag corrupt targets."""
-        contact, owned, bell = held.contact, held.owned, held.bell
+        contact, owned, held_poll = held.contact, held.owned, held.held_poll
         resumed = False
         while True:
-            bell.changed.clear()
+            held_poll.changed.clear()
             listing = await self._listing(contact.worker, contact, contact.held)
             self._report_corrupt_targets(listing.altered, owned)
             if listing.resumed and not resumed:
@@ -202,11 +202,11 @@ class Admission:
             already_sent = owned.workers.last_answer(contact.worker)
             longest_s = hold_s(listing, already_sent, wait_s=held.wait_s, repeat_s=self._timing.repeat_s)
             left_s = held.begun_mono_s + longest_s - self._clock.mono_s()
-            if left_s <= 0 or bell.due or owned.ended or owned.outputs.has_unsent(contact.worker):
+            if left_s <= 0 or held_poll.due or owned.ended or owned.outputs.has_unsent(contact.worker):
                 return listing
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(left_s):
-                    await bell.changed.wait()
+                    await held_poll.changed.wait()
 
     def _report_corrupt_targets(self, altered: Sequence[AttemptKey], owned: OwnedEpoch) -> None:
         """Report corrupt targets so that another voter takes over, and delay claiming those runs again."""

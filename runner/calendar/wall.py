@@ -32,7 +32,7 @@ def matching_day(expression: Expression, from_day: int) -> int | None:
         before = date(year, month, 1).toordinal() - EPOCH_ORDINAL - 1
         if before >= last_day:
             break
-        days = expression.days[kind_index(_length(year, month), (before + 1 + EPOCH_WEEKDAY) % 7)]
+        days = expression.days[kind_index(_days_in_month(year, month), (before + 1 + EPOCH_WEEKDAY) % 7)]
         index = bisect_left(days, from_day - before)
         if index < len(days):
             found = before + days[index]
@@ -95,5 +95,5 @@ def _months(expression: Expression, since: date) -> Iterator[tuple[int, int]]:
         yield from ((year, month) for month in expression.months)
 
 
-def _length(year: int, month: int) -> int:
+def _days_in_month(year: int, month: int) -> int:
     return 28 if month == FEBRUARY and not isleap(year) else MONTH_DAYS[month - 1]

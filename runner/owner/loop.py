@@ -68,7 +68,7 @@ class Loop:
         self._steps = 0
         self._turning = False
         self._wake_in = wake_in
-        self._had_room = True
+        self._had_space = True
         self._began_ms, self._began_mono_s = 0, 0.0
 
     @property
@@ -209,20 +209,20 @@ class Loop:
             budget=wants.budget,
             watching=watching,
             could_move=can_transfer(status),
-            has_room=self._has_room(status),
+            has_room=self._check_disk_space(status),
             away=tuple(each.name for each in status.voters if not each.connected),
         )
         return plan_turn(entries, view, owned, now, self._timing)
 
-    def _has_room(self, status: Status) -> bool:
+    def _check_disk_space(self, status: Status) -> bool:
         """Return whether there is disk space for new work, and log when that changes."""
-        had, self._had_room = self._had_room, has_disk_space(status)
-        if self._had_room is not had:
+        had, self._had_space = self._had_space, has_disk_space(status)
+        if self._had_space is not had:
             short = [each.name for each in status.voters if each.low]
             _log.warning(
-                "disk space recovered" if self._had_room else "disks nearly full: not starting new work", low=short
+                "disk space recovered" if self._had_space else "disks nearly full: not starting new work", low=short
             )
-        return self._had_room
+        return self._had_space
 
     def _update_time(self, owned: OwnedEpoch) -> TimeEstimate:
         """Refresh the epoch's time estimate, and log any change in clock state."""

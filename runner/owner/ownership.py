@@ -61,9 +61,9 @@ class Ownership:
 
         Blocks: for at most `drain_s`, one turn and `TRANSFER_S`.
         """
-        was_standing, self._eligible = self._eligible, False
+        was_eligible, self._eligible = self._eligible, False
         self._elected.clear()
-        if was_standing:
+        if was_eligible:
             await self._drain()
         self._loop.end()
         await self._idle.wait()
@@ -77,11 +77,11 @@ class Ownership:
         if owned is None or has_successor(self._node.status()):
             return
         self._loop.wind_down()
-        is_said = False
+        is_logged = False
         until_mono_s = self._clock.mono_s() + self._timing.drain_s
         while not (owned.ended or owned.waited_for == 0 or has_successor(self._node.status())):
-            if owned.waited_for is not None and not is_said:
-                is_said = True
+            if owned.waited_for is not None and not is_logged:
+                is_logged = True
                 _log.info("draining", why="no other voter can take over", open=owned.waited_for)
             if self._clock.mono_s() >= until_mono_s:
                 _log.warning("not drained", open=owned.waited_for, after_s=self._timing.drain_s)

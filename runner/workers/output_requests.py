@@ -24,7 +24,7 @@ class _PendingRequest:
     worker: str
     wanted: OutputWanted
     answer: asyncio.Future[OutputPiece]
-    is_told: bool = False
+    is_sent: bool = False
 
 
 @dataclass(slots=True)
@@ -72,13 +72,13 @@ class OutputRequests:
 
     def has_unsent(self, worker: str) -> bool:
         """Whether there are unsent requests for a worker."""
-        return any(each.worker == worker and not each.is_told for each in self._open.values())
+        return any(each.worker == worker and not each.is_sent for each in self._open.values())
 
     def take_unsent(self, worker: str) -> list[OutputWanted]:
         """Return a worker's unsent requests and mark them as sent."""
-        news = [each for each in self._open.values() if each.worker == worker and not each.is_told]
+        news = [each for each in self._open.values() if each.worker == worker and not each.is_sent]
         for each in news:
-            each.is_told = True
+            each.is_sent = True
         return [each.wanted for each in news]
 
     def answered(self, worker: str, pieces: Iterable[OutputPiece]) -> None:

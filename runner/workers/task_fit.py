@@ -84,8 +84,8 @@ def unserved(pool: str, namespace: str, serving: Collection[str], drained: Colle
         drained: names of workers that receive no new runs.
     """
     if not serving:
-        help_it = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
-        words = f"no connected worker serves pool {pool} for namespace {namespace}: {help_it}"
+        fix = f"start one that does, or invite one with `fencepost worker add NAME --pools {pool}`"
+        words = f"no connected worker serves pool {pool} for namespace {namespace}: {fix}"
     elif all(is_named(each, drained) for each in serving):
         which = ", ".join(islice(serving, _MAX_LISTED))
         words = (

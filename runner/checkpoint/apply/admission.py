@@ -74,7 +74,7 @@ def claim(commit: Commit, op: ClaimOp) -> OpResult:
         digest=run.digest if notification is None else target_digest(notification),
         authorities=frozenset(op.authorities),
         namespace=run.namespace,
-        namespaces=_set(op.namespaces),
+        namespaces=_optional_set(op.namespaces),
         timeout_ms=None if endpoint is None else endpoint.spec.timeout_ms,
         kind=kind_needed(run.needs, run.endpoint),
     )
@@ -119,8 +119,8 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
         stored=binding_of(commit.head, run, attempt),
         reservation=op.reservation,
         token=fencing_token(commit.head.generation, counter),
-        pools=_set(op.pools),
-        namespaces=_set(op.namespaces),
+        pools=_optional_set(op.pools),
+        namespaces=_optional_set(op.namespaces),
     )
     retired = commit.cache.is_retired(attempt.worker, attempt.incarnation)
     frozen = commit.head.frozen and not run.is_notice
@@ -191,7 +191,7 @@ def _may_take_slot(commit: Commit, run: Run) -> bool:
     return has_slot and commit.cache.line(run.schedule_id).beside < concurrency_limit(schedule.spec)
 
 
-def _set(names: tuple[str, ...] | None) -> frozenset[str] | None:
+def _optional_set(names: tuple[str, ...] | None) -> frozenset[str] | None:
     return None if names is None else frozenset(names)
 
 

@@ -19,7 +19,7 @@ _NEWEST: Final = (
     "SELECT at_ms, actor, evidence FROM events WHERE op = 'freeze' ORDER BY revision DESC, ordinal DESC LIMIT 1"
 )
 _ENDED: Final = f"SELECT at_ms FROM events WHERE {schema.CHANGES} AND op = 'unfreeze' AND revision > newest.revision ORDER BY revision LIMIT 1"  # noqa: S608 -- constants of this package
-_FELL_INTO: Final = (
+_OVERLAPS_LAST_FREEZE: Final = (
     f"SELECT at_ms <= :last AND :first <= ({_ENDED}) FROM"  # noqa: S608 -- constants of this package
     " (SELECT revision, at_ms FROM events WHERE op = 'freeze' ORDER BY revision DESC LIMIT 1) AS newest"
 )
@@ -60,7 +60,7 @@ def freeze_of(db: sqlite3.Connection) -> Freeze | None:
 
 def overlaps_last_freeze(db: sqlite3.Connection, first_ms: int, last_ms: int) -> bool:
     """Return whether a time range overlaps the latest freeze, provided that freeze has ended."""
-    found = db.execute(_FELL_INTO, {"first": first_ms, "last": last_ms}).fetchone()
+    found = db.execute(_OVERLAPS_LAST_FREEZE, {"first": first_ms, "last": last_ms}).fetchone()
     return found is not None and bool(found[0])
 
 

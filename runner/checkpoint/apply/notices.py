@@ -107,8 +107,8 @@ def expect_deadline(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expec
 def on_missed(commit: Commit, schedule: Schedule, first_ms: int, last_ms: int, count: int) -> None:
     """Mark the schedule unhealthy and notify rules of occurrences that were skipped for being too late."""
     whose, until_ms = (schedule.spec.namespace, schedule.spec.name), None if count == 1 else last_ms
-    is_heard = bool(commit.cache.rules(schedule.spec.namespace))  # reading the audit log forces a flush
-    reason = FROZEN if is_heard and overlaps_last_freeze(commit.tables, first_ms, last_ms) else None
+    has_rules = bool(commit.cache.rules(schedule.spec.namespace))  # reading the audit log forces a flush
+    reason = FROZEN if has_rules and overlaps_last_freeze(commit.tables, first_ms, last_ms) else None
     _mark_unhealthy(commit, schedule, News("missed", *whose, commit.now_ms, None, first_ms, until_ms, count, reason))
 
 

@@ -58,14 +58,14 @@ def write_transition(
     """
     status = runs_of.conclude(after)
     became = None if status.state is run.state else status.state.value
-    is_told = False
+    is_audited = False
     known = len(before.attempts)
     for at, attempt in enumerate(after.attempts):
         earlier = before.attempts[at] if at < known else None
         if attempt != earlier:
-            is_told |= put_attempt(commit, earlier, attempt, cause, became)
+            is_audited |= put_attempt(commit, earlier, attempt, cause, became)
     _put_run(commit, run, after, status, least_pause_ms)
-    if became is not None and not is_told:
+    if became is not None and not is_audited:
         commit.event(cause, run_id=run.run_id, from_state=run.state.value, to_state=became)
     return status
 

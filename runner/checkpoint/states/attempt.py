@@ -140,13 +140,13 @@ _ATTEST_GUARDS = (
 )
 _SAME_LEDGER = (Reason.LEDGER_DIFFERS, Reason.GENERATION_DIFFERS)
 _SAME_LEDGER_AND_EXECUTION = (*_SAME_LEDGER, Reason.EXECUTION_DIFFERS)
-_SAME_LIFE = (*_SAME_LEDGER, Reason.INCARNATION_DIFFERS)
-_ITS_LEDGER = (Reason.LEDGER_DIFFERS,)
-_TIME_IS_OVER = (Reason.MAY_BE_ANSWERED,)
+_SAME_INCARNATION = (*_SAME_LEDGER, Reason.INCARNATION_DIFFERS)
+_LEDGER_MATCHES = (Reason.LEDGER_DIFFERS,)
+_NOT_IN_FLIGHT = (Reason.MAY_BE_ANSWERED,)
 _RESULT = (_SUCCEEDED, _FAILED)
 
 _LATE: Final[dict[Pair, Row]] = {(state, report): Keep() for state in (_UNKNOWN, *TERMINAL) for report in REPORTS}
-_PERMIT_STANDS: Final[dict[Pair, Row]] = {(state, Fence): Answer(PermitExists(state)) for state in _PERMITTED}
+_FENCE_AFTER_PERMIT: Final[dict[Pair, Row]] = {(state, Fence): Answer(PermitExists(state)) for state in _PERMITTED}
 _ADMITTED_BEFORE: Final[dict[Pair, Row]] = {
     (state, Admit): Answer(Denied(Reason.ALREADY_PERMITTED, state)) for state in _PERMITTED
 }
@@ -160,7 +160,7 @@ MOVES: Final = MappingProxyType[Pair, Row](
     {
         # Late reports are kept as evidence, unless an entry below overrides that.
         **_LATE,
-        **_PERMIT_STANDS,
+        **_FENCE_AFTER_PERMIT,
         **_ADMITTED_BEFORE,
         **_RESTORED,
         (None, Claim): Move((_CLAIMED,), _CLAIM_GUARDS),
@@ -180,29 +180,31 @@ MOVES: Final = MappingProxyType[Pair, Row](
         (_ACCEPTED, Finish): Move(_RESULT, _SAME_LEDGER),
         (_CANCELLING, Finish): Move(_RESULT, _SAME_LEDGER),  # completion won
         (_UNKNOWN, Finish): Move(_RESULT, _SAME_LEDGER),
-        (_ADMITTED, Forfeit): Move((_FAILED,), _SAME_LIFE),
-        (_UNKNOWN, Forfeit): Move((_FAILED,), _SAME_LIFE),
-        (_CANCELLING, Forfeit): Move((_CANCELLED,), _SAME_LIFE),
-        (_CANCELLING, ConfirmStopped): Move((_CANCELLED,), _SAME_LIFE),  # incarnation matters only if unconsumed
+        (_ADMITTED, Forfeit): Move((_FAILED,), _SAME_INCARNATION),
+        (_UNKNOWN, Forfeit): Move((_FAILED,), _SAME_INCARNATION),
+        (_CANCELLING, Forfeit): Move((_CANCELLED,), _SAME_INCARNATION),
+        (_CANCELLING, ConfirmStopped): Move((_CANCELLED,), _SAME_INCARNATION),  # incarnation matters only if unconsumed
         # A late 2xx for a delivery that was presumed lost, while no other attempt is in flight.
         (_FAILED, Finish): Move((_SUCCEEDED,), (Reason.NOT_AWAITED, *_SAME_LEDGER)),
         **{(state, HandOver): Move((state,), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
         # A delivery is never Unknown: after its timeout it cannot be running, so it fails.
         **{
-            (state, lost): Move((_UNKNOWN, _FAILED), (*guards, *_TIME_IS_OVER))
+            (state, lost): Move((_UNKNOWN, _FAILED), (*guards, *_NOT_IN_FLIGHT))
             for state in (_ADMITTED, _ACCEPTED)
-            for lost, guards in ((CannotTell, _ITS_LEDGER), (Lose, ()))
+            for lost, guards in ((CannotTell, _LEDGER_MATCHES), (Lose, ()))
         },
         **{(state, Quiet): Move((_UNKNOWN, _QUIESCED, _FAILED), _SAME_LEDGER) for state in (_ADMITTED, _ACCEPTED)},
         (_UNKNOWN, Quiet): Move((_QUIESCED,), (*_SAME_LEDGER, Reason.HELD)),
         (_CANCELLING, Quiet): Move((_CANCELLED,), _SAME_LEDGER),
-        (_CANCELLING, CannotTell): Move((_CANCELLING, _CANCELLED), (*_ITS_LEDGER, *_TIME_IS_OVER)),  # else unresolved
-        (_CANCELLING, Lose): Move((_CANCELLING, _CANCELLED), _TIME_IS_OVER),
+        (_CANCELLING, CannotTell): Move(
+            (_CANCELLING, _CANCELLED), (*_LEDGER_MATCHES, *_NOT_IN_FLIGHT)
+        ),  # else unresolved
+        (_CANCELLING, Lose): Move((_CANCELLING, _CANCELLED), _NOT_IN_FLIGHT),
         (_UNKNOWN, Attest): Move((_QUIESCED,), _ATTEST_GUARDS),
         (_CANCELLING, Attest): Move((_QUIESCED,), _ATTEST_GUARDS),  # only once it is unresolved
         # Not after the worker reported `cannot_tell`: that is final, and the poll may be stale.
         (_UNKNOWN, Resume): Move((_ADMITTED, _ACCEPTED), (*_SAME_LEDGER, Reason.OUT_OF_SIGHT, Reason.RELEASED)),
-        **{(state, Resume): Move((state,), _ITS_LEDGER) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
+        **{(state, Resume): Move((state,), _LEDGER_MATCHES) for state in (_ADMITTED, _ACCEPTED, _CANCELLING)},
     }
 )
 

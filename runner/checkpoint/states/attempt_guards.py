@@ -71,8 +71,8 @@ def _may_be_in_flight(attempt: Attempt, _: Command, __: Facts, now_ms: int) -> b
 def _is_other_incarnation(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:
     """Return whether another incarnation claims that the permit was never consumed, which it cannot prove."""
     never_consumed = isinstance(report, Forfeit) or (isinstance(report, ConfirmStopped) and not report.consumed)
-    same_life = is_from_its_ledger(attempt, report, facts) and report.incarnation == attempt.incarnation
-    return never_consumed and not same_life
+    same_incarnation = is_from_its_ledger(attempt, report, facts) and report.incarnation == attempt.incarnation
+    return never_consumed and not same_incarnation
 
 
 def _is_not_awaited(attempt: Attempt, report: Report, facts: Facts, _: int) -> bool:

@@ -29,14 +29,14 @@ def retry_delay_ms(run: Run, attempts: Sequence[Attempt]) -> int:
     recent = [attempt for attempt in attempts if attempt.n > run.reopened_after]
     if not recent:
         return 0
-    in_vain = 0
+    unlaunched = 0
     for attempt in reversed(recent):
         if was_launched(attempt):
             break
-        in_vain += 1
-    if in_vain:
+        unlaunched += 1
+    if unlaunched:
         # The exponent is bounded before it is used: a run that was fenced for an hour has many attempts.
-        return min(UNLAUNCHED_DELAY_MS << min(in_vain - 1, 6), MAX_UNLAUNCHED_DELAY_MS)
+        return min(UNLAUNCHED_DELAY_MS << min(unlaunched - 1, 6), MAX_UNLAUNCHED_DELAY_MS)
     steps = min(sum(was_launched(attempt) for attempt in recent) - 1, _MOST_STEPS)
     longest_ms = min(run.max_backoff_ms, MAX_BACKOFF_MS)
     grown_ms: int = run.backoff_ms * run.factor_milli**steps // 1_000**steps

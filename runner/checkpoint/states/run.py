@@ -151,7 +151,7 @@ MOVES: Final = MappingProxyType[tuple[RunState, type[Command]], tuple[RunState, 
     }
 )
 
-_AS_ITS_LAST: Final = {
+_STATUS_BY_LAST_ATTEMPT: Final = {
     AttemptState.CLAIMED: RunStatus(_ACTIVE),
     AttemptState.ADMITTED: RunStatus(_ACTIVE),
     AttemptState.ACCEPTED: RunStatus(_ACTIVE),
@@ -219,7 +219,7 @@ def _is_forbidden(history: RunHistory, command: Command) -> bool:
 
 def _status_from_last_attempt(history: RunHistory, last: Attempt) -> RunStatus:
     """Derive an uncancelled run's status from its last attempt; Pending if another attempt is allowed."""
-    if (status := _AS_ITS_LAST.get(last.state)) is not None:
+    if (status := _STATUS_BY_LAST_ATTEMPT.get(last.state)) is not None:
         return status
     match last.state:
         case AttemptState.NOT_LAUNCHED | AttemptState.FAILED:

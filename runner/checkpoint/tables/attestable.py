@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import newest_of_attempt_ms
 from fencepost.runner.checkpoint.tables.schema import ATTESTABLE, OPEN
 
-_OF_ONE: Final = f"{ATTESTABLE} AND worker = ? AND incarnation = ? ORDER BY run_id, n LIMIT ?"
+_BY_INCARNATION: Final = f"{ATTESTABLE} AND worker = ? AND incarnation = ? ORDER BY run_id, n LIMIT ?"
 _AFTER: Final = (
     f"{ATTESTABLE} AND (worker, incarnation, run_id, n) > (?, ?, ?, ?) ORDER BY worker, incarnation, run_id, n"
 )
@@ -26,7 +26,7 @@ FIRST: Final[Cursor] = ("", "", "", 0)
 
 def attestable(db: sqlite3.Connection, worker: str, incarnation: str, limit: int) -> list[Attempt]:
     """Return one incarnation's attestable attempts, ordered by run and number."""
-    return list(queries.attempts_where(db, _OF_ONE, (worker, incarnation, limit)))
+    return list(queries.attempts_where(db, _BY_INCARNATION, (worker, incarnation, limit)))
 
 
 def each_attestable(db: sqlite3.Connection, after: Cursor = FIRST) -> Iterator[Attempt]:

@@ -41,7 +41,7 @@ _EXTEND_SKIP: Final = (
     " WHERE schedule_id = ? AND first_ms = ? AND reason = ? AND blocked_by IS ?"
 )
 _DROP_SKIP: Final = "DELETE FROM skips WHERE schedule_id = ? AND first_ms = ?"
-_DROP_LINE: Final = "DELETE FROM events WHERE revision = ? AND ordinal = ?"
+_DELETE_EVENT: Final = "DELETE FROM events WHERE revision = ? AND ordinal = ?"
 
 
 @dataclass(slots=True)
@@ -286,7 +286,7 @@ class Cache:
             self._changes.tallies[run.state] += 1
             self.count(run.schedule_id, run.state)
         if run.endpoint is not None:
-            self._count_tries(before, run)
+            self._update_in_flight(before, run)
         if run.run_id not in self._changes.new_runs:
             self._changes.runs.setdefault(run.run_id, before)
         self._cache_run(run, self._known.attempts[run.run_id])
@@ -335,7 +335,7 @@ class Cache:
         db = self.tables()
         db.execute(_DROP_SKIP, (skip.schedule_id, skip.first_ms))
         if with_line:
-            db.execute(_DROP_LINE, (skip.line_revision, skip.line_ordinal))
+            db.execute(_DELETE_EVENT, (skip.line_revision, skip.line_ordinal))
 
     def count(self, schedule_id: str, state: RunState, by: int = 1) -> None:
         """Count run transitions or skipped occurrences for metrics. One-off jobs have no series."""
@@ -350,7 +350,7 @@ class Cache:
         else:
             self._changes.routine_rows.append(row)
 
-    def _count_tries(self, before: Run, run: Run) -> None:
+    def _update_in_flight(self, before: Run, run: Run) -> None:
         """Update the in-flight count of a cached endpoint."""
         known = self._known.endpoints.get((run.namespace, run.endpoint or ""))
         if known is not None:

@@ -35,18 +35,18 @@ Served = Mapping[str, frozenset[str] | None]
 """Pools that workers in contact serve, each with the namespaces; None for all of them."""
 
 _NEXT_NAMESPACE: Final = "SELECT MIN(namespace) FROM runs WHERE state = 'Pending' AND pool = ? AND namespace > ?"
-_IS_THERE: Final = "SELECT 1 FROM runs WHERE state = 'Pending' AND pool = ? AND namespace = ? LIMIT 1"
+_HAS_PENDING: Final = "SELECT 1 FROM runs WHERE state = 'Pending' AND pool = ? AND namespace = ? LIMIT 1"
 _NEXT_SCHEDULE: Final = (
     "SELECT MIN(waits.schedule_id) FROM runs AS waits"
     " WHERE waits.state = 'Pending' AND waits.beside = 0 AND waits.pool = :pool AND waits.namespace = :namespace"
     " AND waits.schedule_id > "
 )
-_DONE_HERE: Final = "instr(:does, char(10) || IFNULL(runs.needs, '') || char(10)) > 0"
+_SUPPORTED: Final = "instr(:does, char(10) || IFNULL(runs.needs, '') || char(10)) > 0"
 _CALL: Final = (
     f"CASE WHEN runs.needs IS NOT NULL AND runs.needs NOT IN ('{REMOTE}', '{POD}')"
     " THEN (SELECT target FROM payloads WHERE payloads.digest = runs.digest) END"
 )
-_FIRST_IN_LINE: Final = (
+_QUEUE_HEAD: Final = (
     f"SELECT line.run_id FROM runs AS line WHERE line.schedule_id = heads.schedule_id AND {IN_LINE}"
     " AND line.state = 'Pending' ORDER BY line.run_id LIMIT 1"
 )
@@ -58,15 +58,15 @@ _HEADS: Final = f"""
     SELECT heads.schedule_id, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM heads JOIN schedules ON schedules.schedule_id = heads.schedule_id
-    LEFT JOIN runs ON runs.run_id = COALESCE(schedules.slot_run_id, ({_FIRST_IN_LINE}))
-        AND runs.state = 'Pending' AND runs.not_before_ms <= :now_ms AND {_DONE_HERE}
+    LEFT JOIN runs ON runs.run_id = COALESCE(schedules.slot_run_id, ({_QUEUE_HEAD}))
+        AND runs.state = 'Pending' AND runs.not_before_ms <= :now_ms AND {_SUPPORTED}
         AND (runs.closing_ms IS NULL OR runs.closing_ms > :now_ms)
         AND NOT EXISTS (SELECT 1 FROM attempts WHERE attempts.run_id = runs.run_id AND {HOLDING})
         AND (SELECT COUNT(*) FROM runs AS other WHERE other.schedule_id = heads.schedule_id AND {BESIDE})
             < schedules.beside_limit
     WHERE heads.schedule_id IS NOT NULL"""
 _CONCURRENT: Final = f"""
-    SELECT runs.not_before_ms, {_DONE_HERE}, runs.run_id, runs.namespace, runs.pool,
+    SELECT runs.not_before_ms, {_SUPPORTED}, runs.run_id, runs.namespace, runs.pool,
         {NEXT_ATTEMPT}, runs.needs, {_CALL}
     FROM runs
     WHERE runs.state = 'Pending' AND runs.beside = 1 AND runs.endpoint IS NULL
@@ -265,5 +265,5 @@ def _namespaces(db: sqlite3.Connection, pool: str, only: frozenset[str] | None, 
             latest = found
     else:
         for namespace in sorted(only):
-            if namespace > latest and db.execute(_IS_THERE, (pool, namespace)).fetchone() is not None:
+            if namespace > latest and db.execute(_HAS_PENDING, (pool, namespace)).fetchone() is not None:
                 yield namespace

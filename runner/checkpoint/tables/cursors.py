@@ -6,8 +6,8 @@ from typing import Final, Self
 
 from fencepost.runner.checkpoint.records import Event, Run, SkipRange
 
-_RUN_MARK: Final = re.compile(r"(-?[0-9]{1,15})\.([01])\.([A-Za-z0-9-]{1,64})", re.ASCII)
-_EVENT_MARK: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?", re.ASCII)
+_RUN_CURSOR: Final = re.compile(r"(-?[0-9]{1,15})\.([01])\.([A-Za-z0-9-]{1,64})", re.ASCII)
+_EVENT_CURSOR: Final = re.compile(r"([0-9]{1,18})(?:\.([0-9]{1,9}))?", re.ASCII)
 
 
 class InvalidCursor(Exception):
@@ -39,7 +39,7 @@ class RunCursor:
     @classmethod
     def read(cls, text: str) -> Self:
         """Parse a cursor, or raise `InvalidCursor`."""
-        found = _RUN_MARK.fullmatch(text)
+        found = _RUN_CURSOR.fullmatch(text)
         if found is None:
             raise InvalidCursor(text)
         return cls(int(found[1]), int(found[2]), found[3])
@@ -71,7 +71,7 @@ class EventCursor:
     @classmethod
     def read(cls, text: str) -> Self:
         """Parse a cursor, or raise `InvalidCursor`."""
-        found = _EVENT_MARK.fullmatch(text)
+        found = _EVENT_CURSOR.fullmatch(text)
         if found is None:
             raise InvalidCursor(text)
         return cls(int(found[1]), int(found[2] or 0))

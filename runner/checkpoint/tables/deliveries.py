@@ -17,9 +17,9 @@ from fencepost.runner.checkpoint.tables.schema import SENDS_TO
 EndpointName = tuple[str, str]
 """Namespace and name."""
 
-_OF_ONE: Final = "runs.namespace = ? AND runs.endpoint = ? AND runs.state = ?"
-_NEWEST: Final = f"SELECT run_id FROM runs WHERE {_OF_ONE} AND run_id < ? ORDER BY run_id DESC LIMIT ?"
-_ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_OF_ONE} AND run_id >= ? ORDER BY run_id LIMIT ?"
+_BY_ENDPOINT: Final = "runs.namespace = ? AND runs.endpoint = ? AND runs.state = ?"
+_NEWEST: Final = f"SELECT run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id < ? ORDER BY run_id DESC LIMIT ?"
+_ENDED: Final = f"SELECT COALESCE(scheduled_for_ms, triggered_ms), run_id FROM runs WHERE {_BY_ENDPOINT} AND run_id >= ? ORDER BY run_id LIMIT ?"
 _SCHEDULES: Final = (
     f"SELECT {SCHEDULE_COLUMNS} FROM schedules INDEXED BY schedules_sending WHERE listens >= 0 AND namespace = ? AND deleted_ms IS NULL"
     f" AND {SENDS_TO} = ? AND json_extract(spec, '$.target.kind') = 'webhook' ORDER BY schedule_id"

@@ -20,7 +20,7 @@ class OpenAttempts:
     def __init__(self) -> None:
         self._known: dict[str, dict[AttemptKey, Attempt]] | None = None
         self._flushed: list[Attempt] = []
-        self._misses_none = False
+        self._may_cache = False
 
     def flushed(self, attempts: Iterable[Attempt]) -> None:
         """Buffer changes until their transaction commits."""
@@ -32,11 +32,11 @@ class OpenAttempts:
             for attempt in self._flushed:
                 _put(self._known, attempt)
         self._flushed.clear()
-        self._misses_none = True
+        self._may_cache = True
 
     def forget(self) -> None:
         """Invalidate the index until the next commit, which may include changes that are no longer buffered."""
-        self._known, self._misses_none = None, False
+        self._known, self._may_cache = None, False
         self._flushed.clear()
 
     def read(self, db: sqlite3.Connection) -> ByWorker:
@@ -46,7 +46,7 @@ class OpenAttempts:
         found: dict[str, dict[AttemptKey, Attempt]] = {}
         for attempt in queries.open_attempts(db):
             _put(found, attempt)
-        if self._misses_none:
+        if self._may_cache:
             self._known = found
         return found
 

@@ -16,7 +16,7 @@ Only = Literal["disabled", "troubled"]
 ONLY: Final[tuple[Only, ...]] = get_args(Only)
 
 _ALL: Final = "deleted_ms IS NULL AND listens = 0"
-_THAT: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "troubled_by IS NOT NULL AND enabled = 1"}
+_FILTERS: Final[dict[Only, str]] = {"disabled": "enabled = 0", "troubled": "troubled_by IS NOT NULL AND enabled = 1"}
 _MATCH: Final = "INSTR(namespace || '/' || name, ?) > 0"
 _SKIPS: Final = (
     "SELECT last_ms, count FROM skips WHERE schedule_id = ?"
@@ -49,13 +49,13 @@ def page(
         match: a substring of NAMESPACE/NAME.
     """
     kind = "listens > 0" if rules else "listens = 0"  # matches the partial index
-    where = ["deleted_ms IS NULL", kind, "(namespace, name) > (?, ?)", *([] if only is None else [_THAT[only]])]
+    where = ["deleted_ms IS NULL", kind, "(namespace, name) > (?, ?)", *([] if only is None else [_FILTERS[only]])]
     values: list[object] = list(after)
     if match:
         where.append(_MATCH)
         values.append(match)
     if namespaces is not None:
-        where.append(_among(namespaces))
+        where.append(_namespace_condition(namespaces))
         values += sorted(namespaces)
     # Without the hint, a namespace filter makes SQLite scan that namespace's one-off jobs.
     table = "schedules" if rules or only == "troubled" else "schedules INDEXED BY schedules_listed"
@@ -65,8 +65,8 @@ def page(
 
 def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str) -> tuple[int, int, int]:
     """Count all, disabled and unhealthy matching schedules, using only an index."""
-    sums = ", ".join(f"IFNULL(SUM({_THAT[only]}), 0)" for only in ONLY)
-    among = "" if namespaces is None else f" AND {_among(namespaces)}"
+    sums = ", ".join(f"IFNULL(SUM({_FILTERS[only]}), 0)" for only in ONLY)
+    among = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
     found = f"SELECT COUNT(*), {sums} FROM schedules INDEXED BY schedules_listed WHERE {_ALL} AND {_MATCH}{among}"
     counts: tuple[int, int, int] = db.execute(found, (match, *sorted(namespaces or ()))).fetchone()
     return counts
@@ -74,7 +74,7 @@ def count(db: sqlite3.Connection, namespaces: Collection[str] | None, match: str
 
 def troubled(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[tuple[str, str, str]]:
     """Return the namespace, name and problem of enabled, unhealthy schedules."""
-    among = "" if namespaces is None else f" AND {_among(namespaces)}"
+    among = "" if namespaces is None else f" AND {_namespace_condition(namespaces)}"
     where = f"WHERE troubled_by IS NOT NULL AND enabled AND deleted_ms IS NULL{among} ORDER BY namespace, name LIMIT ?"
     return db.execute(
         f"SELECT namespace, name, troubled_by FROM schedules {where}", (*sorted(namespaces or ()), limit)
@@ -107,6 +107,6 @@ def recent(db: sqlite3.Connection, schedule_id: str, most: int) -> list[str]:
     return [state for _, state in reversed(newest)]
 
 
-def _among(namespaces: Collection[str]) -> str:
+def _namespace_condition(namespaces: Collection[str]) -> str:
     """Return a SQL `namespace IN (...)` condition with one placeholder per namespace."""
     return f"namespace IN ({', '.join('?' * len(namespaces))})"

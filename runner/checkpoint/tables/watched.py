@@ -25,7 +25,7 @@ _WATCHED: Final = (
     f" ({_RUN.format('ended_ms', 'Succeeded', 'DESC')}), ({_RUN.format('not_before_ms', 'Pending', 'ASC')}),"
     f" ({_DURATION}) FROM schedules"
 )
-_IN_TROUBLE: Final = "troubled_by IS NOT NULL AND enabled"
+_UNHEALTHY: Final = "troubled_by IS NOT NULL AND enabled"
 
 
 class Watched(Struct, frozen=True, gc=False):
@@ -63,7 +63,7 @@ def by_name(
 def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
     """Return enabled schedules and rules with a problem since their last success, ordered by name."""
     among, values = _namespace_filter(namespaces)
-    return _select(db, f"{_IN_TROUBLE} AND deleted_ms IS NULL{among}", (*values, limit))
+    return _select(db, f"{_UNHEALTHY} AND deleted_ms IS NULL{among}", (*values, limit))
 
 
 def schedules(db: sqlite3.Connection, namespaces: Collection[str] | None) -> int:

@@ -48,7 +48,7 @@ class RedeliveryRequest:
 
 
 @dataclass(frozen=True, slots=True)
-class _Stretch:
+class _MissedRange:
     """A missed range and the time from which it is redelivered."""
 
     schedule: Schedule
@@ -191,7 +191,7 @@ def _select(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Princip
     since_ms = max(asked.since_ms, UUID(asked.after).int >> 80 if asked.after else 0)  # an ID starts with its time
     runs = deliveries.ended(db, asked.endpoint, states, since_ms, asked.after, MAX_WAITING + 1)
     stretches = [
-        _Stretch(schedule, skip, max(skip.first_ms, since_ms, (schedule.pruned_before_ms or 0) + 1))
+        _MissedRange(schedule, skip, max(skip.first_ms, since_ms, (schedule.pruned_before_ms or 0) + 1))
         for schedule in deliveries.schedules_to(db, asked.endpoint)
         for skip in deliveries.missed(db, schedule.schedule_id, since_ms)
     ]
@@ -201,7 +201,7 @@ def _select(db: sqlite3.Connection, asked: RedeliveryRequest, principal: Princip
 
 
 def _take_oldest(
-    runs: Sequence[tuple[int, str]], stretches: Sequence[_Stretch], cluster_id: str, after: str
+    runs: Sequence[tuple[int, str]], stretches: Sequence[_MissedRange], cluster_id: str, after: str
 ) -> Steps[Selection]:
     """Select the oldest runs and missed occurrences beyond the run ID `after` that fit into one operation.
 
@@ -209,11 +209,11 @@ def _take_oldest(
     Deliveries with the same time stay in one batch, unless they alone exceed it.
     """
 
-    def id_of(each: _Stretch, at_ms: int) -> str:
+    def id_of(each: _MissedRange, at_ms: int) -> str:
         """Return the ID that a missed occurrence's run will have."""
         return ids.run_id(cluster_id, each.schedule.schedule_id, instant_text(at_ms), at_ms)
 
-    missed: list[tuple[_Stretch, list[int]]] = []
+    missed: list[tuple[_MissedRange, list[int]]] = []
     unclear: list[SkipRange] = []
     for each in stretches:
         instants = yield from _instants(each, MAX_WAITING + 2)
@@ -239,7 +239,7 @@ def _take_oldest(
     return Selection(tuple(run_id for _, run_id in runs), tuple(ops), more_from_ms, tuple(unclear), cursor)
 
 
-def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
+def _instants(each: _MissedRange, most: int) -> Steps[list[int] | None]:
     """Return up to `most` times of a missed range; None if the current definition does not reproduce it."""
     row, skip = each.schedule, each.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
@@ -257,7 +257,7 @@ def _instants(each: _Stretch, most: int) -> Steps[list[int] | None]:
     return found
 
 
-def _split_range(each: _Stretch, instants: Sequence[int]) -> Steps[MissedInstants]:
+def _split_range(each: _MissedRange, instants: Sequence[int]) -> Steps[MissedInstants]:
     """Split a missed range into these occurrences and the remainder."""
     row, skip = each.schedule, each.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)

@@ -46,9 +46,9 @@ _FAMILIES: Final = {
         "Schedules omitted from this scrape: the last healthy ones by name. Raise the limit with ?schedules=N.",
     ),
 }
-_ALWAYS: Final = (RunState.SUCCEEDED, RunState.FAILED)
+_ALWAYS_EXPORTED: Final = (RunState.SUCCEEDED, RunState.FAILED)
 """Exported even at zero, so that the first run shows as an increase."""
-_SELDOM: Final = tuple(state for state in RunState if state in COUNTED and state not in _ALWAYS)
+_EXPORTED_IF_NONZERO: Final = tuple(state for state in RunState if state in COUNTED and state not in _ALWAYS_EXPORTED)
 
 
 def exposition(form: StatusForm, drained: Collection[str], employed: Collection[str], wall_ms: int) -> bytes:
@@ -131,9 +131,9 @@ class _Series:
                 expected.append(f"{_EXPECTED}{{{whose}}} {each.expected_ms / 1000}\n")
             late_ms = 0 if each.due_ms is None else max(0, self._wall_ms - each.due_ms)
             lateness.append(f"{_LATENESS}{{{whose}}} {late_ms / 1000}\n")
-            for state in (*_ALWAYS, *_SELDOM):
+            for state in (*_ALWAYS_EXPORTED, *_EXPORTED_IF_NONZERO):
                 count = self._counts.get((each.schedule_id, state), 0)
-                if count or state in _ALWAYS:
+                if count or state in _ALWAYS_EXPORTED:
                     runs.append(f'{_RUNS}{{{whose},state="{state.value}"}} {count}\n')
 
     def text(self, schedules: int) -> bytes:

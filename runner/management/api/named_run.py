@@ -59,7 +59,7 @@ class _Search:
 
     def __init__(self, db: sqlite3.Connection, ending: str, principal: Principal, answer: Query) -> None:
         """Scan the few unfinished runs first, so that none is missed by finishing during the search."""
-        self._ending, self._principal, self._answer = ending, principal, answer
+        self._suffix, self._principal, self._answer = ending, principal, answer
         self._matches: set[str] = set()
         self._left = [state for state in RunState if state in TERMINAL]
         self._before: str | None = None
@@ -74,25 +74,25 @@ class _Search:
         self._before = ids[-1] if len(ids) == AT_ONCE else None
         if self._before is None:
             self._left.pop(0)
-        return self._further() if self._left else self._answered(db)
+        return self._continue_search() if self._left else self._answer_match(db)
 
     def _add_suffix_matches(self, ids: Iterable[str]) -> None:
-        self._matches.update(each for each in ids if each.endswith(self._ending))
+        self._matches.update(each for each in ids if each.endswith(self._suffix))
 
-    def _further(self) -> Steps[Read]:
+    def _continue_search(self) -> Steps[Read]:
         """Pause for one step, then return the read that continues the search."""
         yield  # to the event loop
         return Read(self.look)
 
-    def _answered(self, db: sqlite3.Connection) -> object:
+    def _answer_match(self, db: sqlite3.Connection) -> object:
         """Answer for the only visible match, or for the suffix itself if there is none; raise 409 if ambiguous."""
         runs = [run for each in sorted(self._matches) if (run := queries.run(db, each)) is not None]
         seen = [run for run in runs if may_access(self._principal, run.namespace)]
         if len(seen) <= 1:
-            return self._answer(db, seen[0].run_id if seen else self._ending)
+            return self._answer(db, seen[0].run_id if seen else self._suffix)
         named = "; ".join(map(_describe_run, seen[:MOST_NAMED]))
         more = f"; and {len(seen) - MOST_NAMED} more" if len(seen) > MOST_NAMED else ""
-        detail = f"{len(seen)} runs end in {self._ending}: {named}{more}. Give more digits."
+        detail = f"{len(seen)} runs end in {self._suffix}: {named}{more}. Give more digits."
         raise Problem(409, "Conflict", detail, "not_done")
 
 

@@ -3,7 +3,7 @@
 import unicodedata
 from typing import Final
 
-_UNSEEN: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Cs", "Zl", "Zp"})
+_INVISIBLE_CATEGORIES: Final = frozenset({"Cc", "Cf", "Cn", "Co", "Cs", "Zl", "Zp"})
 
 
 def is_one_plain_line(text: str) -> bool:
@@ -11,4 +11,4 @@ def is_one_plain_line(text: str) -> bool:
 
     Line breaks, escapes and bidirectional overrides could forge another record.
     """
-    return not any(unicodedata.category(letter) in _UNSEEN for letter in text)
+    return not any(unicodedata.category(letter) in _INVISIBLE_CATEGORIES for letter in text)

@@ -62,11 +62,11 @@ class Reader:
             if isinstance(found, Read):
                 found = await self.read(self._query(found))
                 continue
-            come_to = await self.work(partial(_advance, found))
-            if come_to is None:
+            result = await self.work(partial(_advance, found))
+            if result is None:
                 await asyncio.sleep(0)
             else:
-                (found,) = come_to
+                (found,) = result
         return found
 
     def _query(self, read: Read) -> Callable[[sqlite3.Connection], object]:

@@ -32,7 +32,7 @@ from fencepost.worker.protocol.targets import PodTarget
 MAX_ARGUMENT_DEPTH: Final = 32
 OURS: Final = "FENCEPOST_"
 
-_NOT_OF_A_WEBHOOK: Final = ("overlap", "max_concurrent", "queue_limit", "catch_up", "on_unknown")
+_NON_WEBHOOK_KEYS: Final = ("overlap", "max_concurrent", "queue_limit", "catch_up", "on_unknown")
 
 
 def spec_of(body: ScheduleBody, calendars: Calendars, schedule_id: str) -> ScheduleSpec:
@@ -97,7 +97,7 @@ def _target_of(body: ScheduleBody) -> Target:
             case TaskTarget():
                 check_call(target)
             case RemoteTarget():
-                _check_limit("remote", target.timeout_ms)
+                _check_timeout("remote", target.timeout_ms)
                 _check_body("remote", target.body)
             case PodTarget():
                 _check_pod(target)
@@ -107,7 +107,7 @@ def _target_of(body: ScheduleBody) -> Target:
 
 def _checked_webhook(body: ScheduleBody, target: WebhookTarget) -> WebhookTarget:
     """Return a webhook in its stored form; raises BadPolicy if it or a setting of its schedule is invalid."""
-    for key in _NOT_OF_A_WEBHOOK:
+    for key in _NON_WEBHOOK_KEYS:
         if getattr(body, key) is not None:
             words = "does not apply to webhooks, which are delivered concurrently until their deadline"
             raise BadPolicy((key,), f"{words}; leave it out")
@@ -140,7 +140,7 @@ def _check_body(kind: str, body: str) -> None:
         raise BadPolicy((kind, "body"), f"it is longer than {MAX_TARGET_BYTES // 2} bytes")
 
 
-def _check_limit(kind: str, timeout_ms: int | None) -> None:
+def _check_timeout(kind: str, timeout_ms: int | None) -> None:
     """Raise BadPolicy if a target's timeout exceeds MOST."""
     if timeout_ms is not None and timeout_ms > MOST:
         raise BadPolicy((kind, "timeout_ms"), f"{timeout_ms} is too large; the maximum is {MOST}")
@@ -148,7 +148,7 @@ def _check_limit(kind: str, timeout_ms: int | None) -> None:
 
 def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
     """Validate a task call. Only workers know whether the task exists and accepts the arguments."""
-    _check_limit("call", call.timeout_ms)
+    _check_timeout("call", call.timeout_ms)
     _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=allow_null)
     if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
         raise BadPolicy(("call", "args"), f"they are longer than {MAX_TARGET_BYTES} bytes; put them in a file")
@@ -156,7 +156,7 @@ def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
 
 def _check_pod(pod: PodTarget) -> None:
     """Raise `BadPolicy` if a pod cannot be stored or could start twice. Kubernetes validates the rest at launch."""
-    _check_limit("pod", pod.timeout_ms)
+    _check_timeout("pod", pod.timeout_ms)
     _check_argument(pod.spec or {}, MAX_ARGUMENT_DEPTH, ("pod", "spec"))
     _check_argument(pod.resources, MAX_ARGUMENT_DEPTH, ("pod", "resources"))
     if (violation := first_violation(pod)) is not None:
@@ -209,7 +209,7 @@ def check_command(command: CommandTarget) -> None:
             raise BadPolicy(("command", "env", name), f"{name[:60]!r} {words}")
     if command.cwd is not None and (not command.cwd or "\0" in command.cwd):
         raise BadPolicy(("command", "cwd"), "it is not a path")
-    _check_limit("command", command.timeout_ms)
+    _check_timeout("command", command.timeout_ms)
     if len(msgspec.msgpack.encode(command)) > MAX_TARGET_BYTES:
         words = f"argv and env are longer than {MAX_TARGET_BYTES} bytes; put them in a file"
         raise BadPolicy(("command",), words)

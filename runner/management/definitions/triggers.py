@@ -17,7 +17,7 @@ MAX_CARRIED: Final = 50_000
 """Maximum number of calendar dates copied into the schedules of one request."""
 SHOWN_CHARS: Final = 60
 
-_OF_A_CALENDAR: Final = ("timezone", "start", "end", "exclude", "dst_gap", "dst_fold", "jitter_ms")
+_CALENDAR_KEYS: Final = ("timezone", "start", "end", "exclude", "dst_gap", "dst_fold", "jitter_ms")
 
 T = TypeVar("T")
 Keys = tuple[str | int, ...]
@@ -87,7 +87,7 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
     if len(stated) + bool(body.manual) != 1:
         raise BadPolicy((), "write exactly one of cron, every, at and after, or several triggers, or manual = true")
     if body.manual:
-        _reject_settings(body, (*_OF_A_CALENDAR, "max_runs", "shadow"), "runs only manually")
+        _reject_settings(body, (*_CALENDAR_KEYS, "max_runs", "shadow"), "runs only manually")
         return Manual()
     if body.after is not None:
         return _after(body, body.after)
@@ -105,7 +105,7 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
 
 def _after(body: ScheduleBody, after: str) -> After:
     """Return the trigger of a schedule that runs after another one, which has no calendar of its own."""
-    _reject_settings(body, _OF_A_CALENDAR, f"runs after {after!r}")
+    _reject_settings(body, _CALENDAR_KEYS, f"runs after {after!r}")
     check_trigger(found := After(after), body.timezone)
     return found
 

@@ -35,7 +35,7 @@ def _file_credential(db: sqlite3.Connection, who: Principal) -> CredentialForm:
 def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int) -> CredentialForm:
     """Describe a credential stored in the checkpoint, applying invitation and old-token expiry at `now_ms`."""
     is_late = row.invited is Invited.OPEN and now_ms >= row.invited_until_ms
-    older_goes_on = row.older_until_ms is not None and now_ms < row.older_until_ms
+    older_is_valid = row.older_until_ms is not None and now_ms < row.older_until_ms
     return CredentialForm(
         name=row.name,
         role=row.role,
@@ -46,7 +46,7 @@ def _replicated_credential(db: sqlite3.Connection, row: Credential, now_ms: int)
         added=instant_text(row.added_ms),
         by=row.added_by,
         joined=None if row.joined_ms is None else instant_text(row.joined_ms),
-        older_until=instant_text(row.older_until_ms) if older_goes_on and row.older_until_ms is not None else None,
+        older_until=instant_text(row.older_until_ms) if older_is_valid and row.older_until_ms is not None else None,
         invitation="ended" if is_late else row.invited.value,
         invited_until=instant_text(row.invited_until_ms),
         open_attempts=_open_attempts(db, row.name, row.role),

@@ -135,7 +135,7 @@ def _next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     sure = f"verify on {where} that the job has stopped."
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {sure}"
-    if all(_may_be_found_again(run, attempt) for attempt in uncertain):
+    if all(_may_be_recovered(run, attempt) for attempt in uncertain):
         return f"If its worker is down, restart it first: its report usually resolves this. Otherwise, {sure}"
     return f"A report from its worker can still resolve this. Otherwise, {sure}"
 
@@ -149,10 +149,10 @@ def _ended_with_its_process(run: Run, attempt: Attempt) -> bool:
     return is_call and attempt.last_word == GONE and attempt.reason != RESTORED
 
 
-def _may_be_found_again(run: Run, attempt: Attempt) -> bool:
+def _may_be_recovered(run: Run, attempt: Attempt) -> bool:
     """Return whether the job outlives its worker, so that a restarted worker may still recover its result."""
-    goes_on = run.needs in {REMOTE, POD} or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
-    return goes_on and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
+    outlives_worker = run.needs in {REMOTE, POD} or (run.needs is None and run.endpoint is None) or has_keeper(attempt)
+    return outlives_worker and attempt.reason == "worker_out_of_contact" and attempt.last_word is None
 
 
 def has_keeper(attempt: Attempt) -> bool:

@@ -93,8 +93,8 @@ def show_form(
         retry=_frozen_retry(run),
         holds_slot=run.holds_slot,
         created_at=instant_text(run.created_ms),
-        ended_at=_text(run.ended_ms if run.state in TERMINAL else None),
-        attempts=[_in_full(attempt) for attempt in attempts],
+        ended_at=_timestamp(run.ended_ms if run.state in TERMINAL else None),
+        attempts=[_attempt_details(attempt) for attempt in attempts],
         events=events,
         unknown_because=unknown_because(run, attempts),
         uncertainty=uncertainty(run, attempts),
@@ -109,7 +109,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         namespace=run.namespace,
         schedule=run.schedule,
         timezone=timezone,
-        scheduled_for=_text(run.scheduled_for_ms),
+        scheduled_for=_timestamp(run.scheduled_for_ms),
         run_id=run.run_id,
         run_state=run.state.value,
         attempt=attempt.n,
@@ -118,7 +118,7 @@ def unknown_form(run: Run, attempt: Attempt, since_ms: int | None, timezone: str
         superseded=deprecated.SUPERSEDED,
         worker=attempt.worker or None,
         incarnation=attempt.incarnation or None,
-        since=_text(since_ms),
+        since=_timestamp(since_ms),
         reason=attempt.reason,
         why=why_uncertain(run, attempt),
         permit=attempt.token,
@@ -162,7 +162,7 @@ def _occurrence(run: Run, timezone: str) -> _Occurrence:
         "schedule": run.schedule,
         "schedule_id": run.schedule_id,
         "timezone": timezone,
-        "scheduled_for": _text(run.scheduled_for_ms),
+        "scheduled_for": _timestamp(run.scheduled_for_ms),
         "triggered_at": UNSET if run.triggered_ms is None else instant_text(run.triggered_ms),
         "run_id": run.run_id,
         "idempotency_key": idempotency_key(run.schedule_id, run.occurrence),
@@ -186,14 +186,14 @@ def _launch(attempt: Attempt) -> _Launch:
         "epoch": attempt.epoch,
         "permit": attempt.token,
         "execution_id": attempt.execution_id,
-        "started_at": _text(attempt.started_ms),
-        "ended_at": _text(attempt.ended_ms),
+        "started_at": _timestamp(attempt.started_ms),
+        "ended_at": _timestamp(attempt.ended_ms),
         "exit_code": attempt.exit_code,
         "http_status": attempt.http_status,
     }
 
 
-def _in_full(attempt: Attempt) -> AttemptInFull:
+def _attempt_details(attempt: Attempt) -> AttemptInFull:
     """Build the detailed view of an attempt, including its output tail and evidence."""
     return AttemptInFull(
         **_launch(attempt),
@@ -202,7 +202,7 @@ def _in_full(attempt: Attempt) -> AttemptInFull:
         released=attempt.released,
         superseded=deprecated.SUPERSEDED,
         claimed_at=instant_text(attempt.claimed_ms),
-        admitted_at=_text(attempt.admitted_ms),
+        admitted_at=_timestamp(attempt.admitted_ms),
         tail=attempt.tail,
         evidence=evidence_lines(attempt),
         reports=describe_reports(attempt),
@@ -210,5 +210,5 @@ def _in_full(attempt: Attempt) -> AttemptInFull:
     )
 
 
-def _text(ms: int | None) -> str | None:
+def _timestamp(ms: int | None) -> str | None:
     return None if ms is None else instant_text(ms)

@@ -30,7 +30,7 @@ from fencepost.runner.schedule_spec import (
 from fencepost.worker.protocol import CommandTarget, RemoteTarget, TaskTarget, WebhookTarget
 from fencepost.worker.protocol.targets import PodTarget
 
-_ALIKE: Final = frozenset(ScheduleBody.__struct_fields__) & frozenset(ScheduleSpec.__struct_fields__)
+_SHARED_FIELDS: Final = frozenset(ScheduleBody.__struct_fields__) & frozenset(ScheduleSpec.__struct_fields__)
 
 _DEFAULT: Final = {field.name: field.default for field in msgspec.structs.fields(ScheduleForm)}
 _REQUIRED: Final = [field.name for field in msgspec.structs.fields(ScheduleForm) if field.required]
@@ -47,7 +47,7 @@ def body_of(spec: ScheduleSpec) -> ScheduleBody:
     parts = spec.trigger.triggers if isinstance(spec.trigger, AnyOf) else ()
     after = spec.trigger.schedule if isinstance(spec.trigger, After) else None
     simple = TriggerBody() if parts or isinstance(spec.trigger, After | Manual) else _trigger(spec.trigger)
-    alike = {name: getattr(spec, name) for name in _ALIKE} | {
+    alike = {name: getattr(spec, name) for name in _SHARED_FIELDS} | {
         "retry": retry_body(spec.retry),
         "catch_up": CatchUpBody(spec.catch_up.window_s, spec.catch_up.policy, spec.catch_up.limit),
         "queue_limit": spec.queue_limit if spec.overlap == "queue_all" else None,

@@ -30,7 +30,7 @@ from fencepost.runner.schedule_spec import After
 from fencepost.worker.protocol import WebhookTarget
 
 _WAS_DISABLED: Final = "the schedule was disabled then"
-_HAD_ALL: Final = "the schedule was disabled then, or had reached `max_runs`"
+_DISABLED_OR_MAX_RUNS: Final = "the schedule was disabled then, or had reached `max_runs`"
 _SKIPPED: Final = MappingProxyType(
     {
         "missed_window": "it missed its start time, and `catch_up` did not allow a late run",
@@ -112,7 +112,9 @@ def never_planned(form: ExplainedForm, row: Schedule, at_ms: int) -> WhyForm:
     if row.defined_ms is not None and at_ms <= row.defined_ms:
         says = f"the schedule was disabled, deleted or past its limits then; it was edited at {instant_text(row.defined_ms)}"
         return WhyForm(form.at, BEFORE_CREATION, None, says)
-    return WhyForm(form.at, *(("max_runs", None, _HAD_ALL) if row.has_run_out else ("disabled", None, _WAS_DISABLED)))
+    return WhyForm(
+        form.at, *(("max_runs", None, _DISABLED_OR_MAX_RUNS) if row.has_run_out else ("disabled", None, _WAS_DISABLED))
+    )
 
 
 def classified(form: WhyForm, head: Head, row: Schedule, verdict: Verdict) -> tuple[WhyForm, str | None]:

@@ -74,8 +74,8 @@ def test_a_rare_date_costs_a_step_for_each_month_that_could_hold_it(
         looked_at.append((year, month))
         return original(year, month)
 
-    original = wall._length
-    monkeypatch.setattr(wall, "_length", length)
+    original = wall._days_in_month
+    monkeypatch.setattr(wall, "_days_in_month", length)
     assert matching_day(parse(text), 20_000) is not None
     assert 0 < len(looked_at) <= months
 

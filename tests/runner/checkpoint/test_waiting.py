@@ -132,7 +132,7 @@ def test_every_step_of_a_look_is_a_seek() -> None:
     assert "runs_beside" in beside[0], "in order, and no further than the limit"
     plan = [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {waiting._HEADS}", values)]
     assert sum("(schedule_id=? AND beside=? AND apart=?)" in step for step in plan) == 2, "the line is not walked"
-    for statement, given in ((waiting._NEXT_NAMESPACE, ("p", "n")), (waiting._IS_THERE, ("p", "n"))):
+    for statement, given in ((waiting._NEXT_NAMESPACE, ("p", "n")), (waiting._HAS_PENDING, ("p", "n"))):
         plan += [row[3] for row in book.db.execute(f"EXPLAIN QUERY PLAN {statement}", given)]
     scans = [step for step in plan if step.startswith("SCAN") and step != "SCAN heads"]
     assert scans == []
