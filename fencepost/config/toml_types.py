@@ -15,7 +15,7 @@ from fencepost.worker.protocol.targets import NAME_PATTERN
 NAME_FORM: Final = "1 to 64 of a-z, 0-9, '.', '_', '-', beginning and ending with a letter or digit"
 
 # msgspec reports the problem and its path only as text.
-_ERROR: Final = re.compile(r"(?P<problem>.*?)(?: - at `(?P<path>[^`]*)`)?", re.DOTALL)
+_ERROR: Final = re.compile(r"(?P<problem>.*?)(?: - at (?P<in_key>`key` in )?`(?P<path>[^`]*)`)?", re.DOTALL)
 _PATH_STEP: Final = re.compile(r"\.(?P<key>[A-Za-z0-9_-]+)|\[(?P<index>[0-9]{1,9})\]")
 _FIELD: Final = re.compile(r"Object (?P<kind>contains unknown|missing required) field `(?P<key>.*)`", re.DOTALL)
 _CHOICE: Final = re.compile(r"Invalid enum value '(?P<value>.*)'", re.DOTALL)
@@ -65,8 +65,14 @@ class TypeContext:
             return keys if in_mapping else (*keys, key), f"unknown key {quoted(key)}; {advice}"
         last = next((key for key in reversed(keys) if isinstance(key, str)), "")
         expected = self._type_at(within)
+        if match["in_key"] and isinstance(expected, inspect.DictType):
+            expected = expected.key_type
         if (choice := _CHOICE.fullmatch(problem)) and isinstance(expected, inspect.LiteralType):
-            return keys, f"{last} = {quoted(choice['value'])}; {suggestion(choice['value'], map(str, expected.values))}"
+            value = choice["value"]
+            advice = suggestion(value, map(str, expected.values))
+            if match["in_key"]:
+                return (*keys, value), f"unknown key {quoted(value)}; {advice}"
+            return keys, f"{last} = {quoted(value)}; {advice}"
         message = re.sub(
             r"`([a-z| ]+)`",
             lambda union: " or ".join(_TYPE_NAMES.get(name, name) for name in union[1].split(" | ")),

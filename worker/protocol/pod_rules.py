@@ -16,6 +16,7 @@ Keys = tuple[str | int, ...]
 Violation = tuple[Keys, str]
 """The path of a key within the target, and what is wrong with it."""
 
+_QUANTITY: Final = re.compile(r"\+?([0-9]+(\.[0-9]*)?|\.[0-9]+)([KMGTPE]i|[numkMGTPE]|[eE][+-]?[0-9]+)?")
 _NO_RESTARTS: Final = "Kubernetes would restart the container without a permit; remove it and use the schedule's retry"
 _RESERVED_VARIABLE: Final = "variable names that start with FENCEPOST_ are reserved"
 _UNSUPPORTED: Final = {
@@ -38,7 +39,7 @@ def named_accounts(target: PodTarget) -> list[Any]:
 
 
 def _violations(target: PodTarget) -> Iterator[Violation]:
-    """Yield the problems of a target's form, identity, variables and metadata."""
+    """Yield the problems of a target's form, identity, resources, variables and metadata."""
     if (target.image is None) == (target.spec is None):
         yield (), "write exactly one of image and spec"
     if target.image is not None and target.image.split() != [target.image]:
@@ -49,12 +50,21 @@ def _violations(target: PodTarget) -> Iterator[Violation]:
                 yield (key,), "applies only with image; set it on a container in spec"
         yield from _spec_violations(target.spec)
     yield from _identity_violations(target)
+    yield from _resource_violations(target)
     for name in target.env:
         if name.startswith("FENCEPOST_"):
             yield ("env", name), _RESERVED_VARIABLE
     for key in ("labels", "annotations"):
         if any(name.startswith(RESERVED_PREFIX) for name in getattr(target, key)):
             yield (key,), f"keys that start with {RESERVED_PREFIX} are reserved"
+
+
+def _resource_violations(target: PodTarget) -> Iterator[Violation]:
+    """Yield the requests and limits that are not Kubernetes quantities."""
+    for section, amounts in target.resources.items():
+        for name, amount in amounts.items():
+            if not _QUANTITY.fullmatch(str(amount).strip()):
+                yield ("resources", section, name), 'expected a Kubernetes quantity, such as 2, "500m" or "1Gi"'
 
 
 def _identity_violations(target: PodTarget) -> Iterator[Violation]:

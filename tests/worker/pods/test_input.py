@@ -37,6 +37,8 @@ def load_config(folder, text):
     ("table", "error"),
     [
         ("", "exactly one of image and spec"),
+        ('image = "a"\nresources.limit.memory = "1Gi"', ':7: .*unknown key "limit"; did you mean "limits"'),
+        ('image = "a"\nresources.limits.memory = "1GB"', ":7: .*expected a Kubernetes quantity"),
         (SPEC + 'spec.nodeName = "n"', "bypasses the scheduling gate"),
         (SPEC + 'spec.restartPolicy = "OnFailure"', "would restart"),
         (SPEC + 'spec.initContainers = [{ name = "b", restartPolicy = "Always" }]', "would restart"),
@@ -51,6 +53,11 @@ def load_config(folder, text):
 def test_invalid_targets_are_rejected(tmp_path, table, error):
     with pytest.raises(Mistake, match=error):
         load_pod(tmp_path, table)
+
+
+def test_kubernetes_quantities_are_accepted(tmp_path):
+    amounts = 'a = 0.5, b = "100m", c = 128974848, d = "129e6", e = "129M", f = "1.5Gi", g = ".5", h = "1k"'
+    assert load_pod(tmp_path, f'image = "a"\nresources.requests = {{ {amounts} }}')
 
 
 def test_an_exported_pod_loads_unchanged(tmp_path):
@@ -88,3 +95,18 @@ async def test_an_unusable_kubeconfig_is_reported_without_its_content(tmp_path, 
     with pytest.raises(Unfit, match="cannot load Kubernetes credentials") as error:
         await check_kubernetes_client(KubernetesSettings((), tmp_path / "config"), HostClock())
     assert '"hunter2' not in str(error.value)
+    assert ("No such file" in str(error.value)) == (text is None)
+
+
+@pytest.mark.host
+@pytest.mark.parametrize(
+    "user", ["token: s3cret", "user: {exec: {apiVersion: v1, command: a, env: [{name: A, value: s3cret}, {name: B}]}}"]
+)
+async def test_a_malformed_user_entry_is_not_quoted(tmp_path, caplog, user):
+    (tmp_path / "config").write_text(
+        "current-context: a\ncontexts: [{name: a, context: {cluster: a, user: a}}]\n"
+        f"clusters: [{{name: a, cluster: {{server: 'https://127.0.0.1:1'}}}}]\nusers: [{{name: a, {user}}}]"
+    )
+    with pytest.raises(Unfit, match=r"Expected key (user|value)") as error:
+        await check_kubernetes_client(KubernetesSettings((), tmp_path / "config"), HostClock())
+    assert "s3cret" not in str(error.value) + caplog.text

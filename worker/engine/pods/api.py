@@ -4,6 +4,8 @@ The library provides authentication and transport. Responses are decoded into `m
 """
 
 import asyncio
+import logging
+import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from http import HTTPStatus
@@ -26,6 +28,8 @@ _MAX_THROTTLE_S: Final = 60.0
 _CONNECTIONS: Final = 24  # in addition to one per watch
 _PAGE_SIZE: Final = 250
 _TRANSIENT: Final = frozenset({401, 408, 409, 410, 429})
+_QUOTED_ENTRY: Final = re.compile(r"\{.*\}", re.DOTALL)
+"""The library's errors identify a kubeconfig entry by quoting all of it, tokens and keys included."""
 
 
 class ApiError(Exception):
@@ -195,7 +199,7 @@ class PodApi:
                     await self._load_credentials()
             except Exception as error:  # noqa: BLE001 - the library raises arbitrary errors on a malformed file
                 is_safe = isinstance(error, ConfigException | OSError)  # other messages may quote the file's secrets
-                why = (is_safe and str(error)) or f"invalid configuration ({type(error).__name__})"
+                why = (is_safe and _redact_entries(str(error))) or f"invalid configuration ({type(error).__name__})"
                 source = self._settings.kubeconfig or self._settings.service_account_dir
                 raise ApiError(f"cannot load Kubernetes credentials from {source}: {why}") from None
             self._reload_at_s = self._clock.mono_s() + _RELOAD_S
@@ -209,6 +213,8 @@ class PodApi:
             token, ca = (str(settings.service_account_dir / name) for name in ("token", "ca.crt"))
             config.load_incluster_config(loaded, token_filename=token, cert_filename=ca, environ=self._environ)
         else:
+            settings.kubeconfig.stat()  # the library would treat a missing file as an empty configuration
+            logging.getLogger(config.kube_config.__name__).addFilter(_redact_log_record)
             await config.load_kube_config(str(settings.kubeconfig), settings.context, loaded, persist_config=False)
         if not loaded.host.startswith("https://"):
             raise config.ConfigException("the cluster's server must be an https:// URL")
@@ -221,6 +227,17 @@ class PodApi:
             self._client, self._tls_files = client.rest.RESTClientObject(loaded, maxsize=limit), tls_files
             if previous is not None:
                 await previous.close()
+
+
+def _redact_entries(message: str) -> str:
+    """Return a message of the library without the kubeconfig entries that it quotes."""
+    return _QUOTED_ENTRY.sub("[redacted entry]", message)
+
+
+def _redact_log_record(record: logging.LogRecord) -> bool:
+    """Remove kubeconfig entries from a log record in place, and return True so that it is still logged."""
+    record.msg, record.args = _redact_entries(record.getMessage()), ()
+    return True
 
 
 class _Event(Resource, frozen=True):
