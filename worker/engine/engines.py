@@ -10,7 +10,7 @@ from fencepost.worker.protocol import Claim, StreamName, TaskTarget, kind_of
 
 ISOLATED_TASK: Final = "isolated_task"
 """The engine name for tasks with `isolation="process"`. To the owner, and for slots, their kind is `task`."""
-_UNSUPPORTED_KIND: Final = "unsupported kind of job: start the newer worker version that launched it"
+_UNSUPPORTED_KIND: Final = "unsupported kind of job: restore the worker version and configuration that launched it"
 
 
 def is_isolated(claim: Claim, isolated_tasks: Collection[str]) -> bool:
@@ -48,7 +48,7 @@ class Engines:
         return None if engine is None else engine.late_outcome(ref)
 
     def prove(self, ref: WorkRef) -> Proof:
-        """Ask the work's engine whether it is still running. A kind from a newer release yields no proof."""
+        """Ask the work's engine whether it is still running. A kind without an engine yields no proof."""
         engine = self._engines.get(ref.kind)
         return Proof(_UNSUPPORTED_KIND, alive=False) if engine is None else engine.prove(ref)
 

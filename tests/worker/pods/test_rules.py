@@ -10,7 +10,8 @@ import pytest
 from fencepost.runner.checkpoint.states.attempt_guards import permit_expiry_ms
 from fencepost.worker.admission.pod_reconciler import may_purge
 from fencepost.worker.engine.base import OutcomeUnknown, Refused, WorkRef
-from fencepost.worker.engine.pods.api import PodApi
+from fencepost.worker.engine.output_folder import OutputFolder
+from fencepost.worker.engine.pods.api import ApiError, PodApi
 from fencepost.worker.engine.pods.engine import PodEngine
 from fencepost.worker.engine.pods.evidence import Exited, NeverStarted, Unproven, assess
 from fencepost.worker.engine.pods.manifest import build_manifest, unsafe_mutation
@@ -174,6 +175,26 @@ async def test_a_vanished_or_replaced_pod_is_unknown(engine):
     for engine.api.get.return_value in (None, created({"uid": "u2"})):
         with pytest.raises(OutcomeUnknown, match="disappeared"):
             await observe_one_step(job)
+
+
+@pytest.mark.parametrize("pod", [None, bound("Running", RUNNING, metadata=DELETED), bound("Failed", exited(1))])
+async def test_an_unavailable_log_does_not_look_empty(engine, tmp_path, pod):
+    job = await submit(engine, TARGET)
+    engine.api.get.return_value, engine.api.open_log.side_effect = pod, ApiError("no such node", 404)
+    with suppress(OutcomeUnknown):
+        await job.observe()
+    assert b"log may be missing" in OutputFolder(tmp_path / "output").read(*KEY, "err", 0, 1000)[1]
+
+
+@pytest.mark.parametrize(("timeout_ms", "note"), [("0", "deleted and its timeout has expired;"), ("1", "deleted;")])
+async def test_a_clean_exit_does_not_hide_a_deletion(engine, timeout_ms, note):
+    job = await submit(engine, TARGET)
+    metadata = {**DELETED, "annotations": {"fencepost/timeout-ms": timeout_ms}}
+    engine.api.get.return_value = bound("Succeeded", exited(0), metadata=metadata)
+    engine.api.open_log.side_effect = ApiError("no such node", 404)
+    outcome = await job.observe()
+    assert outcome.succeeded
+    assert note in outcome.evidence
 
 
 async def test_no_receipt_and_no_pod_means_not_started(engine):

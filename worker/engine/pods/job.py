@@ -179,6 +179,10 @@ class PodJob:
             return replace(outcome, reason=reason, evidence=f"never started; {evidence}")
         before_stop = not (self._stop_requested and pod.is_deleted)
         log_failure = await self._log.update(pod, _FINAL_LOG_S)
+        if log_failure is not None:
+            self._log.warn_if_empty()
+        if pod.is_deleted and before_stop:
+            evidence = f"the pod was deleted{' and its timeout has expired' if timed_out else ''}; {evidence}"
         succeeded = verdict.code == 0 and not pod.status.reason
         return Outcome(
             succeeded=succeeded,
@@ -191,7 +195,8 @@ class PodJob:
         )
 
     def _unknown(self, why: str) -> OutcomeUnknown:
-        """Return the error for an unknown outcome, with the pod's last known state."""
+        """Return the error for an unknown outcome, with the pod's last known state. Marks an empty log as missing."""
+        self._log.warn_if_empty()
         return OutcomeUnknown(why if self._last_seen is None else f"{why}; {describe(self._last_seen)}")
 
     def _time_left_s(self, pod: Pod) -> float:

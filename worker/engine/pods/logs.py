@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator
+from contextlib import closing
 from datetime import UTC, datetime
 from typing import Final
 
@@ -12,6 +13,7 @@ from fencepost.worker.engine.pods.cache import retry_delays
 from fencepost.worker.engine.pods.model import AttemptKey, ContainerStatus, Pod
 
 _MAX_LINE_BYTES: Final = 256 * 1024
+_MISSING_NOTE: Final = b"fencepost: the pod's log may be missing; empty output does not mean that the job did not run\n"
 
 
 class PodLog:
@@ -32,6 +34,12 @@ class PodLog:
     def close(self) -> None:
         """Close the output file and discard later writes."""
         self._output.close()
+
+    def warn_if_empty(self) -> None:
+        """If no line was copied, write a warning as the attempt's stderr. The first copied line removes it."""
+        if not self._copied_until:
+            with closing(BoundedOutput(str(self._folder.directory(*self._key) / "err"))) as stderr:
+                stderr.take(_MISSING_NOTE)
 
     async def update(self, pod: Pod, timeout_s: float) -> str | None:
         """Append the containers' new lines, retrying until the timeout. Return why the copy is incomplete, if it is."""
