@@ -131,8 +131,9 @@ def _next_step(run: Run, uncertain: Sequence[Attempt]) -> str:
     if all(_ended_with_its_process(run, attempt) for attempt in uncertain):
         later = "Set `on_unknown` in the schedule to release future runs automatically."
         return f"{later} Verify that any external work started by the task has stopped."
-    where = "the pod's node" if run.needs == POD else "the worker's host"
-    sure = f"verify on {where} that the job has stopped."
+    sure = "verify on the worker's host that the job has stopped."
+    if run.needs == POD:
+        sure = "delete the pod so that it cannot start later, and verify on its node that the job has stopped."
     if all(attempt.reason == RESTORED for attempt in uncertain):
         return f"After a restore, worker reports are kept as evidence but cannot resolve the run: {sure}"
     if all(_may_be_recovered(run, attempt) for attempt in uncertain):

@@ -5,7 +5,7 @@ from fencepost.runner.checkpoint.records import Attempt, AttemptState, Pool, Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.explain import unknown_because, waits_for
 from fencepost.runner.management.forms.fact_text import LOSS_REASONS
-from fencepost.runner.schedule_spec import REMOTE
+from fencepost.runner.schedule_spec import POD, REMOTE
 from tests.rigs.management import NOW_MS, cluster, put_attempt, put_run, put_schedule, spec
 
 CERTAIN = set(AttemptState) - {AttemptState.UNKNOWN, AttemptState.CANCELLING, AttemptState.QUIESCED}
@@ -116,6 +116,12 @@ def test_of_a_function_whose_process_is_dead_no_report_is_awaited() -> None:
     assert "no report will come. " in released
     for other in (unknown_because(call, [replace(dead, last_word=None)]), unknown_because(run, [dead])):
         assert "A report from its worker can still resolve this" in (other or "")
+
+
+def test_a_pod_must_be_deleted_before_it_is_attested() -> None:
+    run, attempt = unknown()
+    advice = unknown_because(replace(run, needs=POD), [attempt]) or ""
+    assert advice.index("delete the pod") < advice.index("verify on its node") < advice.index("fencepost attest")
 
 
 def test_an_isolated_task_is_explained_like_a_command() -> None:
