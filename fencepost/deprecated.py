@@ -24,6 +24,7 @@ ABBREVIATIONS: Final = MappingProxyType(
         ("events", "--l"): "--limit",
         ("import", "--i"): "--into",
         ("import", "--in"): "--into",
+        ("import", "--p"): "--pool",
         ("import", "--po"): "--pool",
         ("runs", "--l"): "--limit",
         ("worker", "--h"): "--help",
