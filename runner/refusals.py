@@ -10,8 +10,8 @@ import structlog
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.http.refusals import Refusal, Refusals
-from fencepost.runner.checkpoint.ops import REFUSED, Line, Note, Op
-from fencepost.runner.checkpoint.ops.management_ops import LineFields
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.management_ops import REFUSED, Line, LineFields, Note
 from fencepost.runner.checkpoint.ops.results import OpResult
 
 EVERY_S: Final = 60.0

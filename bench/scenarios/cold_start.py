@@ -20,6 +20,7 @@ from fencepost.cluster.storage.disk_identity import Tables, create_disk, read_id
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 
 LOAD: Final = 100
@@ -55,7 +56,7 @@ def seed(voters: Runners, runs: int) -> None:
         filled = retained.Filled(db, Checkpoint(identity.cluster_id), first_ms)
         retained.fill(filled, runs)
         for row in queries.schedules(db):
-            filled.commit(ops.SetEnabled(filled.operation(), row.spec.namespace, row.spec.name, enabled=False))
+            filled.commit(SetEnabled(filled.operation(), row.spec.namespace, row.spec.name, enabled=False))
         checkpoint_db_schema.reset_for_new_cluster(db, identity, ops.VERSION)
     empty.touch()
     for name in voters.ports:

@@ -20,7 +20,10 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.routine_events import run_key
 from fencepost.runner.owner.turn_view import TurnQuery, read
@@ -56,7 +59,7 @@ class Filled:
     def begin(self) -> None:
         """Acquire ownership and apply schedules with distinct targets."""
         self.own()
-        self.commit(ops.Apply(self.operation(), (), tuple(_spec(n) for n in range(SCHEDULES))))
+        self.commit(Apply(self.operation(), (), tuple(_spec(n) for n in range(SCHEDULES))))
 
     def commit(self, op: ops.Op) -> OpResult:
         """Apply one command in a transaction of its own, as the voter does."""
@@ -70,9 +73,9 @@ class Filled:
         assert result.verdict == "applied", result
         return result.results[0]
 
-    def operation(self) -> ops.Operation:
+    def operation(self) -> Operation:
         """Return a fresh operation key."""
-        return ops.Operation("bench", f"key-{next(self.keys)}", "d")
+        return Operation("bench", f"key-{next(self.keys)}", "d")
 
     def read_turn(self) -> None:
         """Run one turn's reads, for a worker with a free slot."""
@@ -95,14 +98,14 @@ class Filled:
         row = queries.schedule(self.db, _schedule_id(self.now_ms // GAP_MS % SCHEDULES))
         assert row is not None
         plan = (row.schedule_id, row.definition_revision, row.watermark_ms, self.now_ms)
-        made = self.commit(ops.Materialise(*plan, missed=(), due=(self.now_ms,)))
+        made = self.commit(Materialise(*plan, missed=(), due=(self.now_ms,)))
         run_id = made.detail["runs"][0]
         assert isinstance(run_id, str)
         return run_id
 
     def admit(self, run_id: str) -> list[float]:
         """Claim, permit and finish one attempt, with an owner's read before each; returns the seconds of each step."""
-        claim = ops.ClaimOp(run_id, 1, WORKER, "a", "disk", ("default",))
+        claim = ClaimOp(run_id, 1, WORKER, "a", "disk", ("default",))
         took_s, read_s = [], 0.0
         for step in range(3):
             began_s = time.perf_counter()
@@ -115,12 +118,12 @@ class Filled:
             assert answer.kind == ("claimed", "granted", "recorded")[step], answer
         return [*took_s, read_s]
 
-    def _permit_op(self, run_id: str) -> ops.AdmitOp:
+    def _permit_op(self, run_id: str) -> AdmitOp:
         run, (attempt,) = queries.run(self.db, run_id), queries.attempts(self.db, run_id)
         assert run is not None
-        return ops.AdmitOp(WORKER, binding_of(queries.head(self.db), run, attempt), "x1")
+        return AdmitOp(WORKER, binding_of(queries.head(self.db), run, attempt), "x1")
 
-    def _report_op(self, run_id: str) -> ops.ReportOp:
+    def _report_op(self, run_id: str) -> ReportOp:
         """Return the operation that reports the run's first attempt as succeeded."""
         finish = Finish(
             run_id=run_id,
@@ -131,7 +134,7 @@ class Filled:
             exit_code=0,
             ended_ms=self.now_ms,
         )
-        return ops.ReportOp(WORKER, finish)
+        return ReportOp(WORKER, finish)
 
 
 def run(folder: Path, many: int, rounds: int, admissions: int) -> None:

@@ -20,7 +20,10 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Acceptance, Finish, TaskTarget
 
@@ -89,7 +92,7 @@ def run(folder: Path, rounds: int) -> None:
     batches = [specs[first : first + BATCH] for first in range(0, SCHEDULES, BATCH)]
     with closing(Replicas(folder)) as replicas:
         replicas.commit("setup", [ops.Acquire("node1")])
-        replicas.commit("setup", [ops.Apply(ops.Operation("bench", "key", "d"), (POOL,), tuple(specs))])
+        replicas.commit("setup", [Apply(Operation("bench", "key", "d"), (POOL,), tuple(specs))])
         replicas.save()
         replicas.cpu_s.clear()
         empty_bytes = replicas.leader.path.stat().st_size
@@ -112,26 +115,26 @@ def _run_once(replicas: Replicas, schedule_ids: Sequence[str]) -> None:
     read, now_ms = replicas.leader.read, replicas.now_ms
     planned = replicas.commit("plan", [read(partial(_plan_op, each, now_ms)) for each in schedule_ids])
     run_ids = [result.detail["runs"][0] for result in planned]
-    replicas.commit("claim", [ops.ClaimOp(each, 1, WORKER, INCARNATION, LEDGER, ("default",)) for each in run_ids])
+    replicas.commit("claim", [ClaimOp(each, 1, WORKER, INCARNATION, LEDGER, ("default",)) for each in run_ids])
     replicas.commit("admit", [read(partial(_admit_op, each)) for each in run_ids])
     finished = replicas.commit("finish", [_finish_op(each, now_ms) for each in run_ids])
     assert {result.kind for result in finished} == {"recorded"}
 
 
-def _plan_op(schedule_id: str, now_ms: int, db: sqlite3.Connection) -> ops.Materialise:
+def _plan_op(schedule_id: str, now_ms: int, db: sqlite3.Connection) -> Materialise:
     """Return the operation that creates one run of the schedule, due at `now_ms`."""
     row = queries.schedule(db, schedule_id)
     assert row is not None
-    return ops.Materialise(schedule_id, row.definition_revision, row.watermark_ms, now_ms, missed=(), due=(now_ms,))
+    return Materialise(schedule_id, row.definition_revision, row.watermark_ms, now_ms, missed=(), due=(now_ms,))
 
 
-def _admit_op(run_id: str, db: sqlite3.Connection) -> ops.AdmitOp:
+def _admit_op(run_id: str, db: sqlite3.Connection) -> AdmitOp:
     row, (attempt,) = queries.run(db, run_id), queries.attempts(db, run_id)
     assert row is not None
-    return ops.AdmitOp(WORKER, binding_of(queries.head(db), row, attempt), run_id.replace("-", ""))
+    return AdmitOp(WORKER, binding_of(queries.head(db), row, attempt), run_id.replace("-", ""))
 
 
-def _finish_op(run_id: str, now_ms: int) -> ops.ReportOp:
+def _finish_op(run_id: str, now_ms: int) -> ReportOp:
     finish = Finish(
         run_id=run_id,
         attempt=1,
@@ -142,7 +145,7 @@ def _finish_op(run_id: str, now_ms: int) -> ops.ReportOp:
         ended_ms=now_ms,
         accepted=Acceptance(execution_id="process 12345", started_ms=now_ms),
     )
-    return ops.ReportOp(WORKER, finish)
+    return ReportOp(WORKER, finish)
 
 
 def _spec(n: int) -> schedule_spec.ScheduleSpec:

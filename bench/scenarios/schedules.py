@@ -16,7 +16,7 @@ from bench.support.table import print_line, table
 from fencepost.cluster.storage.sqlite import open_writer
 from fencepost.models.common import MAX_SCHEDULES
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.planning.due_schedules import due
@@ -57,7 +57,7 @@ def _fill(filled: Filled, size: int) -> None:
     """Apply `size` schedules, of which `DUE` fall due in each minute and the others much later."""
     for first in range(0, size, MAX_SCHEDULES):
         specs = tuple(_spec(n, size) for n in range(first, first + MAX_SCHEDULES))
-        filled.commit(ops.Apply(filled.operation(), (), specs))
+        filled.commit(Apply(filled.operation(), (), specs))
 
 
 def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:

@@ -16,6 +16,7 @@ from fencepost.cluster.entry import REGULAR, Entry
 from fencepost.errors import Failure
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.states.attempt_numbers import find_attempt
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.ledger.legacy import reports_live_processes
@@ -69,7 +70,7 @@ def replay(
                     f"no voter has applied log entry {entry.index}, and this release would reject it"
                     f" ({result.reason}); {CATCH_UP}"
                 )
-            if isinstance(op, ops.AttestOp) and result.kind == "done":
+            if isinstance(op, AttestOp) and result.kind == "done":
                 db.execute(_RETIRE, (op.run_id, op.attempt))
                 machine.forget()
 

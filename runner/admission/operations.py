@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import Final, Literal, get_args
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.checkpoint.ops import AdmitOp, FenceOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.protocol import Answer, Answers, FenceRequest, PermitRequest
 

@@ -13,7 +13,7 @@ from fencepost.cluster.ports import Clock
 from fencepost.runner.admission.lineage import LineageRefused, WorkerMessage, check_lineage
 from fencepost.runner.admission.listing import Listing, hold_s, listing_of
 from fencepost.runner.admission.operations import answers, fence_op, permit_op
-from fencepost.runner.checkpoint.ops import ReportOp, ResumeOp
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp, ResumeOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.owned_epoch import OwnedEpoch
 from fencepost.runner.owner.quarantine import claim_after

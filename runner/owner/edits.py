@@ -2,7 +2,8 @@
 
 from msgspec import structs
 
-from fencepost.runner.checkpoint.ops import Apply, Delete, Op, SetEnabled
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Schedule
 
 

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 from typing import Final, cast
 
 from fencepost.models.common import ClusterNewsKind
-from fencepost.runner.checkpoint.ops import ClusterTrouble
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
 from fencepost.runner.ids import is_named
 from fencepost.runner.workers.registry import Contact
 

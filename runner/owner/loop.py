@@ -12,9 +12,11 @@ import structlog
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.ports import Clock, Status
-from fencepost.runner.checkpoint.ops import Apply, Backfill, Note, Op, Redeliver, Rerun, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import Note, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import News, OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, Trigger
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, OpQueue, QueuedOp, answer_all, outcomes
 from fencepost.runner.owner.overload import LOOKAHEAD_MS
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch, next_batch_size

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops import ClaimOp
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
 from fencepost.runner.checkpoint.tables.notifications import Draft
 from fencepost.runner.notification_text import render
 from fencepost.runner.owner.proposer import BatchItem

@@ -13,20 +13,11 @@ from typing import Final, Literal
 import msgspec
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
-from fencepost.runner.checkpoint.ops import (
-    AdmitOp,
-    Apply,
-    Backfill,
-    Delete,
-    FenceOp,
-    Op,
-    ReportOp,
-    ResumeOp,
-    SetEnabled,
-    Trigger,
-)
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.workers.registry import credential_of
 
 MAX_WAITING: Final = 10_000

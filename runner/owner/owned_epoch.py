@@ -6,25 +6,19 @@ from typing import Final
 
 import structlog
 
-from fencepost.runner.checkpoint.ops import (
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
+from fencepost.runner.checkpoint.ops.credential_ops import RevokeCredential
+from fencepost.runner.checkpoint.ops.job_ops import CancelJob
+from fencepost.runner.checkpoint.ops.management_ops import (
     AcceptClock,
-    AdmitOp,
-    Apply,
     AttestIncarnationOp,
     AttestOp,
     CancelOp,
-    ClaimOp,
-    Delete,
-    EndPause,
     ForgetOperations,
-    Materialise,
-    Op,
-    PinZone,
-    RevokeCredential,
-    SetEnabled,
 )
-from fencepost.runner.checkpoint.ops.job_ops import CancelJob
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, EndPause, Materialise, PinZone, SetEnabled
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor
 from fencepost.runner.checkpoint.tables.deliverable import EndpointKey

@@ -14,6 +14,7 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.results import OpResult, result_of
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.ops.versions import downgrade, version_of
 from fencepost.runner.owner.op_queue import QueuedOp, answer_all
 from fencepost.runner.owner.owned_epoch import Overtaken, OwnedEpoch
@@ -139,7 +140,7 @@ def _reject_or_quarantine(slot: BatchItem, owned: OwnedEpoch, why: NotApplied) -
     subject = subject_of(slot.op)
     if owned.quarantine.put(subject, owned.served.served_s):
         _log.error("operation quarantined", op=subject[0], of=".".join(subject[1:]), for_s=QUARANTINE_S, fault=str(why))
-    return {slot.op.schedule_id} if isinstance(slot.op, ops.Materialise) else set()
+    return {slot.op.schedule_id} if isinstance(slot.op, Materialise) else set()
 
 
 def _refuse(slot: BatchItem, why: NotApplied) -> None:

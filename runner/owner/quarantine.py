@@ -3,19 +3,9 @@
 from dataclasses import dataclass, field
 from typing import Final
 
-from fencepost.runner.checkpoint.ops import (
-    ClaimOp,
-    CloseOp,
-    ClusterTrouble,
-    EndPause,
-    FenceOp,
-    LoseOp,
-    Materialise,
-    Op,
-    Overdue,
-    PinZone,
-    Prune,
-)
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, LoseOp
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, EndPause, Materialise, Overdue, PinZone, Prune
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 
 QUARANTINE_S: Final = 60.0

@@ -11,8 +11,9 @@ from itertools import islice
 from typing import Final
 
 from fencepost.runner.checkpoint.apply.expired import expired_history, is_tombstone_expired
-from fencepost.runner.checkpoint.ops import VERSION, Materialise, Op, Prune
+from fencepost.runner.checkpoint.ops import VERSION, Op
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Prune
 from fencepost.runner.checkpoint.tables import queries
 
 MAX_SCANNED: Final = 50

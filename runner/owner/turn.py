@@ -13,19 +13,16 @@ from typing import Final
 
 from msgspec import structs
 
-from fencepost.runner.checkpoint.ops import (
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp
+from fencepost.runner.checkpoint.ops.management_ops import (
     AttestIncarnationOp,
     AttestOp,
-    ClaimOp,
-    CloseOp,
-    EndPause,
     ForgetOperations,
-    Materialise,
-    Op,
-    Overdue,
     Rerun,
     SetFrozen,
 )
+from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Materialise, Overdue
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.owner.edits import edited_by, is_noop_edit
 from fencepost.runner.owner.health_watch import find_problems
@@ -49,12 +46,7 @@ from fencepost.runner.planning.due_schedules import (
 from fencepost.runner.schedule_spec import LATENESS_MS
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers import liveness
-from fencepost.runner.workers.assignment import (
-    FRESH_POLLS,
-    Match,
-    match,
-    predict_new_runs,
-)
+from fencepost.runner.workers.assignment import FRESH_POLLS, Match, match, predict_new_runs
 from fencepost.runner.workers.failure_detector import has_left, is_mass_silence, overdue, watch
 from fencepost.runner.workers.sharing import tenants
 

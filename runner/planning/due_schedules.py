@@ -25,7 +25,7 @@ from fencepost.runner.calendar import (
     timing_of,
 )
 from fencepost.runner.calendar.zone_cutover import updated_offsets
-from fencepost.runner.checkpoint.ops import Materialise, PinZone
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, PinZone
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES, SINCE
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.schedule_spec import AnyOf, Every, window_ms

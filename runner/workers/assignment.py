@@ -7,7 +7,8 @@ from dataclasses import dataclass, replace
 from msgspec import Struct
 
 from fencepost.runner.checkpoint.apply.overlap import ALLOW
-from fencepost.runner.checkpoint.ops import ClaimOp, Materialise
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Pool, Schedule
 from fencepost.runner.checkpoint.tables.claimable import Claimable
 from fencepost.runner.checkpoint.tables.open_attempts import ByWorker

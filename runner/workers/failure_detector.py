@@ -7,8 +7,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from fencepost.runner.checkpoint.ops import FenceOp, LoseOp
-from fencepost.runner.checkpoint.ops.attempt_ops import LastPoll
+from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LastPoll, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.settings import Timing

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from bench.scenarios.retained import STEPS, Filled, _round, fill
 from fencepost.cluster.storage.sqlite import open_writer
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import Run, RunState
 from fencepost.runner.checkpoint.tables import queries
 
@@ -29,5 +29,5 @@ def test_a_filled_checkpoint_is_whole_and_goes_on(tmp_path: Path) -> None:
         assert len(few) == len(many) == len(STEPS)
         assert queries.counts(db)["Succeeded"] == 254
         filled.now_ms += 31 * 86_400_000
-        pruned = filled.commit(ops.Prune(newest.schedule_id, filled.now_ms, 1_000))
+        pruned = filled.commit(Prune(newest.schedule_id, filled.now_ms, 1_000))
         assert pruned.detail["runs"] >= 2, "they can be forgotten like any other"

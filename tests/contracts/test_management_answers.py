@@ -20,7 +20,9 @@ from fencepost.cluster.http.load_limits import Limits
 from fencepost.models import changes as change_models
 from fencepost.models.requests import MAX_BODY_BYTES
 from fencepost.runner.authorization import JOIN, MANAGEMENT
-from fencepost.runner.checkpoint.ops import LoseOp, MissedInstants, Op, Redeliver, SetDrained
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Terms

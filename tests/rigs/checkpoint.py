@@ -12,7 +12,10 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, LoseOp, ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Operation
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import claimable, queries
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
@@ -81,9 +84,9 @@ class Book:
         result = self.send(ops.Acquire(owner=voter), epoch=queries.head(self.db).epoch)
         self.epoch = result.epoch
 
-    def operation(self, key: str | None = None, *, principal: str = "alice", digest: str = "d") -> ops.Operation:
+    def operation(self, key: str | None = None, *, principal: str = "alice", digest: str = "d") -> Operation:
         self.keys += 1
-        return ops.Operation(principal=principal, key=key or f"key-{self.keys}", digest=digest)
+        return Operation(principal=principal, key=key or f"key-{self.keys}", digest=digest)
 
     def apply(
         self,
@@ -91,7 +94,7 @@ class Book:
         pools: tuple[schedule_spec.PoolSpec, ...] = (),
         endpoints: tuple[schedule_spec.EndpointSpec, ...] = (),
     ) -> OpResult:
-        return self.do(ops.Apply(operation=self.operation(), pools=pools, schedules=schedules, endpoints=endpoints))
+        return self.do(Apply(operation=self.operation(), pools=pools, schedules=schedules, endpoints=endpoints))
 
     def claimable(self) -> list[str]:
         """Return the ids of the runs that could be claimed now, oldest first."""
@@ -111,7 +114,7 @@ class Book:
             "missed": (),
             "due": due_ms,
         }
-        return self.do(ops.Materialise(**{**values, **changes}))
+        return self.do(Materialise(**{**values, **changes}))
 
     def a_run(self, due_ms: int = 1_000) -> str:
         """Materialise one occurrence and return its run ID."""
@@ -125,13 +128,13 @@ class Book:
         values = {"run_id": run_id, "attempt": n, "worker": name, "incarnation": incarnation, "ledger": f"{name}-disk"}
         if draft := drafts(self.db, [run_id]).get(run_id):
             values["notification"] = render(draft)
-        return self.do(ops.ClaimOp(**{**values, "authorities": ("default",), **changes}))
+        return self.do(ClaimOp(**{**values, "authorities": ("default",), **changes}))
 
     def binding(self, run_id: str, n: int = 1) -> Binding:
         return binding_of(queries.head(self.db), self.run(run_id), self.attempt(run_id, n))
 
     def admit(self, run_id: str, n: int = 1, reservation: str = "x1", worker: str = "w1") -> OpResult:
-        return self.do(ops.AdmitOp(worker=worker, binding=self.binding(run_id, n), reservation=reservation))
+        return self.do(AdmitOp(worker=worker, binding=self.binding(run_id, n), reservation=reservation))
 
     def admitted(self, due_ms: int = 1_000) -> str:
         run_id = self.a_run(due_ms)
@@ -144,17 +147,17 @@ class Book:
     ) -> OpResult:
         attempt = self.attempt(of, n)
         who = {"run_id": of, "attempt": n, "incarnation": attempt.incarnation, "ledger": attempt.ledger}
-        return self.do(ops.ReportOp(worker or attempt.worker, make(**{**who, **said})))
+        return self.do(ReportOp(worker or attempt.worker, make(**{**who, **said})))
 
     def finish(self, run_id: str, n: int = 1, *, succeeded: bool = True, **said: Any) -> OpResult:
         result = {"succeeded": succeeded, "reason": None if succeeded else "exit", "exit_code": 0 if succeeded else 1}
         return self.report(Finish, run_id, n, **{**result, "ended_ms": self.now_ms, **said})
 
     def lose(self, run_id: str, n: int = 1, why: str = "worker_out_of_contact", **said: Any) -> OpResult:
-        return self.do(ops.LoseOp(run_id=run_id, attempt=n, why=why, **said))
+        return self.do(LoseOp(run_id=run_id, attempt=n, why=why, **said))
 
     def cancel(self, run_id: str, key: str | None = None) -> OpResult:
-        return self.do(ops.CancelOp(operation=self.operation(key), run_id=run_id))
+        return self.do(CancelOp(operation=self.operation(key), run_id=run_id))
 
     def attest(self, run_id: str, n: int = 1, **changes: Any) -> OpResult:
         """Advance the clock past the permit's expiry and attest the attempt."""
@@ -169,7 +172,7 @@ class Book:
             "evidence": "ticket 7",
             "row_revision": self.attempt(run_id, n).revision,
         }
-        return self.do(ops.AttestOp(**{**values, **changes}))
+        return self.do(AttestOp(**{**values, **changes}))
 
     def run(self, run_id: str) -> Run:
         found = queries.run(self.db, run_id)

@@ -4,7 +4,8 @@ from typing import Any
 
 from fencepost.cluster.http.listener import Reply
 from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.ops import VERSION, Acquire, AdmitOp, ClaimOp, Command, Op, encode
+from fencepost.runner.checkpoint.ops import VERSION, Acquire, Command, Op, encode
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from tests.rigs.management import CLUSTER, FakeOwner, Voter, cluster, decoded

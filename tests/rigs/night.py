@@ -19,7 +19,7 @@ from fencepost.client.failover import Response
 from fencepost.client.sync import Client, RetryPolicy
 from fencepost.cluster.ports import PeerStatus
 from fencepost.errors import Failure
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.routes import LocalEnd
 from fencepost.runner.planning.due_schedules import next_fire_time_of
@@ -64,7 +64,7 @@ class Night(Book):
             self.named("ops/on-call", rows.rule().trigger, webhook="pager"),
             endpoints=(rows.endpoint("cdn", namespace="media"), rows.endpoint("pager", namespace="ops")),
         )
-        self.do(ops.SetEnabled(self.operation(), "media", "reindex", enabled=False))
+        self.do(SetEnabled(self.operation(), "media", "reindex", enabled=False))
 
     def named(self, name: str, trigger: Any, *, webhook: str = "", **changes: Any) -> ScheduleSpec:
         namespace, _, short = name.partition("/")
@@ -80,7 +80,7 @@ class Night(Book):
         assert row is not None
         self.now_ms = max(map(ms, due))
         of = (row.schedule_id, row.definition_revision, row.watermark_ms, self.now_ms)
-        made = self.do(ops.Materialise(*of, missed, tuple(map(ms, due)))).detail["runs"]
+        made = self.do(Materialise(*of, missed, tuple(map(ms, due)))).detail["runs"]
         return str(made[-1]) if made else ""
 
     def launch(self, run_id: str, worker: str = W1) -> int:
@@ -133,7 +133,7 @@ def a_bad_night() -> Night:
     night.launch(busy)
     night.plan("ops/ping", "17T03:12:00", "17T03:12:30")
     night.now_ms = ms("17T03:12:35")
-    night.do(ops.Trigger(night.operation(), "ops", "rotate-keys"))
+    night.do(Trigger(night.operation(), "ops", "rotate-keys"))
     night.runs |= {"failed": invoices, "unknown": backup, "stuck": stuck, "waiting": waiting, "sent": sent}
     night.now_ms = NOW_MS
     night.send()  # advances the checkpoint's clock

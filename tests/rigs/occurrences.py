@@ -2,9 +2,10 @@
 
 from datetime import datetime
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, ReportOp
+from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, Prune
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.checkpoint.tables.claimable import ScanCursor, claimable
 from fencepost.runner.ids import instant_text
@@ -70,9 +71,9 @@ class Site:
         for hour in hours:
             now_ms = self.clock.now_ms = NOW_MS + round(hour * HOUR_MS)
             for run_id in queries.closing(self.db, now_ms, 100):
-                self.live.commit(ops.CloseOp(run_id))
+                self.live.commit(CloseOp(run_id))
             for schedule_id in coverage.expired_pauses(self.db, now_ms, 100):
-                self.live.commit(ops.EndPause(schedule_id))
+                self.live.commit(EndPause(schedule_id))
             for row in (row for row in queries.schedules(self.db) if not isinstance(row.spec.trigger, After)):
                 for op in before_edit(row, queries.head(self.db), now_ms, self.live.version)[0]:
                     assert self.live.commit(op).kind == "done"
@@ -84,11 +85,9 @@ class Site:
         if not found:
             return None
         run_id, n = found[0].run_id, found[0].attempt
-        assert self.live.commit(ops.ClaimOp(run_id, n, "w1", "a", "l", ("default",))).kind == "claimed"
+        assert self.live.commit(ClaimOp(run_id, n, "w1", "a", "l", ("default",))).kind == "claimed"
         run, attempt = queries.run(self.db, run_id), queries.attempts(self.db, run_id)[-1]
-        assert (
-            self.live.commit(ops.AdmitOp("w1", binding_of(queries.head(self.db), run, attempt), "x")).kind == "granted"
-        )
+        assert self.live.commit(AdmitOp("w1", binding_of(queries.head(self.db), run, attempt), "x")).kind == "granted"
         assert (run_id, n) not in self.permits, "a worker's ledger would refuse it"
         self.permits.add((run_id, n))
         self.launched.setdefault(run.schedule, []).append(hour_of(run.occurrence))
@@ -100,7 +99,7 @@ class Site:
         report = Finish(
             run_id=attempt[0], attempt=attempt[1], incarnation="a", ledger="l", ended_ms=self.clock.now_ms, **result
         )
-        assert self.live.commit(ops.ReportOp("w1", report)).kind == "recorded"
+        assert self.live.commit(ReportOp("w1", report)).kind == "recorded"
 
     def drain(self):
         while attempt := self.start():
@@ -121,4 +120,4 @@ class Site:
 
     def prune(self, hour):
         self.clock.now_ms = NOW_MS + round(hour * HOUR_MS)
-        self.live.commit(ops.Prune(queries.schedule_named(self.db, "demo", "tick").schedule_id, self.clock.now_ms, 100))
+        self.live.commit(Prune(queries.schedule_named(self.db, "demo", "tick").schedule_id, self.clock.now_ms, 100))

@@ -5,7 +5,8 @@ from heapq import heappop, heappush
 from typing import Any
 
 from fencepost.cluster.ports import PeerClock
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, NoteBackup, Operation
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import Cron, Every, Retry, ScheduleSpec
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol.slots import Places
@@ -38,7 +39,7 @@ class Payouts(Night):
         return super().apply(*schedules, **more)
 
     def do(self, op: Any) -> Any:
-        return None if isinstance(op, ops.SetEnabled) and op.name == "reindex" else super().do(op)
+        return None if isinstance(op, SetEnabled) and op.name == "reindex" else super().do(op)
 
     def _own(self) -> list[ScheduleSpec]:
         often = [self.named(name, Every(60 * minutes)) for name, minutes in OFTEN.items()]
@@ -86,7 +87,7 @@ def a_night(*, bad: bool) -> Payouts:
     told = Payouts()
     told.done, told.ends = {}, []
     told.ran_all("17T01:40:00")
-    told.do(ops.NoteBackup(told.operation(), "node2", 40))
+    told.do(NoteBackup(told.operation(), "node2", 40))
     if bad:
         told.ran("payouts/settle-batch", "17T01:40:00", 7, succeeded=False, exit_code=1, tail="bank gateway: 503")
         told.done["payouts/settle-batch"] = ms("17T01:40:00")
@@ -107,8 +108,8 @@ def a_night(*, bad: bool) -> Payouts:
         told.now_ms = ms("17T03:00:58")
         told.lose(settle, evidence="its last poll, 31 s ago, listed it as running")
         told.now_ms = ms("17T03:03:57")
-        asked = ops.Operation("jonas", "key-of-jonas", "d", "blocks the shop's search")
-        told.do(ops.CancelOp(operation=asked, run_id=reindex))
+        asked = Operation("jonas", "key-of-jonas", "d", "blocks the shop's search")
+        told.do(CancelOp(operation=asked, run_id=reindex))
         told.lose(reindex, why="stop_deadline")
         told.plan("payouts/settle-batch", "17T03:10:00")
     told.ran_all("17T03:12:00", without=("payouts/settle-batch",) if bad else ())

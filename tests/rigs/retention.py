@@ -3,8 +3,8 @@
 from typing import Any
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Prune, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import ALL_EVENTS
@@ -23,7 +23,7 @@ def retained(*more: schedule_spec.ScheduleSpec, **changes: Any) -> Book:
 
 
 def pruned(book: Book, before_ms: int | None = None, limit: int = 1_000, schedule_id: str = SCHEDULE) -> OpResult:
-    result = book.do(ops.Prune(schedule_id, book.now_ms if before_ms is None else before_ms, limit))
+    result = book.do(Prune(schedule_id, book.now_ms if before_ms is None else before_ms, limit))
     assert result.kind == "done", result
     return result
 
@@ -55,4 +55,4 @@ def key_at(ms: int, n: int = 1) -> str:
 
 
 def trigger(book: Book, key: str, principal: str = "alice") -> OpResult:
-    return book.do(ops.Trigger(book.operation(key, principal=principal), "demo", "tick"))
+    return book.do(Trigger(book.operation(key, principal=principal), "demo", "tick"))

@@ -9,7 +9,8 @@ from typing import Any, Protocol
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner import schedule_spec
 from fencepost.runner.admission.service import Admission
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Trigger
 from fencepost.runner.checkpoint.records import Attempt, Run, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.runner import Runner
@@ -72,7 +73,7 @@ class Voter:
         pools: tuple[schedule_spec.PoolSpec, ...] = (),
         endpoints: tuple[schedule_spec.EndpointSpec, ...] = (),
     ) -> Any:
-        return await self.runner.submit(ops.Apply(operation(key), pools, specs, endpoints))
+        return await self.runner.submit(Apply(operation(key), pools, specs, endpoints))
 
     async def driving(self) -> None:
         """Wait until this voter owns the checkpoint."""
@@ -81,8 +82,8 @@ class Voter:
                 await asyncio.sleep(0.001)
 
 
-def operation(key: str) -> ops.Operation:
-    return ops.Operation("operator", key, f"digest of {key}")
+def operation(key: str) -> Operation:
+    return Operation("operator", key, f"digest of {key}")
 
 
 def voter(
@@ -261,14 +262,14 @@ def tick(name: str = "tick", every_s: int = 1, **changes: Any) -> schedule_spec.
 
 
 async def triggered(one: Voter, key: str = "t1", name: str = "tick") -> str:
-    result = await one.runner.submit(ops.Trigger(operation(key), "demo", name))
+    result = await one.runner.submit(Trigger(operation(key), "demo", name))
     run_id = result.detail["run_id"]
     assert isinstance(run_id, str)
     return run_id
 
 
 async def cancel(one: Voter, run_id: str, key: str = "c1") -> None:
-    assert (await one.runner.submit(ops.CancelOp(operation(key), run_id))).kind == "done"
+    assert (await one.runner.submit(CancelOp(operation(key), run_id))).kind == "done"
 
 
 def elapsed_s() -> float:

@@ -9,8 +9,25 @@ from typing import Any
 import msgspec
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, CloseOp, FenceOp, LoseOp, ReportOp
+from fencepost.runner.checkpoint.ops.credential_ops import (
+    AddCredential,
+    JoinCredential,
+    RevokeCredential,
+    RotateCredential,
+)
+from fencepost.runner.checkpoint.ops.management_ops import (
+    AttestedRow,
+    AttestIncarnationOp,
+    AttestOp,
+    CancelOp,
+    Operation,
+    Redeliver,
+    Rerun,
+    SetFrozen,
+)
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, Prune, SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
 from fencepost.runner.management.forms.fact_text import evidence_lines
@@ -57,7 +74,7 @@ class ScenarioRunner:
             policy=words.get("catch_up", "latest"), window_s=int(words.get("window", 3_600))
         )
         schedule = spec(words.get("name", "tick"), retry=retry, trigger=trigger, **chosen, **kept)
-        sent = ops.Apply(operation=self._operation(words), pools=(), schedules=(schedule,))
+        sent = Apply(operation=self._operation(words), pools=(), schedules=(schedule,))
         result = self.book.do(sent)
         return self._said(result, *(each["outcome"] for each in result.detail.get("schedules", ())))
 
@@ -75,29 +92,29 @@ class ScenarioRunner:
         assert schedule is not None
         instants = tuple(int(each) for each in words["due"].split(","))
         revision = schedule.definition_revision - int(words.get("behind", 0))
-        result = self.book.do(ops.Backfill(self._operation(words), "demo", "tick", revision, instants))
+        result = self.book.do(Backfill(self._operation(words), "demo", "tick", revision, instants))
         left = [f"left {each['scheduled_for']} {each['why']}" for each in result.detail.get("left", ())]
         return "\n".join([self._said(result), *self._made(result), *left])
 
     def tell_trigger(self, words: Words) -> str:
         beside = words.get("overlap") == "allow"
-        result = self.book.do(ops.Trigger(self._operation(words), "demo", "tick", beside))
+        result = self.book.do(Trigger(self._operation(words), "demo", "tick", beside))
         run_id = result.detail.get("run_id")
         if run_id is not None and run_id not in self.runs:
             self.runs.append(run_id)
         return self._said(result, *([self._run_line(run_id)] if run_id else []))
 
     def tell_delete(self, words: Words) -> str:
-        result = self.book.do(ops.Delete(operation=self._operation(words), namespace="demo", name="tick"))
+        result = self.book.do(Delete(operation=self._operation(words), namespace="demo", name="tick"))
         return self._said(result, f"open_runs={result.detail['open_runs']}")
 
     def tell_prune(self, words: Words) -> str:
         before_ms = int(words.get("before", self.book.now_ms))
-        result = self.book.do(ops.Prune(SCHEDULE, before_ms, int(words.get("limit", 100))))
+        result = self.book.do(Prune(SCHEDULE, before_ms, int(words.get("limit", 100))))
         return self._said(result, *(f"{part}={result.detail[part]}" for part in ("runs", "skips", "pruned_before_ms")))
 
     def tell_disable(self, words: Words) -> str:
-        return self._said(self.book.do(ops.SetEnabled(self._operation(words), "demo", "tick", enabled=False)))
+        return self._said(self.book.do(SetEnabled(self._operation(words), "demo", "tick", enabled=False)))
 
     def tell_claim(self, words: Words) -> str:
         run_id, n = self._attempt(words)
@@ -110,11 +127,11 @@ class ScenarioRunner:
         name, incarnation = words["worker"].split("/")
         changed = {"worker": name, "incarnation": incarnation}
         binding = msgspec.structs.replace(self.bindings[self._attempt(words)], **changed)
-        return self._said(self.book.do(ops.AdmitOp(worker=name, binding=binding, reservation=words["reservation"])))
+        return self._said(self.book.do(AdmitOp(worker=name, binding=binding, reservation=words["reservation"])))
 
     def tell_fence(self, words: Words) -> str:
         run_id, n = self._attempt(words)
-        return self._said(self.book.do(ops.FenceOp(run_id, n, words["why"], words.get("worker"))))
+        return self._said(self.book.do(FenceOp(run_id, n, words["why"], words.get("worker"))))
 
     def tell_accept(self, words: Words) -> str:
         return self._report(Accept, words, execution_id=words["execution"], started_ms=self.book.now_ms)
@@ -137,24 +154,24 @@ class ScenarioRunner:
 
     def tell_lose(self, words: Words) -> str:
         run_id, n = self._attempt(words)
-        return self._said(self.book.do(ops.LoseOp(run_id, n, words["why"], words.get("evidence", ""))))
+        return self._said(self.book.do(LoseOp(run_id, n, words["why"], words.get("evidence", ""))))
 
     def tell_cancel(self, words: Words) -> str:
-        return self._said(self.book.do(ops.CancelOp(operation=self._operation(words), run_id=self._run(words))))
+        return self._said(self.book.do(CancelOp(operation=self._operation(words), run_id=self._run(words))))
 
     def tell_attest(self, words: Words) -> str:
         run_id, n = self._attempt(words)
         said = {part: words.get(part, "") for part in ("attester", "statement", "evidence")}
         read = self.book.attempt(run_id, n).revision - int(words.get("behind", 0))
-        return self._said(self.book.do(ops.AttestOp(self._operation(words), run_id, n, row_revision=read, **said)))
+        return self._said(self.book.do(AttestOp(self._operation(words), run_id, n, row_revision=read, **said)))
 
     def tell_attest_all(self, words: Words) -> str:
         worker, incarnation = words["worker"].split("/")
         said = {part: words.get(part, "") for part in ("attester", "statement", "evidence")}
         named = [each.split(".") for each in words["rows"].split(",")]
         keys = [(self._run({"run": name}), int(n)) for name, n in named]
-        rows = tuple(ops.AttestedRow(run_id, n, self.book.attempt(run_id, n).revision) for run_id, n in keys)
-        statement = ops.AttestIncarnationOp(self._operation(words), worker, incarnation, **said, attempts=rows)
+        rows = tuple(AttestedRow(run_id, n, self.book.attempt(run_id, n).revision) for run_id, n in keys)
+        statement = AttestIncarnationOp(self._operation(words), worker, incarnation, **said, attempts=rows)
         result = self.book.do(statement)
         listed = result.detail.get("attested", result.detail.get("attempts", ()))
         lines = [
@@ -164,33 +181,33 @@ class ScenarioRunner:
         return "\n".join([self._said(result), *lines])
 
     def tell_freeze(self, words: Words) -> str:
-        return self._said(self.book.do(ops.SetFrozen(self._operation(words), words.get("off") is None)))
+        return self._said(self.book.do(SetFrozen(self._operation(words), words.get("off") is None)))
 
     def tell_restore(self, words: Words) -> str:
         runs = self.book.restore(int(words["generation"]))
         return " ".join(f"{state}={n}" for state, n in runs.items()) or "nothing was open"
 
     def tell_rerun(self, words: Words) -> str:
-        return self._said(self.book.do(ops.Rerun(self._operation(words), self._run(words), force="force" in words)))
+        return self._said(self.book.do(Rerun(self._operation(words), self._run(words), force="force" in words)))
 
     def tell_redeliver(self, words: Words) -> str:
-        redeliver = ops.Redeliver(self._operation(words), self._run(words), int(words["until"]))
+        redeliver = Redeliver(self._operation(words), self._run(words), int(words["until"]))
         return self._said(self.book.do(redeliver))
 
     def tell_invite(self, words: Words) -> str:
         """Add a credential, or rotate it if it exists."""
         operation, named = self._operation(words), (words["name"], _digest(words["invitation"]))
         known = credentials.named(self.book.db, words["name"]) is not None
-        add = ops.AddCredential(operation, named[0], "worker", None, None, named[1])
-        return self._said(self.book.do(ops.RotateCredential(operation, *named, ("worker",)) if known else add))
+        add = AddCredential(operation, named[0], "worker", None, None, named[1])
+        return self._said(self.book.do(RotateCredential(operation, *named, ("worker",)) if known else add))
 
     def tell_join(self, words: Words) -> str:
         values = (_digest(words["invitation"]), _digest(words["value"]))
-        return self._said(self.book.do(ops.JoinCredential(self._operation(words), *values, words.get("host", "h1"))))
+        return self._said(self.book.do(JoinCredential(self._operation(words), *values, words.get("host", "h1"))))
 
     def tell_revoke(self, words: Words) -> str:
         return self._said(
-            self.book.do(ops.RevokeCredential(self._operation(words), words["name"], "older" in words, ("worker",)))
+            self.book.do(RevokeCredential(self._operation(words), words["name"], "older" in words, ("worker",)))
         )
 
     def tell_let_in(self, _: Words) -> str:
@@ -199,12 +216,12 @@ class ScenarioRunner:
         return " ".join(sorted(values[each.hex()] for each in known if each.hex() in values)) or "nobody"
 
     def tell_close(self, words: Words) -> str:
-        return self._said(self.book.do(ops.CloseOp(run_id=self._run(words))))
+        return self._said(self.book.do(CloseOp(run_id=self._run(words))))
 
     def tell_stale_owner_admits(self, words: Words) -> str:
         """The old owner's proposal, in flight when another voter acquired."""
         name, _ = words["worker"].split("/")
-        admit = ops.AdmitOp(worker=name, binding=self.bindings[self._attempt(words)], reservation=words["reservation"])
+        admit = AdmitOp(worker=name, binding=self.bindings[self._attempt(words)], reservation=words["reservation"])
         result = self.book.send(admit, epoch=self.book.epoch - 1)
         return f"{result.verdict} epoch={result.epoch}"
 
@@ -237,9 +254,9 @@ class ScenarioRunner:
         name, incarnation = words["worker"].split("/")
         of = {"run_id": run_id, "attempt": n, "incarnation": incarnation, "ledger": words.get("ledger", f"{name}-disk")}
         report = kind(**of, evidence=words.get("evidence", ""), **said)
-        return self._said(self.book.do(ops.ReportOp(name, report)))
+        return self._said(self.book.do(ReportOp(name, report)))
 
-    def _operation(self, words: Words) -> ops.Operation:
+    def _operation(self, words: Words) -> Operation:
         return self.book.operation(words.get("key"), principal=words.get("by", "alice"), digest=words.get("body", "d"))
 
     @staticmethod

@@ -8,8 +8,14 @@ from hashlib import sha256
 import pytest
 
 from fencepost.cluster.http.auth import Bearers, Principal
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import credentials
+from fencepost.runner.checkpoint.ops.credential_ops import (
+    AddCredential,
+    JoinCredential,
+    RevokeCredential,
+    RotateCredential,
+)
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.credentials import SharedCredentials
 from fencepost.runner.workers.registry import IncarnationRefused
 from tests.rigs.clock import simulate
@@ -41,14 +47,14 @@ async def following(one: Voter) -> AsyncIterator[Bearers]:
 
 
 async def do(one: Voter, op: type, *values: object, by: str = "olga") -> None:
-    answer = await one.runner.submit(op(ops.Operation(by, f"key {next(keys)}", "d"), *values))
+    answer = await one.runner.submit(op(Operation(by, f"key {next(keys)}", "d"), *values))
     assert answer.kind == "done", answer
     await asyncio.sleep(0.01)
 
 
 async def joined(one: Voter, name: str = "w1", value: bytes = VALUE) -> None:
-    await do(one, ops.AddCredential, name, "worker", None, ("default",), digest(SECRET))
-    await do(one, ops.JoinCredential, digest(SECRET), digest(value), "h1", by=name)
+    await do(one, AddCredential, name, "worker", None, ("default",), digest(SECRET))
+    await do(one, JoinCredential, digest(SECRET), digest(value), "h1", by=name)
 
 
 def test_listeners_know_at_once_who_came_and_who_went(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -60,12 +66,12 @@ def test_listeners_know_at_once_who_came_and_who_went(monkeypatch: pytest.Monkey
             assert named(bearers, VALUE) is None
             await joined(one)
             assert (named(bearers, SECRET), named(bearers, VALUE)) == ("w1 invited", "w1 worker")
-            await do(one, ops.RotateCredential, "w1", digest(b"another"), ("worker",))
-            await do(one, ops.JoinCredential, digest(b"another"), digest(NEWER), "h1", by="w1")
+            await do(one, RotateCredential, "w1", digest(b"another"), ("worker",))
+            await do(one, JoinCredential, digest(b"another"), digest(NEWER), "h1", by="w1")
             assert named(bearers, VALUE) == named(bearers, NEWER) == "w1 worker"
             await asyncio.sleep(5)
             assert (named(bearers, VALUE), named(bearers, NEWER)) == (None, "w1 worker")
-            await do(one, ops.RevokeCredential, "w1", False, ("worker",))
+            await do(one, RevokeCredential, "w1", False, ("worker",))
             assert named(bearers, NEWER) is None
             assert named(bearers, b"a-value-of-olga-0001") == "olga operator"
 
@@ -79,11 +85,11 @@ def test_a_value_that_has_ended_stays_so_when_the_clock_goes_back(monkeypatch: p
         one = voter()
         async with following(one) as bearers:
             await joined(one)
-            await do(one, ops.RotateCredential, "w1", digest(b"another"), ("worker",))
-            await do(one, ops.JoinCredential, digest(b"another"), digest(NEWER), "h1", by="w1")
+            await do(one, RotateCredential, "w1", digest(b"another"), ("worker",))
+            await do(one, JoinCredential, digest(b"another"), digest(NEWER), "h1", by="w1")
             await asyncio.sleep(60)
             one.clock.step_ms -= 58_000
-            await do(one, ops.AddCredential, "w2", "worker", None, ("default",), digest(b"of-w2"))
+            await do(one, AddCredential, "w2", "worker", None, ("default",), digest(b"of-w2"))
             assert (named(bearers, VALUE), named(bearers, NEWER)) == (None, "w1 worker")
             again = Bearers([])
             restarted = SharedCredentials(node=one.node, memory=one.log.machine, clock=one.clock, bearers=again)
@@ -120,7 +126,7 @@ def test_a_revoked_worker_gets_no_more_work_and_keeps_none_from_others() -> None
             held = asyncio.create_task(worker.poll(5.0))
             await asyncio.sleep(0.1)
             began_s = one.clock.mono_s()
-            await do(one, ops.RevokeCredential, "w1", False, ("worker",))
+            await do(one, RevokeCredential, "w1", False, ("worker",))
             assert (await held).claims == []
             assert one.clock.mono_s() - began_s < 1, "its poll is not held any longer"
             second = await triggered(one, "tb", "b")
@@ -147,9 +153,9 @@ def test_a_thief_who_was_thrown_out_keeps_the_name_from_nobody(ledger: str, life
             right = FakeWorker(one, incarnation="right", life=7)
             with pytest.raises(IncarnationRefused):
                 await right.poll()
-            await do(one, ops.RotateCredential, "w1", digest(b"another"), ("worker",))
-            await do(one, ops.JoinCredential, digest(b"another"), digest(NEWER), "h1", by="w1")
-            await do(one, ops.RevokeCredential, "w1", True, ("worker",))
+            await do(one, RotateCredential, "w1", digest(b"another"), ("worker",))
+            await do(one, JoinCredential, digest(b"another"), digest(NEWER), "h1", by="w1")
+            await do(one, RevokeCredential, "w1", True, ("worker",))
             assert (await held).claims == []
             await right.poll()
             assert [each.incarnation for each in one.runner.workers()] == ["right"]
@@ -170,7 +176,7 @@ def test_the_end_of_an_older_value_takes_nothing_from_a_worker_that_goes_on() ->
                 await worker.poll(5.0)
                 await asyncio.sleep(5)
             before = one.attempts()
-            await do(one, ops.RevokeCredential, "w1", True, ("worker",))
+            await do(one, RevokeCredential, "w1", True, ("worker",))
             await asyncio.sleep(10)
             assert one.attempts() == before
             assert (await worker.report(worker.finish(claim))).kind == "recorded"

@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable
 
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.http.refusals import Refusal
-from fencepost.runner.checkpoint.ops import Line, Note, Op
-from fencepost.runner.checkpoint.ops.management_ops import LineFields
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.refusals import EVERY_S, RefusalAuditor
 from tests.rigs.clock import simulate

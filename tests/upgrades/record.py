@@ -17,6 +17,8 @@ import pytest
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import restore
+from fencepost.runner.checkpoint.ops.attempt_ops import ResumeOp
+from fencepost.runner.checkpoint.ops.management_ops import NoteBackup
 from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.schedule_spec import OnNews
 from fencepost.worker.protocol import Accept, CannotTell, HandOver, PollReply
@@ -140,9 +142,9 @@ def apply_remaining_operations():
         run_id = book.admitted()
         book.report(Accept, run_id, execution_id="x1", started_ms=1_000)
         interrupt(book, run_id)
-        book.do(ops.ResumeOp(run_id, 1, "w1", "b", "w1-disk"))
+        book.do(ResumeOp(run_id, 1, "w1", "b", "w1-disk"))
         book.finish(run_id)
-        book.do(ops.NoteBackup(book.operation(), "node1", 7))
+        book.do(NoteBackup(book.operation(), "node1", 7))
 
 
 def record_targets():

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text, ops
+from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.states.evidence import reports_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.events import ALL_EVENTS, fact_of
@@ -58,7 +59,7 @@ def test_a_viewer_sees_no_evidence_in_facts(book):
 
 def test_a_tenant_sees_the_changes_of_its_namespace_only(book):
     book.apply(spec(jitter_ms=5), spec("demo", namespace="other"), endpoints=(rows.endpoint(),))
-    book.do(ops.SetDrained(book.operation(), "demo/copy", drained=True))
+    book.do(SetDrained(book.operation(), "demo/copy", drained=True))
     page = list_events(book.db, Principal("p", "operator", namespaces=frozenset({"demo"})), None, None, 99)
     assert [each.fact for each in page.rows] == [
         Fact("schedule", namespace="demo", name="tick", keys=("jitter",)),

@@ -6,7 +6,7 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
-from fencepost.runner.checkpoint.ops import AdmitOp, ClaimOp, FenceOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, FenceOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Head, Run

@@ -5,7 +5,7 @@ from typing import Final
 
 from fencepost.models.common import MAX_ATTESTED
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
-from fencepost.runner.checkpoint.ops import AttestIncarnationOp, AttestOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestIncarnationOp, AttestOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState

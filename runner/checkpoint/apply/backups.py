@@ -4,7 +4,7 @@ import sqlite3
 from typing import Final
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.ops import NoteBackup
+from fencepost.runner.checkpoint.ops.management_ops import NoteBackup
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 

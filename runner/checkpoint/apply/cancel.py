@@ -3,7 +3,8 @@
 from typing import Final
 
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
-from fencepost.runner.checkpoint.ops import CancelOp, CloseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states import run as runs_of

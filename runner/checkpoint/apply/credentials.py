@@ -7,7 +7,12 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.ops import AddCredential, JoinCredential, RevokeCredential, RotateCredential
+from fencepost.runner.checkpoint.ops.credential_ops import (
+    AddCredential,
+    JoinCredential,
+    RevokeCredential,
+    RotateCredential,
+)
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential, Invited
 from fencepost.runner.checkpoint.tables import credentials

@@ -6,7 +6,7 @@ A credential's name selects all worker instances that share it.
 from typing import Final
 
 from fencepost.models.facts import Fact
-from fencepost.runner.checkpoint.ops import SetDrained
+from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers

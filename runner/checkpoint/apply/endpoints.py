@@ -7,8 +7,8 @@ import msgspec
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices, quota
-from fencepost.runner.checkpoint.ops import Apply, DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Run
 from fencepost.runner.checkpoint.states import endpoint as endpoints_of

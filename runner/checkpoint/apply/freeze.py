@@ -6,7 +6,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops import SetFrozen
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.checkpoint.tables.schema import OPEN

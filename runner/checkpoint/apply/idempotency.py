@@ -6,7 +6,7 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops import ForgetOperations, Operation
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.transaction import Commit

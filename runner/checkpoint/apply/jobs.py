@@ -16,8 +16,8 @@ from fencepost.runner.checkpoint.apply.expired import ExpiredRun
 from fencepost.runner.checkpoint.apply.freeze import FROZEN
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run
-from fencepost.runner.checkpoint.ops import CancelOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs, SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL

@@ -32,8 +32,11 @@ from fencepost.runner.checkpoint.apply import (
 from fencepost.runner.checkpoint.apply.new_runs import backfill, dependants, materialise, redeliver
 from fencepost.runner.checkpoint.apply.target_scope import ScopeCheck
 from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.job_ops import SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import REFUSED, AcceptClock, ForgetOperations, Note
 from fencepost.runner.checkpoint.ops.results import CommandResult, OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, EndPause, Materialise, Overdue, PinZone, Prune
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import schema
 from fencepost.runner.checkpoint.tables.cache import Cache
@@ -192,40 +195,40 @@ def _acquire(commit: Commit, op: ops.Acquire) -> OpResult:
     return OpResult("done", detail={"owner": op.owner, "epoch": commit.head.epoch})
 
 
-def _accept_clock(commit: Commit, op: ops.AcceptClock) -> OpResult:
+def _accept_clock(commit: Commit, op: AcceptClock) -> OpResult:
     """Record in the audit log that an operator accepted the clock. This handler changes no other state."""
     commit.event(Cause(op.operation.principal, "accept_clock", fact=Fact("clock_accepted")))
     return OpResult("done")
 
 
-def _write_audit_lines(commit: Commit, op: ops.Note) -> OpResult:
+def _write_audit_lines(commit: Commit, op: Note) -> OpResult:
     """Write audit events. Only `MAX_REFUSALS` refusals are kept, because unauthenticated callers can cause them."""
     for line in op.lines:
         fact = None if line.fields is UNSET else Fact(line.what, **asdict(line.fields))
         commit.event(Cause(line.actor, line.what, line.why if fact is None else None, fact=fact))
-    if any(line.what == ops.REFUSED for line in op.lines):
+    if any(line.what == REFUSED for line in op.lines):
         commit.tables.execute(_PRUNE_REFUSALS, (MAX_REFUSALS,))
     return OpResult("done")
 
 
 _ORDINARY: Final[Handlers] = {
     ops.Acquire: _acquire,
-    ops.Materialise: materialise.materialise,
-    ops.Prune: prune.prune,
+    Materialise: materialise.materialise,
+    Prune: prune.prune,
     **jobs.OWNER_OPS,
-    ops.EndPause: pause.end_pause,
-    ops.Overdue: notices.overdue,
-    ops.PinZone: pin_zone.pin_zone,
-    ops.ClusterTrouble: notices.on_cluster_problem,
-    ops.CloseOp: cancel.close,
-    ops.ForgetOperations: idempotency.prune_results,
-    ops.ClaimOp: admission.claim,
-    ops.AdmitOp: admission.admit,
-    ops.FenceOp: admission.fence,
-    ops.ReportOp: reports.report,
-    ops.LoseOp: reports.lose,
-    ops.ResumeOp: reports.resume,
-    ops.Note: _write_audit_lines,
+    EndPause: pause.end_pause,
+    Overdue: notices.overdue,
+    PinZone: pin_zone.pin_zone,
+    ClusterTrouble: notices.on_cluster_problem,
+    CloseOp: cancel.close,
+    ForgetOperations: idempotency.prune_results,
+    ClaimOp: admission.claim,
+    AdmitOp: admission.admit,
+    FenceOp: admission.fence,
+    ReportOp: reports.report,
+    LoseOp: reports.lose,
+    ResumeOp: reports.resume,
+    Note: _write_audit_lines,
 }
 """Operations of the owner and workers. Stored state detects their repetition, so they need no key."""
 _CHANGES: Final[Handlers] = {
@@ -242,7 +245,7 @@ _CHANGES: Final[Handlers] = {
     **redeliver.CHANGES,
     **reopen.CHANGES,
     **schedules.CHANGES,
-    ops.AcceptClock: _accept_clock,
+    AcceptClock: _accept_clock,
 }
 """Operations that callers request; each is applied once per idempotency key."""
 

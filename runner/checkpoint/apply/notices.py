@@ -17,9 +17,9 @@ from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
 from fencepost.runner.checkpoint.apply.freeze import FROZEN, overlaps_last_freeze
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, notice_run
-from fencepost.runner.checkpoint.ops import ClaimOp, ClusterTrouble, Overdue
-from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, RenderedNotification
 from fencepost.runner.checkpoint.ops.results import News, OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Overdue
 from fencepost.runner.checkpoint.ops.versions import ENDPOINT_ALERTS, STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Endpoint, Run, RunState, Schedule, ScheduleMoves
 from fencepost.runner.checkpoint.states import run as runs_of

@@ -7,8 +7,8 @@ from msgspec import UNSET
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import notices
 from fencepost.runner.checkpoint.apply.schedules import DELETED, NO_SUCH_SCHEDULE, RUNS_AFTER
-from fencepost.runner.checkpoint.ops import EndPause, SetEnabled
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import EndPause, SetEnabled
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries

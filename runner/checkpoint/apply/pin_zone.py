@@ -1,7 +1,7 @@
 """Stores the UTC offsets a schedule is planned with. Voters never consult their own tzdata while applying."""
 
-from fencepost.runner.checkpoint.ops import PinZone
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import PinZone
 from fencepost.runner.checkpoint.tables.transaction import Commit
 
 

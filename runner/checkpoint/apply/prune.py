@@ -7,8 +7,8 @@ from typing import Final
 import msgspec
 
 from fencepost.runner.checkpoint.apply.expired import ExpiredHistory, ExpiredRun, expired_history, is_tombstone_expired
-from fencepost.runner.checkpoint.ops import Prune
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule
 from fencepost.runner.checkpoint.tables import events, payloads, rows

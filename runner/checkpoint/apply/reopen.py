@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from fencepost.models.common import Launch
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.write_run import run_with_history, write_transition
-from fencepost.runner.checkpoint.ops import Rerun
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import AttemptState, Run, RunState

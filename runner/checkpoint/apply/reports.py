@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply import endpoints
 from fencepost.runner.checkpoint.apply.write_run import put_attempt, run_with_history, write_transition
-from fencepost.runner.checkpoint.ops import LoseOp, ReportOp, ResumeOp
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp, ResumeOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import FIRST
 from fencepost.runner.checkpoint.records import Attempt, Run, RunState

@@ -18,8 +18,8 @@ from fencepost.runner.checkpoint.apply.new_runs.dependency_edits import skip_awa
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, manual_run
 from fencepost.runner.checkpoint.apply.overlap import Placement, blocking_run, cancel_previous, slot_state_of
 from fencepost.runner.checkpoint.apply.write_run import insert_run
-from fencepost.runner.checkpoint.ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, Trigger
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Head, Schedule
 from fencepost.runner.checkpoint.states import occurrence
@@ -27,13 +27,7 @@ from fencepost.runner.checkpoint.tables import coverage, payloads, queries
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES, delete_unused, store
 from fencepost.runner.checkpoint.tables.transaction import Cause, Commit, Handlers
 from fencepost.runner.ids import NAME, instant_text
-from fencepost.runner.params import (
-    INVALID_PARAM,
-    ParamError,
-    bind_values,
-    default_target,
-    resolve_values,
-)
+from fencepost.runner.params import INVALID_PARAM, ParamError, bind_values, default_target, resolve_values
 from fencepost.runner.schedule_spec import OnNews, PoolSpec, ScheduleSpec, changed_keys, is_global_rule
 from fencepost.worker.protocol import CommandTarget
 from fencepost.worker.protocol.frozen_target import digest_of, target_bytes

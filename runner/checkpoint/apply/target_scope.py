@@ -14,7 +14,9 @@ from msgspec.structs import astuple
 from fencepost.models.scope import matches
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule
 from fencepost.runner.checkpoint.tables import jobs, queries
 from fencepost.runner.schedule_spec import After, OnNews, ScheduleSpec, kind_needed, needs_of
@@ -47,18 +49,18 @@ class ScopeCheck:
     def check_change(self, op: ops.Op) -> OpResult | None:  # noqa: PLR0911 - one per operation
         """Check everything that an operation could start or alter. Missing objects are left to its handler."""
         match op:
-            case ops.Apply(pools=(), endpoints=()):
+            case Apply(pools=(), endpoints=()):
                 return self.check_definitions(op.schedules)
-            case ops.Trigger() | ops.Backfill() | ops.SetEnabled() | ops.Delete():
+            case Trigger() | Backfill() | SetEnabled() | Delete():
                 return self._check_schedule(queries.schedule_named(self._db, op.namespace, op.name))
             case SubmitJob():
                 return self.check_definitions([op.spec])
             case CancelJob():
                 job = jobs.named(self._db, op.namespace, op.name)
                 return None if job is None or allows_spec(self._targets, job.spec) else _refuse("target", job.spec)
-            case ops.CancelOp() | ops.Rerun():
+            case CancelOp() | Rerun():
                 return self._check_run(op.run_id)
-            case ops.Redeliver():
+            case Redeliver():
                 missed = (queries.schedule(self._db, each.schedule_id) for each in op.missed)
                 return _first(map(self._check_run, op.run_ids)) or _first(map(self._check_schedule, missed))
             case _:

@@ -10,112 +10,7 @@ import msgspec
 from msgspec import Struct
 
 from fencepost.cluster.errors import FailStop
-from fencepost.runner.checkpoint.ops.attempt_ops import (
-    AdmitOp,
-    ClaimOp,
-    CloseOp,
-    FenceOp,
-    LoseOp,
-    ReportOp,
-    ResumeOp,
-)
-from fencepost.runner.checkpoint.ops.credential_ops import (
-    AddCredential,
-    CredentialChange,
-    JoinCredential,
-    RevokeCredential,
-    RotateCredential,
-)
-from fencepost.runner.checkpoint.ops.job_ops import JobChange, PruneJobs, StartJobs
-from fencepost.runner.checkpoint.ops.management_ops import (
-    REFUSED,
-    AcceptClock,
-    AttestedRow,
-    AttestIncarnationOp,
-    AttestOp,
-    CancelOp,
-    ForgetOperations,
-    Line,
-    ManagementChange,
-    MissedInstants,
-    Note,
-    NoteBackup,
-    Operation,
-    Redeliver,
-    Rerun,
-    SetDrained,
-    SetFrozen,
-)
-from fencepost.runner.checkpoint.ops.schedule_ops import (
-    Apply,
-    Backfill,
-    ClusterTrouble,
-    Delete,
-    DeleteEndpoint,
-    EnableEndpoint,
-    EndPause,
-    Materialise,
-    Overdue,
-    PinZone,
-    Prune,
-    ScheduleChange,
-    SetEnabled,
-    SkipSlice,
-    Trigger,
-    Unplanned,
-)
-
-__all__ = [
-    "REFUSED",
-    "VERSION",
-    "AcceptClock",
-    "Acquire",
-    "AddCredential",
-    "AdmitOp",
-    "Apply",
-    "AttestIncarnationOp",
-    "AttestOp",
-    "AttestedRow",
-    "Backfill",
-    "CancelOp",
-    "Change",
-    "ClaimOp",
-    "CloseOp",
-    "ClusterTrouble",
-    "Command",
-    "Delete",
-    "DeleteEndpoint",
-    "EnableEndpoint",
-    "EndPause",
-    "FenceOp",
-    "ForgetOperations",
-    "JoinCredential",
-    "Line",
-    "LoseOp",
-    "Materialise",
-    "MissedInstants",
-    "Note",
-    "NoteBackup",
-    "Op",
-    "Operation",
-    "Overdue",
-    "PinZone",
-    "Prune",
-    "Redeliver",
-    "ReportOp",
-    "Rerun",
-    "ResumeOp",
-    "RevokeCredential",
-    "RotateCredential",
-    "SetDrained",
-    "SetEnabled",
-    "SetFrozen",
-    "SkipSlice",
-    "Trigger",
-    "Unplanned",
-    "decode",
-    "encode",
-]
+from fencepost.runner.checkpoint.ops import attempt_ops, credential_ops, job_ops, management_ops, schedule_ops
 
 VERSION: Final = 2
 """The highest cluster version that this release can apply."""
@@ -127,28 +22,30 @@ class Acquire(Struct, frozen=True, tag="acquire"):
     owner: str
 
 
-Change = ScheduleChange | ManagementChange | CredentialChange | JobChange
+Change = (
+    schedule_ops.ScheduleChange | management_ops.ManagementChange | credential_ops.CredentialChange | job_ops.JobChange
+)
 """The operations that a caller requests under an idempotency key."""
 Op = (
     Change
     | Acquire
-    | Materialise
-    | Prune
-    | StartJobs
-    | PruneJobs
-    | Overdue
-    | EndPause
-    | PinZone
-    | ClusterTrouble
-    | ClaimOp
-    | AdmitOp
-    | FenceOp
-    | ReportOp
-    | LoseOp
-    | ResumeOp
-    | CloseOp
-    | ForgetOperations
-    | Note
+    | schedule_ops.Materialise
+    | schedule_ops.Prune
+    | job_ops.StartJobs
+    | job_ops.PruneJobs
+    | schedule_ops.Overdue
+    | schedule_ops.EndPause
+    | schedule_ops.PinZone
+    | schedule_ops.ClusterTrouble
+    | attempt_ops.ClaimOp
+    | attempt_ops.AdmitOp
+    | attempt_ops.FenceOp
+    | attempt_ops.ReportOp
+    | attempt_ops.LoseOp
+    | attempt_ops.ResumeOp
+    | attempt_ops.CloseOp
+    | management_ops.ForgetOperations
+    | management_ops.Note
 )
 
 

@@ -6,22 +6,11 @@ from typing import Final, get_args
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint.ops import (
-    AddCredential,
-    Apply,
-    Backfill,
-    ClaimOp,
-    Line,
-    LoseOp,
-    Note,
-    Op,
-    Operation,
-    Rerun,
-    SetEnabled,
-    SkipSlice,
-    Trigger,
-)
-from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, LoseOp, RenderedNotification
+from fencepost.runner.checkpoint.ops.credential_ops import AddCredential
+from fencepost.runner.checkpoint.ops.management_ops import Line, Note, Operation, Rerun
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, SetEnabled, SkipSlice, Trigger
 from fencepost.runner.schedule_spec import Manual, OnNews, ScheduleSpec
 from fencepost.worker.protocol.targets import PodTarget, WebhookTarget
 

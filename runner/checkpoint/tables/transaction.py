@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint import legacy_text
-from fencepost.runner.checkpoint.ops import Operation
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import News, OpResult
 from fencepost.runner.checkpoint.ops.versions import STORED_FACTS
 from fencepost.runner.checkpoint.records import Attempt, Event, Head, Run

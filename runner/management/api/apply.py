@@ -18,8 +18,9 @@ from fencepost.runner.checkpoint.apply import after, quota
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark
 from fencepost.runner.checkpoint.apply.schedules import ALREADY_RAN, repeated_one_shot
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, ScopeCheck
-from fencepost.runner.checkpoint.ops import Apply, Operation
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, Head, Schedule
 from fencepost.runner.checkpoint.tables import queries

@@ -22,7 +22,8 @@ from fencepost.runner.checkpoint.apply.new_runs.backfill import (
     select_v1,
 )
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE
-from fencepost.runner.checkpoint.ops import Backfill, Operation, Unplanned
+from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Unplanned
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import coverage, queries
 from fencepost.runner.ids import instant_text

@@ -10,7 +10,7 @@ from fencepost.runner.calendar import Timing, next_occurrence, occurrences, timi
 from fencepost.runner.calendar.exclusions import NONE
 from fencepost.runner.calendar.tally import pieces
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
-from fencepost.runner.checkpoint.ops import SkipSlice
+from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import coverage_of, is_reproducible
 from fencepost.runner.checkpoint.tables import queries

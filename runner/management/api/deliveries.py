@@ -15,7 +15,7 @@ from fencepost.runner.calendar import BadExpression, Timing, occurrences, timing
 from fencepost.runner.calendar.tally import pieces
 from fencepost.runner.checkpoint.apply.endpoints import NO_SUCH_ENDPOINT
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
-from fencepost.runner.checkpoint.ops import MissedInstants, Operation, Redeliver
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Operation, Redeliver
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Endpoint, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import deliveries, queries

@@ -8,7 +8,7 @@ from msgspec import UNSET
 
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.runner.checkpoint.ops import Operation
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7_ms
 from fencepost.runner.management.api.parameters import BECAUSE

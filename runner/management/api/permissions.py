@@ -10,15 +10,8 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
 from fencepost.runner.authorization import VIEWER
 from fencepost.runner.checkpoint.apply.target_scope import allows_run
-from fencepost.runner.checkpoint.ops import (
-    Apply,
-    AttestOp,
-    CancelOp,
-    Delete,
-    Redeliver,
-    Rerun,
-    SetEnabled,
-)
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp, Redeliver, Rerun
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import Attempt, Run, Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.notifications import global_rules

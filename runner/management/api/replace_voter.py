@@ -9,8 +9,7 @@ from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.changes import Replaced
 from fencepost.models.requests import ReplaceBody
-from fencepost.runner.checkpoint.ops import Line, Note
-from fencepost.runner.checkpoint.ops.management_ops import LineFields
+from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner
 from fencepost.runner.management.api.replies import json_reply, not_applied, outcome_unknown, unavailable

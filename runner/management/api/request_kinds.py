@@ -6,7 +6,8 @@ from dataclasses import dataclass, field
 from typing import Any, Final, TypeAlias, TypeVar
 
 from fencepost.cluster.http.listener import Reply
-from fencepost.runner.checkpoint.ops import Op, Operation
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.management.api.ports import Terms, Voter
 from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import Target

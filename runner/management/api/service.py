@@ -20,10 +20,8 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.load_limits import LoopBudget, RateLimiter
 from fencepost.cluster.http.problem import Problem
 from fencepost.cluster.ports import Clock, Randomness
-from fencepost.runner.checkpoint.ops import (
-    Op,
-    Operation,
-)
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import uuid7
 from fencepost.runner.management.api.idempotency_key import is_ahead, operation_of, reject_future_key
@@ -40,12 +38,7 @@ from fencepost.runner.management.api.replies import (
     result_reply,
     unavailable,
 )
-from fencepost.runner.management.api.request_kinds import (
-    Change,
-    DeferredChange,
-    OwnerRequest,
-    Read,
-)
+from fencepost.runner.management.api.request_kinds import Change, DeferredChange, OwnerRequest, Read
 from fencepost.runner.management.api.router import Endpoint
 from fencepost.runner.management.forms.explain import FIRST_ELECTION
 from fencepost.runner.owner.successor import has_disk_space

@@ -14,7 +14,10 @@ from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import write_run
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.apply.restore import Restore, restore
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import Operation, Redeliver, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import Attempt, AttemptState, Head, Run, RunState, SkipRange
 from fencepost.runner.checkpoint.states import run as runs_of
 from fencepost.runner.checkpoint.states.attempt import TERMINAL as ATTEMPT_TERMINAL
@@ -44,7 +47,7 @@ TABLES = {
     "retired": "worker, incarnation",
 }
 TOO_LARGE = "beyond the bounds"
-REPORTS = (ops.ReportOp, ops.LoseOp)
+REPORTS = (ReportOp, LoseOp)
 FORGOTTEN = ("events", "routine_events", "operations")
 Rows = tuple[tuple[tuple[object, ...], ...], ...]
 
@@ -97,7 +100,7 @@ class Book:
         self._rules = {table: rules_of(names) for table, names in self._columns.items()}
         self._send(ops.Acquire(owner="n1"), epoch=0, now_ms=0)
         pool = schedule_spec.PoolSpec(name="default", limit=self.bounds.capacity)
-        applied = self._send(ops.Apply(OPERATOR, (pool,), (_spec(self.bounds),), (rows.endpoint(),)), now_ms=0)
+        applied = self._send(Apply(OPERATOR, (pool,), (_spec(self.bounds),), (rows.endpoint(),)), now_ms=0)
         assert applied.kind == "done", applied
         self.start = self.states.number(self._canonical())
         for table in (*TABLES, *FORGOTTEN):
@@ -244,8 +247,8 @@ class Book:
         )
 
 
-OPERATOR = ops.Operation(principal="olga", key="k", digest="d")
-RECOVERY = ops.Operation(principal="rita", key="k", digest="d")
+OPERATOR = Operation(principal="olga", key="k", digest="d")
+RECOVERY = Operation(principal="rita", key="k", digest="d")
 
 
 def _spec(bounds: Bounds) -> schedule_spec.ScheduleSpec:
@@ -270,7 +273,7 @@ def _moved_what_must_stay(before: Look, after: Look, op: ops.Op | None) -> str:
         now = after.runs.get(run_id)
         if now is None:
             return f"a run disappeared: {run_id}"
-        reopened = now.state is RunState.PENDING and isinstance(op, ops.Redeliver | ops.Rerun)
+        reopened = now.state is RunState.PENDING and isinstance(op, Redeliver | Rerun)
         if run.state in TERMINAL and now.state is not run.state and not reopened:
             return f"promise 2: a terminal run moved from {run.state.value} to {now.state.value}"
         for attempt, moved in zip(before.attempts[run_id], after.attempts[run_id], strict=False):
@@ -296,6 +299,6 @@ def _moved_wrongly(attempt: Attempt, moved: Attempt, op: ops.Op | None, head: He
         return f"promise 2: a terminal attempt moved {way}"
     if attempt.generation < head.generation and isinstance(op, REPORTS):
         return f"rule: a report of an earlier generation moved an attempt {way}"
-    if isinstance(op, ops.ReportOp) and isinstance(op.report, CannotTell) and op.report.ledger != attempt.ledger:
+    if isinstance(op, ReportOp) and isinstance(op.report, CannotTell) and op.report.ledger != attempt.ledger:
         return f"rule: the word of another ledger moved an attempt {way}"
     return ""

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Mapping
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers import liveness
@@ -32,7 +32,7 @@ def given_up(
     epoch: int = 1,
     asks: Mapping[AttemptKey, PermitRequestSeen] = NO_ASKS,
     now_ms: int = 0,
-) -> list[ops.FenceOp | ops.LoseOp]:
+) -> list[FenceOp | LoseOp]:
     """Return what `failure_detector.overdue` proposes after so much served time."""
     watches = watch({}, attempts, 0.0)
     return overdue(attempts, watches, asks, contact_of, epoch=epoch, served_s=served_s, now_ms=now_ms, timing=TIMING)

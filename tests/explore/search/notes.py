@@ -10,7 +10,8 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner.admission.operations import answers, fence_op, permit_op
-from fencepost.runner.checkpoint.ops import Op, ReportOp
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.admission.reports import OpenReport, command_for_answer, held, open_reports
 from fencepost.worker.engine.base import Proof, WorkRef

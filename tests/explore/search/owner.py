@@ -4,6 +4,8 @@ from collections.abc import Iterator
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, FenceOp, LoseOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Attempt, RunState
 from fencepost.runner.checkpoint.states.attempt_guards import NO_ANSWER, in_flight_until_ms
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -39,7 +41,7 @@ def _effects(world: World, s: State) -> list[Effect]:
 
 def _heard(s: State, op: ops.Op) -> tuple[int, ...]:
     """Return the workers in contact after an operation; a contact timeout clears them."""
-    if not isinstance(op, ops.LoseOp) or op.why != SILENT:
+    if not isinstance(op, LoseOp) or op.why != SILENT:
         return s.heard
     return tuple(NOBODY for _ in s.heard)
 
@@ -49,7 +51,7 @@ def proposals(world: World, s: State) -> Iterator[Proposal]:
     yield from _calendar(world, s)
     look = world.look(s)
     for run_id in look.closing:
-        yield ("run %s is closed", _run(world, run_id)), ONWARD, ops.CloseOp(run_id)
+        yield ("run %s is closed", _run(world, run_id)), ONWARD, CloseOp(run_id)
     yield from _claims(world, s)
     if look.open:
         yield from _deadlines(world, s, look.open)
@@ -64,7 +66,7 @@ def _calendar(world: World, s: State) -> Iterator[Proposal]:
     batch = tuple(due) if world.bounds.batch else (due[0],)
     lost = look.head.restored_ms is not None and batch[-1] <= look.head.restored_ms
     gap = schedule_spec.Missed(batch[0], batch[-1], len(batch), "restored")
-    op = ops.Materialise(
+    op = Materialise(
         schedule_id=SCHEDULE,
         schedule_revision=look.definition_revision,
         after_ms=look.watermark_ms,
@@ -84,7 +86,7 @@ def _claims(world: World, s: State) -> Iterator[Proposal]:
         for i in _claimers(world, s, look.attempts):
             who = s.lives[i]
             said = ("%s is claimed for %s", world.name(world.places[run_id, n]), who.incarnation)
-            yield said, ONWARD, ops.ClaimOp(run_id, n, who.worker, who.incarnation, who.ledger, ("default",))
+            yield said, ONWARD, ClaimOp(run_id, n, who.worker, who.incarnation, who.ledger, ("default",))
 
 
 def _claimers(world: World, s: State, attempts: dict[str, list[Attempt]]) -> list[int]:
@@ -109,7 +111,7 @@ def _tries(world: World, s: State, attempts: list[Attempt]) -> Iterator[Proposal
             yield (
                 ("%s is given up: no answer", world.name(at)),
                 ONWARD,
-                ops.LoseOp(attempt.run_id, attempt.n, NO_ANSWER),
+                LoseOp(attempt.run_id, attempt.n, NO_ANSWER),
             )
 
 
@@ -132,8 +134,8 @@ def _deadlines(world: World, s: State, attempts: list[Attempt]) -> Iterator[Prop
             at = world.places[op.run_id, op.attempt]
             attempt = world.attempt(s, at)
             host = host_of(s, attempt.worker, attempt.ledger) != NOBODY
-            unfair = isinstance(op, ops.LoseOp) and host and waited_s == TIMING.contact_s
-            doing = "fenced" if isinstance(op, ops.FenceOp) else "given up"
+            unfair = isinstance(op, LoseOp) and host and waited_s == TIMING.contact_s
+            doing = "fenced" if isinstance(op, FenceOp) else "given up"
             yield ("%s is %s: %s", world.name(at), doing, op.why), FAULT if unfair else ONWARD, op
 
 

@@ -3,6 +3,15 @@
 from collections.abc import Iterator
 
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import (
+    AttestedRow,
+    AttestIncarnationOp,
+    AttestOp,
+    CancelOp,
+    Redeliver,
+    Rerun,
+    SetFrozen,
+)
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from tests import promises
 from tests.explore.search.book import OPERATOR, RECOVERY
@@ -26,13 +35,13 @@ def steps(world: World, s: State) -> Iterator[Step]:
 def _cancels(world: World, s: State) -> Iterator[Step]:
     left = s.spend("cancel")
     for n, run_id in enumerate(world.look(s).runs if left else (), 1):
-        after, change, wrong = world.commit(left, world.book.numbered.number(ops.CancelOp(OPERATOR, run_id)))
+        after, change, wrong = world.commit(left, world.book.numbered.number(CancelOp(OPERATOR, run_id)))
         if change.book != s.book:
             yield Step(("an operator cancels run %s", n), FAULT, after, wrong)
     again = s.spend("redeliver")
     for n, run_id in enumerate(world.look(s).runs if again else (), 1):
         after, change, wrong = world.commit(
-            again, world.book.numbered.number(ops.Redeliver(OPERATOR, (run_id,), succeeded=True))
+            again, world.book.numbered.number(Redeliver(OPERATOR, (run_id,), succeeded=True))
         )
         if change.book != s.book:
             yield Step(("an operator redelivers run %s", n), FAULT, after, wrong)
@@ -42,7 +51,7 @@ def _reruns(world: World, s: State) -> Iterator[Step]:
     """Yield an operator's rerun of each run, regardless of its outcome."""
     left = s.spend("rerun")
     for n, run_id in enumerate(world.look(s).runs if left else (), 1):
-        op = ops.Rerun(OPERATOR, run_id, succeeded=True, heard=last_word(world, s, run_id, None))
+        op = Rerun(OPERATOR, run_id, succeeded=True, heard=last_word(world, s, run_id, None))
         after, change, wrong = world.commit(left, world.book.numbered.number(op))
         if change.book != s.book:
             stated = [at for at, each in world.attempts(s) if each.run_id == run_id]
@@ -58,18 +67,16 @@ def _attests(world: World, s: State) -> Iterator[Step]:
         if attempt.state not in {AttemptState.UNKNOWN, AttemptState.CANCELLING}:
             continue
         heard = last_word(world, s, attempt.run_id, attempt.n)
-        op = ops.AttestOp(
-            RECOVERY, attempt.run_id, attempt.n, "Rita", "gone", "ticket 7", attempt.revision, heard=heard
-        )
+        op = AttestOp(RECOVERY, attempt.run_id, attempt.n, "Rita", "gone", "ticket 7", attempt.revision, heard=heard)
         after, change, wrong = world.commit(left, world.book.numbered.number(op))
         if change.book != s.book:
             wrong = wrong or _against(world, s, [at], whole=False)
             yield Step(("recovery staff attest %s", world.name(at)), PERSON, after, wrong)
     for i, who in enumerate(s.lives):
         of_it = [each for _, each in world.attempts(s) if each.incarnation == who.incarnation and is_attestable(each)]
-        rows = tuple(ops.AttestedRow(each.run_id, each.n, each.revision) for each in of_it)
+        rows = tuple(AttestedRow(each.run_id, each.n, each.revision) for each in of_it)
         heard = last_contact(s, who)
-        whole = ops.AttestIncarnationOp(
+        whole = AttestIncarnationOp(
             RECOVERY, who.worker, who.incarnation, "Rita", "gone", "ticket 7", rows, heard=heard
         )
         after, change, wrong = world.commit(left, world.book.numbered.number(whole)) if rows else (s, None, "")
@@ -105,7 +112,7 @@ def _freezes(world: World, s: State) -> Iterator[Step]:
     changed = s if s.frozen else s.spend("freeze")
     if changed is None:
         return
-    after, change, wrong = world.commit(changed, world.book.numbered.number(ops.SetFrozen(OPERATOR, not s.frozen)))
+    after, change, wrong = world.commit(changed, world.book.numbered.number(SetFrozen(OPERATOR, not s.frozen)))
     if change.result.kind == "done":
         words = "an operator ends the freeze" if s.frozen else "an operator freezes"
         yield Step((words,), PERSON if s.frozen else FAULT, after._replace(frozen=not s.frozen), wrong)

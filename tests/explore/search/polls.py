@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ResumeOp
 from fencepost.runner.workers.registry import IncarnationRefused, PermitRequestSeen, WorkerRegistry
 from fencepost.worker.ledger.row import Fence, RowState
 from tests.explore.search.contact import LATER, TIMING, ContactOf, contact, contacts, given_up, hear, listed
@@ -64,14 +64,14 @@ def _given_up(world: World, s: State, flight: Flight, in_hand: tuple[int, ...]) 
     found = []
     who, held = s.lives[flight.life], {world.key(at): each for at, each, _ in flight.listed}
     for run_id, n in world.book.resumed(s.book, who, held):
-        op = ops.ResumeOp(run_id, n, who.worker, who.incarnation, who.ledger)
+        op = ResumeOp(run_id, n, who.worker, who.incarnation, who.ledger)
         _, change, wrong = world.commit(s, world.book.numbered.number(op))
         if change.book != s.book:
             found.append((("; %s is watched again", world.name(world.places[run_id, n])), change.book, wrong))
     for op in given_up(look.open, _contacts(world, s, flight), 0.0, epoch=look.head.epoch, asks=asks):
         _, change, wrong = world.commit(s, world.book.numbered.number(op))
         at = world.places[op.run_id, op.attempt]
-        needless = NEEDLESS if isinstance(op, ops.LoseOp) and at in in_hand else ""
+        needless = NEEDLESS if isinstance(op, LoseOp) and at in in_hand else ""
         if change.book != s.book:
             found.append((("; %s is given up: %s", world.name(at), op.why), change.book, wrong or needless))
     return found

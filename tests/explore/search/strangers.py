@@ -6,6 +6,8 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.worker.protocol import Binding, CannotTell
 from tests.explore.search.book import RECOVERY, Book
@@ -34,23 +36,23 @@ def let_in(book: Book, number: int) -> Iterator[str]:
                 yield "rule: attested while its stop may still be confirmed"
 
 
-def _asks(attempt: Attempt, binding: Binding) -> Iterator[tuple[str, ops.AdmitOp]]:
+def _asks(attempt: Attempt, binding: Binding) -> Iterator[tuple[str, AdmitOp]]:
     mine = attempt.reservation or "x"
-    yield "to another incarnation", ops.AdmitOp(attempt.worker, replace(binding, incarnation="other"), mine)
-    yield "to another worker", ops.AdmitOp("other", binding, mine)
-    yield "for another generation", ops.AdmitOp(attempt.worker, replace(binding, generation=0), mine)
-    yield "for other work", ops.AdmitOp(attempt.worker, replace(binding, digest="other"), mine)
+    yield "to another incarnation", AdmitOp(attempt.worker, replace(binding, incarnation="other"), mine)
+    yield "to another worker", AdmitOp("other", binding, mine)
+    yield "for another generation", AdmitOp(attempt.worker, replace(binding, generation=0), mine)
+    yield "for other work", AdmitOp(attempt.worker, replace(binding, digest="other"), mine)
     if attempt.token is not None:
-        yield "to another reservation", ops.AdmitOp(attempt.worker, binding, "other")
+        yield "to another reservation", AdmitOp(attempt.worker, binding, "other")
 
 
-def _attest(attempt: Attempt, row_revision: int) -> ops.AttestOp:
-    return ops.AttestOp(RECOVERY, attempt.run_id, attempt.n, "Rita", "gone", "ticket 7", row_revision)
+def _attest(attempt: Attempt, row_revision: int) -> AttestOp:
+    return AttestOp(RECOVERY, attempt.run_id, attempt.n, "Rita", "gone", "ticket 7", row_revision)
 
 
-def _cannot_tell(attempt: Attempt) -> ops.ReportOp:
+def _cannot_tell(attempt: Attempt) -> ReportOp:
     of = {"run_id": attempt.run_id, "attempt": attempt.n, "incarnation": attempt.incarnation}
-    return ops.ReportOp(attempt.worker, CannotTell(**of, ledger="other"))
+    return ReportOp(attempt.worker, CannotTell(**of, ledger="other"))
 
 
 def _answer(book: Book, number: int, op: ops.Op) -> str:

@@ -9,7 +9,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple, TypeVar
 
 from fencepost.runner import ids
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.records import Attempt
 from tests.explore.search.book import CLUSTER, INTERVAL_MS, SCHEDULE, Book, Change, Look
 from tests.explore.search.bounds import Bounds
@@ -99,19 +100,14 @@ class World:
         kind, wrong = change.result.kind, change.wrong
         if kind == "claimed":
             wrong = wrong or _given(s, self.book.numbered[op].incarnation, "a claim")
-        if (
-            kind == "done"
-            and s.frozen
-            and change.book != s.book
-            and isinstance(self.book.numbered[op], ops.Materialise)
-        ):
+        if kind == "done" and s.frozen and change.book != s.book and isinstance(self.book.numbered[op], Materialise):
             wrong = wrong or "an instant materialised while frozen"
         if kind == "granted":
             after, fault = self._permitted(s, after, self.book.numbered[op], change)
             wrong = wrong or fault
         return after, change, wrong
 
-    def _permitted(self, s: State, after: State, op: ops.AdmitOp, change: Change) -> tuple[State, str]:
+    def _permitted(self, s: State, after: State, op: AdmitOp, change: Change) -> tuple[State, str]:
         at = self.places[op.binding.run_id, op.binding.attempt]
         task, who = after.tasks[at], (op.binding.incarnation, op.reservation)
         if who in task.permits:

@@ -9,6 +9,7 @@ from statistics import median
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.schedule_spec import PoolSpec
 from fencepost.worker.protocol import Answers, PermitRequest, PollReply, Reports
 from tests import promises
@@ -99,7 +100,7 @@ class OverloadScenario:
         stopped_ms = self.owner.clock.wall_ms()
         self.overloaded.append(set(self.owner.runner.overloaded()))
         await self.owner.runner.submit_all(
-            [ops.SetEnabled(operation(each.name), each.namespace, each.name, enabled=False) for each in specs]
+            [SetEnabled(operation(each.name), each.namespace, each.name, enabled=False) for each in specs]
         )
         await asyncio.sleep(RECOVERY_S)
         self.overloaded.append(set(self.owner.runner.overloaded()))

@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from fencepost.console.changes import changes
 from fencepost.models.runs import EventForm
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, SetEnabled
 from fencepost.runner.schedule_spec import Every, PoolSpec
 from tests.rigs import payouts
 from tests.rigs.console import console
@@ -52,7 +53,7 @@ def test_endpoints_are_no_schedules() -> None:
 async def test_who_may_not_read_the_reasons_is_told_of_the_same_changes(told: payouts.Payouts) -> None:
     pools, sent_to = (PoolSpec("gpu", 2), PoolSpec("web", 8)), (endpoint("pager", namespace="ops"),)
     jobs = [told.named(f"ops/new-{n}", Every(600)) for n in range(3)]
-    told.do(ops.Apply(replace(told.operation(), because="more room"), pools, tuple(jobs), sent_to))
+    told.do(Apply(replace(told.operation(), because="more room"), pools, tuple(jobs), sent_to))
     found = []
     async with console(payouts.voters(bad=True, told=told)) as site:
         for who in (OPERATOR, VIEWER):
@@ -88,8 +89,8 @@ async def test_what_comes_while_somebody_reads_waits_until_it_is_asked_for(told:
         text = await site.get("changes")
         (top,) = re.findall(r"live=1&(?:amp;)?top=(\d+)", text)
         before = rows(text)
-        told.do(ops.SetEnabled(told.operation(), "search", "refresh", enabled=False))
-        told.do(ops.SetFrozen(told.operation(), frozen=True))
+        told.do(SetEnabled(told.operation(), "search", "refresh", enabled=False))
+        told.do(SetFrozen(told.operation(), frozen=True))
         text = await site.get(f"changes?top={top}")
         assert rows(text) == before
         assert re.search(r'id="newer"><a href="[^"]+">2 newer</a>', text)

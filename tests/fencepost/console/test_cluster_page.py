@@ -10,7 +10,7 @@ import pytest
 from fencepost.cluster.ports import PeerClock, PeerStatus
 from fencepost.console.members import voter_rows, worker_rows
 from fencepost.models.cluster import StatusForm
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, NoteBackup, SetFrozen
 from fencepost.runner.workers.registry import WorkerContact
 from tests.rigs import payouts
 from tests.rigs.console import console
@@ -122,7 +122,7 @@ async def test_the_page_says_what_a_voter_and_the_owner_know(voters: tuple[Voter
         assert "Accept the clocks …" in shown(text, "troubles")
         (key,) = re.findall(r'name="key" value="([^"]+)"', await site.get("act/accept-clock"))
         assert "Done." in await (await site.post("act/accept-clock", key=key, because="suspended")).text()
-        assert isinstance(voters[0].owner.ops[0], ops.AcceptClock)
+        assert isinstance(voters[0].owner.ops[0], AcceptClock)
         site.voters.away.update({"node1", "node2"})
         assert "node1 Owner" in shown(await site.get("cluster"), "voters"), "the last answer stays"
 
@@ -141,7 +141,7 @@ async def test_without_an_owner_it_cannot_decide_and_nobody_knows_the_workers(vo
 async def test_a_backup_is_old_after_two_days() -> None:
     night = payouts.a_night(bad=False)
     at_ms = night.now_ms
-    night.do(ops.NoteBackup(night.operation(), "node2", 40))
+    night.do(NoteBackup(night.operation(), "node2", 40))
     voters = payouts.voters(bad=False, told=night)
     async with console(voters, now_ms=lambda: at_ms + 42 * 60_000) as site:
         await site.sign_in()
@@ -164,7 +164,7 @@ async def test_a_freeze_has_a_question_of_its_own_and_ends_by_another(voters: tu
         answer = await site.post("act/freeze", key=key, because="wrong rates")
         assert "Done." in await answer.text()
         (op,) = voters[0].owner.ops
-        assert isinstance(op, ops.SetFrozen)
+        assert isinstance(op, SetFrozen)
         assert (op.frozen, op.operation.because) == (True, "wrong rates")
         assert "Unfreeze payouts, production?" in await site.get("act/unfreeze")
 

@@ -9,7 +9,8 @@ import pytest
 
 from fencepost.console.endpoint_rows import OFF, UNUSED, endpoint_rows, last_response
 from fencepost.models.deliveries import DeliveryForm, EndpointForm
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import Redeliver
+from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.schedule_spec import Every, Retry
 from tests.rigs import night, payouts
 from tests.rigs.console import console
@@ -141,7 +142,7 @@ async def test_all_that_failed_is_sent_again_and_its_number_stands_in_the_questi
         assert fields["since"] == "2026-12-16T03:16:00Z"
         assert "Done." in await (await site.post("act/redeliver-all", **fields, because="the cdn was down")).text()
         (op,) = voters[0].owner.ops
-        assert isinstance(op, ops.Redeliver)
+        assert isinstance(op, Redeliver)
         assert told.runs["failed"] in op.run_ids
         assert len(op.run_ids) == 2
         later = await site.get("act/redeliver-all?endpoint=media/cdn&since=2026-12-17T03:16:00Z")
@@ -159,7 +160,7 @@ async def test_an_endpoint_that_is_off_is_turned_on_again(told: night.Night) -> 
         (key,) = re.findall(r'name="key" value="([^"]+)"', question)
         await site.post("act/endpoint-on", key=key, endpoint="media/cdn", because="it is back")
         (op,) = voters[0].owner.ops
-        assert isinstance(op, ops.EnableEndpoint)
+        assert isinstance(op, EnableEndpoint)
         assert (op.namespace, op.name) == ("media", "cdn")
 
 

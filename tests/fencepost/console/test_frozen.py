@@ -7,7 +7,7 @@ import pytest
 from fencepost.console.causes import group_by_cause
 from fencepost.console.run_rows import run_rows
 from fencepost.models.runs import RangeForm
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
 from tests.rigs import payouts
 from tests.rigs.console import console
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 def frozen_for(minutes: int) -> tuple[Voter, Voter]:
     """Return the voters of a good night that was frozen at 03:12:40, that many minutes later."""
     told = payouts.a_night(bad=False)
-    told.do(ops.SetFrozen(told.operation(), frozen=True))
+    told.do(SetFrozen(told.operation(), frozen=True))
     voters = payouts.voters(bad=False, told=told)
     for voter in voters:
         voter.clock.now_ms += minutes * 60_000

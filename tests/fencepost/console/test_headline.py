@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.schedule_spec import Cron, PoolSpec
 from fencepost.runner.workers.registry import WorkerContact
 from fencepost.worker.protocol.slots import Places
@@ -95,7 +95,7 @@ async def test_a_frozen_cluster_is_not_well() -> None:
     told = payouts.a_night(bad=False)
     async with console(payouts.voters(bad=False, told=told)) as site:
         await site.sign_in()
-        told.do(ops.SetFrozen(told.operation(), frozen=True))
+        told.do(SetFrozen(told.operation(), frozen=True))
         mark, said = await verdict(site)
         assert mark == "cancelled"
         assert said.startswith("The cluster is frozen No new runs start")

@@ -11,7 +11,7 @@ from fencepost.console.actions import ACTIONS
 from fencepost.console.timeline import timeline, typical_duration
 from fencepost.models.changes import RunMoved
 from fencepost.models.runs import RunForm, ShowForm
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from tests.rigs import night
 from tests.rigs.console import console
 from tests.rigs.management import VIEWER, decoded
@@ -170,7 +170,7 @@ async def test_an_open_page_never_gives_the_output_of_one_attempt_the_name_of_an
         text = await site.get(f"runs/{run_id}")
         assert f"runs/{run_id}/output?stream=out&amp;attempt=3" in text
         (live,) = re.findall(r'hx-sse:connect="\.\./([^"]+)"', text)
-        told.do(ops.Rerun(told.operation(), run_id))
+        told.do(Rerun(told.operation(), run_id))
         assert told.launch(run_id) == 4
         async with site.http.get(site.url + unescape(live)) as stream:
             said = (await stream.content.readuntil(b"\n\n")).decode()
@@ -201,7 +201,7 @@ async def test_a_run_that_ran_again_counts_no_more_attempts_than_it_may_have() -
     async with console(night.voters(told.db)) as site:
         await site.sign_in()
         assert "<small>1 of 1 attempt</small>" in await site.get(f"runs/{run_id}")
-        told.do(ops.Rerun(told.operation(), run_id))
+        told.do(Rerun(told.operation(), run_id))
         told.launch(run_id)
         assert "<small>2 attempts</small>" in await site.get(f"runs/{run_id}")
         assert "for the audit log, required" in await site.get(f"act/cancel?run_id={run_id}")

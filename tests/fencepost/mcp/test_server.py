@@ -22,7 +22,7 @@ from fencepost.mcp.tools import available_tools
 from fencepost.mcp.untrusted import MARK
 from fencepost.process.line_commands import LineCommands
 from fencepost.process.local_transport import LocalTransport
-from fencepost.runner.checkpoint.ops import AttestOp, CancelOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.routes import LocalEnd
 from tests.rigs.live_management import TICK, change, live_cluster

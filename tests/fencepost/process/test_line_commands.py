@@ -17,18 +17,15 @@ from fencepost.process.line_commands import LineCommands, LineResponse
 from fencepost.process.line_splitter import Line, LineDefect
 from fencepost.process.local_transport import NO_RETRY, LocalTransport
 from fencepost.runner.authorization import MANAGEMENT
-from fencepost.runner.checkpoint.ops import (
-    Apply,
+from fencepost.runner.checkpoint.ops.management_ops import (
     AttestedRow,
     AttestIncarnationOp,
     AttestOp,
     CancelOp,
-    Delete,
-    SetEnabled,
     SetFrozen,
-    Trigger,
 )
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled, Trigger
 from fencepost.runner.management.api.permissions import LOCAL
 from fencepost.runner.management.api.routes import LocalEnd
 from tests.rigs.live_management import TICK, change, live_cluster

@@ -8,7 +8,7 @@ import pytest
 from fencepost.cluster.errors import OutcomeUnknown
 from fencepost.config.client_file import load_client
 from fencepost.deprecated import StdinAliases
-from fencepost.runner.checkpoint.ops import AttestedRow
+from fencepost.runner.checkpoint.ops.management_ops import AttestedRow
 from fencepost.runner.checkpoint.ops.results import OpResult
 from tests.fencepost.process.test_line_commands import detail, said, with_run
 from tests.rigs.management import KEY, cluster, put_attempt, put_run, put_schedule, spec, write_configurations

@@ -6,19 +6,13 @@ import pytest
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.worker.protocol import FenceRequest, Fences, NotOwner, PermitRequest
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
 from tests.rigs.rows import NOON_MS
-from tests.rigs.runner import (
-    FakeWorker,
-    only,
-    operation,
-    running,
-    tick,
-    triggered,
-    voter,
-)
+from tests.rigs.runner import FakeWorker, only, operation, running, tick, triggered, voter
 
 
 def test_a_run_goes_from_its_instant_to_success() -> None:
@@ -47,7 +41,7 @@ def test_a_worker_is_neither_offered_nor_permitted_what_its_credential_is_not_fo
         one = voter()
         async with running(one):
             await one.apply(tick("ours", 3_600), tick("theirs", 3_600, namespace="other"))
-            await one.runner.submit(ops.Trigger(operation("t1"), "other", "theirs"))
+            await one.runner.submit(Trigger(operation("t1"), "other", "theirs"))
             await triggered(one, "t2", "ours")
             worker = FakeWorker(one, namespaces=frozenset({"demo"}))
             claim = await worker.claim()
@@ -211,6 +205,6 @@ def test_a_permit_that_another_owner_came_before_is_not_done() -> None:
                 assert isinstance(await one.admission.permits(worker.principal, asked), NotOwner)
             assert one.attempts()[0].state.value == "Claimed"
             proposed = [type(op) for command in one.log.commands for op in command.ops]
-            assert ops.AdmitOp not in proposed, "what it read was not its own revision: it proposed nothing"
+            assert AdmitOp not in proposed, "what it read was not its own revision: it proposed nothing"
 
     simulate(story)

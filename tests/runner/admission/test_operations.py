@@ -1,12 +1,12 @@
 from fencepost.runner.admission.operations import answers, fence_op
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.worker.protocol import Answer, Binding, FenceRequest
 
 
 def test_a_fence_is_asked_for_by_who_authenticated_not_by_who_the_binding_names() -> None:
     binding = Binding("c", 1, "demo", "s1", "o", "r1", 2, "node1", 3, "somebody", "i1", "l1", "d", "default")
-    assert fence_op("w1", FenceRequest(binding)) == ops.FenceOp("r1", 2, "worker_asked", "w1")
+    assert fence_op("w1", FenceRequest(binding)) == FenceOp("r1", 2, "worker_asked", "w1")
 
 
 def test_every_answer_is_final_and_a_plain_refusal_becomes_one() -> None:

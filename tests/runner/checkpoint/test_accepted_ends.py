@@ -5,7 +5,7 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
 from fencepost.worker.protocol import Accept, Acceptance, ConfirmStopped, Finish
 from tests.rigs.checkpoint import Book, owned_book
 
@@ -15,8 +15,8 @@ FAILED = Finish(run_id="", **OF, succeeded=False, reason="exit", exit_code=3, en
 STOPPED = ConfirmStopped(run_id="", **OF, consumed=True, exit_code=-15, ended_ms=1_900, evidence="it obeyed")
 
 
-def accept(run_id: str, execution_id: str = "pid7") -> ops.ReportOp:
-    return ops.ReportOp("w1", Accept(run_id=run_id, **OF, execution_id=execution_id, started_ms=1_100))
+def accept(run_id: str, execution_id: str = "pid7") -> ReportOp:
+    return ReportOp("w1", Accept(run_id=run_id, **OF, execution_id=execution_id, started_ms=1_100))
 
 
 def restored(book: Book, _: str) -> None:
@@ -46,9 +46,9 @@ def test_it_counts_as_said_first(before: str, end: Finish | ConfirmStopped) -> N
         BEFORE[before](book, run_id)
         this = replace(end, run_id=run_id)
         if together:
-            book.send(ops.ReportOp("w1", replace(this, accepted=Acceptance("pid7", 1_100))))
+            book.send(ReportOp("w1", replace(this, accepted=Acceptance("pid7", 1_100))))
         else:
-            book.send(accept(run_id), ops.ReportOp("w1", this))
+            book.send(accept(run_id), ReportOp("w1", this))
         return [
             row
             for row in book.db.iterdump()

@@ -2,7 +2,9 @@ import msgspec
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, LoseOp
+from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, AttestOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept, CannotTell, ConfirmStopped, Finish, Forfeit
@@ -40,16 +42,16 @@ def test_a_lost_permit_reply_is_given_again_after_a_takeover_and_to_nobody_else(
     run_id = book.a_run()
     book.claim(run_id)
     binding = book.binding(run_id)
-    first = book.do(ops.AdmitOp(worker="w1", binding=binding, reservation="x1"))
+    first = book.do(AdmitOp(worker="w1", binding=binding, reservation="x1"))
     book.acquire("node2")
-    again = book.do(ops.AdmitOp(worker="w1", binding=binding, reservation="x1"))
+    again = book.do(AdmitOp(worker="w1", binding=binding, reservation="x1"))
     assert (again.kind, again.token, again.again, again.changed) == ("granted", first.token, True, ())
     other = msgspec.structs.replace(binding, incarnation="b")
     for asked, reservation in ((other, "x1"), (binding, "x2"), (msgspec.structs.replace(binding, epoch=2), "x1")):
-        denied = book.do(ops.AdmitOp(worker="w1", binding=asked, reservation=reservation))
+        denied = book.do(AdmitOp(worker="w1", binding=asked, reservation=reservation))
         assert (denied.kind, denied.reason) == ("denied", "already_permitted")
     book.finish(run_id)
-    late = book.do(ops.AdmitOp(worker="w1", binding=binding, reservation="x1"))
+    late = book.do(AdmitOp(worker="w1", binding=binding, reservation="x1"))
     assert (late.reason, late.detail) == ("already_permitted", {"state": "Succeeded"})
     assert queries.head(book.db).token_counter == 1
 
@@ -92,7 +94,7 @@ def test_a_fenced_attempt_is_tried_again_after_a_growing_pause() -> None:
     pauses = []
     for n in range(1, 9):
         assert book.claim(run_id, n=n).kind == "claimed"
-        result = book.do(ops.FenceOp(run_id=run_id, attempt=n, why="claim_deadline"))
+        result = book.do(FenceOp(run_id=run_id, attempt=n, why="claim_deadline"))
         assert result.kind == "fenced"
         assert book.admit(run_id, n=n).reason == "fenced"
         assert book.claim(run_id, n=n + 1).reason == "not_due"
@@ -106,7 +108,7 @@ def test_a_claim_fenced_after_the_window_is_missed_in_the_same_commit() -> None:
     run_id = book.a_run()
     book.claim(run_id)
     book.now_ms += HOUR_MS + 1
-    book.do(ops.FenceOp(run_id=run_id, attempt=1, why="claim_deadline"))
+    book.do(FenceOp(run_id=run_id, attempt=1, why="claim_deadline"))
     assert book.states(run_id) == ("Skipped", "NotLaunched")
     assert queries.schedules(book.db)[0].slot_run_id is None
 
@@ -114,7 +116,7 @@ def test_a_claim_fenced_after_the_window_is_missed_in_the_same_commit() -> None:
 def test_a_fence_never_meets_a_permit() -> None:
     book = owned_book()
     run_id = book.admitted()
-    result = book.do(ops.FenceOp(run_id=run_id, attempt=1, why="drain", worker="w1"))
+    result = book.do(FenceOp(run_id=run_id, attempt=1, why="drain", worker="w1"))
     assert (result.kind, result.detail, result.changed) == ("permit_exists", {"state": "Admitted"}, ())
 
 
@@ -122,10 +124,10 @@ def test_a_worker_fences_its_own_claim_only() -> None:
     book = owned_book()
     run_id = book.a_run()
     book.claim(run_id)
-    assert book.do(ops.FenceOp(run_id=run_id, attempt=1, why="drain", worker="w2")).reason == "worker_differs"
-    assert book.do(ops.FenceOp(run_id=run_id, attempt=1, why="drain", worker="w1")).kind == "fenced"
-    assert book.do(ops.FenceOp(run_id=run_id, attempt=1, why="drain", worker="w1")).again
-    assert book.do(ops.FenceOp(run_id=run_id, attempt=2, why="drain", worker="w1")).kind == "no_such_run"
+    assert book.do(FenceOp(run_id=run_id, attempt=1, why="drain", worker="w2")).reason == "worker_differs"
+    assert book.do(FenceOp(run_id=run_id, attempt=1, why="drain", worker="w1")).kind == "fenced"
+    assert book.do(FenceOp(run_id=run_id, attempt=1, why="drain", worker="w1")).again
+    assert book.do(FenceOp(run_id=run_id, attempt=2, why="drain", worker="w1")).kind == "no_such_run"
 
 
 def test_a_pool_s_capacity_is_held_until_the_outcome_is_definite_or_attested() -> None:
@@ -267,10 +269,10 @@ def test_attesting_all_of_a_lost_incarnation_retires_it() -> None:
     book.claim(second)
     book.lose(run_id)
     book.now_ms = 70_000
-    said = ("Rita", "its host burnt", "ticket 7", (ops.AttestedRow(run_id, 1, book.attempt(run_id).revision),))
-    assert book.do(ops.AttestIncarnationOp(book.operation(), "w1", "a", *said)).kind == "done"
+    said = ("Rita", "its host burnt", "ticket 7", (AttestedRow(run_id, 1, book.attempt(run_id).revision),))
+    assert book.do(AttestIncarnationOp(book.operation(), "w1", "a", *said)).kind == "done"
     assert book.admit(second).reason == "incarnation_retired"
-    book.do(ops.FenceOp(second, 1, "claim_deadline"))
+    book.do(FenceOp(second, 1, "claim_deadline"))
     book.now_ms += 60_000
     assert book.claim(second, n=2).reason == "incarnation_retired"
     assert book.claim(second, n=2, worker="w1/b").kind == "claimed"
@@ -282,7 +284,7 @@ def test_cancel_before_launch_cancels_at_once_and_the_worker_gets_no_permit() ->
     book.claim(run_id)
     binding = book.binding(run_id)
     assert book.cancel(run_id).detail == {"run_id": run_id, "state": "Cancelled"}
-    assert book.do(ops.AdmitOp(worker="w1", binding=binding, reservation="x")).reason == "fenced"
+    assert book.do(AdmitOp(worker="w1", binding=binding, reservation="x")).reason == "fenced"
 
 
 def test_cancel_after_the_permit_waits_for_proof() -> None:
@@ -291,7 +293,7 @@ def test_cancel_after_the_permit_waits_for_proof() -> None:
     assert book.cancel(run_id).detail["state"] == "Cancelling"
     assert book.cancel(run_id).detail["state"] == "Cancelling"
     assert [attempt.state.value for attempt in queries.open_attempts(book.db)] == ["Cancelling"]
-    book.do(ops.LoseOp(run_id=run_id, attempt=1, why="stop_deadline"))
+    book.do(LoseOp(run_id=run_id, attempt=1, why="stop_deadline"))
     assert book.attempt(run_id).unresolved
     stopped = {"consumed": True, "exit_code": -15, "ended_ms": 9}
     assert book.report(ConfirmStopped, run_id, **stopped).kind == "recorded"
@@ -307,7 +309,7 @@ def test_cancel_and_attest_of_nothing() -> None:
     assert book.cancel("nobody").reason == "no_such_run"
     run_id = book.admitted()
     operation = book.operation()
-    attest = ops.AttestOp(operation, run_id, 2, "Rita", "s", "e", 1)
+    attest = AttestOp(operation, run_id, 2, "Rita", "s", "e", 1)
     assert book.do(attest).reason == "no_such_attempt"
 
 
@@ -315,13 +317,13 @@ def test_a_manual_run_has_an_occurrence_of_its_own_and_overlap_holds_for_it() ->
     book = owned_book()
     key = "0190a0a0-1111-7000-8000-000000000001"
     book.now_ms = 1_500
-    trigger = ops.Trigger(operation=book.operation(key), namespace="demo", name="tick")
+    trigger = Trigger(operation=book.operation(key), namespace="demo", name="tick")
     done = book.do(trigger)
     run = book.run(done.detail["run_id"])
     assert (run.scheduled_for_ms, run.trigger_id, run.triggered_ms) == (None, key, 1_500)
     assert (run.occurrence, run.state, run.holds_slot) == (f"manual/{key}", RunState.PENDING, True)
     assert book.do(trigger).detail == done.detail
-    second = book.do(ops.Trigger(operation=book.operation(), namespace="demo", name="tick"))
+    second = book.do(Trigger(operation=book.operation(), namespace="demo", name="tick"))
     assert (second.detail["state"], second.detail["reason"]) == ("Skipped", "overlap")
     assert book.cancel(second.detail["run_id"]).reason == "terminal"
     assert queries.schedules(book.db)[0].schedule_id == SCHEDULE

@@ -10,6 +10,7 @@ from fencepost.cluster.http.problem import Problem
 from fencepost.models.requests import ApplyBody, NotifyBody
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import News
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, Delete, SetEnabled
 from fencepost.runner.checkpoint.ops.versions import version_of
 from fencepost.runner.checkpoint.states.endpoint import state_of
 from fencepost.runner.checkpoint.tables import queries, watched
@@ -58,7 +59,7 @@ def test_a_global_rule_covers_the_cluster_and_schedules_that_were_already_failin
     ended(book, 1_000, succeeded=False)
     with_rule(book, on=["failed", "voter_away"], body="events")
     ended(book, 2_000, succeeded=False)
-    book.do(ops.ClusterTrouble("voter_away", "node2", False))
+    book.do(ClusterTrouble("voter_away", "node2", False))
     (notice,) = notices(book)
     assert [each["type"] for each in sent(book, notice)["events"]] == ["schedule.run.failed", "voter.away"]
 
@@ -84,15 +85,15 @@ def test_a_restricted_credential_cannot_write_silence_or_redirect_a_global_rule(
     book = with_rule(delivering(), endpoint="demo/ledger")
     operation = book.operation()
     for op in (
-        ops.Delete(operation, "demo", "all"),
-        ops.SetEnabled(operation, "demo", "all", enabled=False),
-        ops.Apply(operation, (), (rows.rule("all"),)),
-        ops.Apply(operation, (), (), (rows.endpoint(url="https://other.example/"),)),
+        Delete(operation, "demo", "all"),
+        SetEnabled(operation, "demo", "all", enabled=False),
+        Apply(operation, (), (rows.rule("all"),)),
+        Apply(operation, (), (), (rows.endpoint(url="https://other.example/"),)),
     ):
         protect_global_rules(book.db, None, OPERATOR, op)
         with pytest.raises(Problem, match="all namespaces"):
             protect_global_rules(book.db, None, TENANT, op)
-    protect_global_rules(book.db, None, TENANT, ops.Apply(operation, (), (spec(),), (rows.endpoint(),)))
+    protect_global_rules(book.db, None, TENANT, Apply(operation, (), (spec(),), (rows.endpoint(),)))
 
 
 @pytest.mark.parametrize(
@@ -163,7 +164,7 @@ def test_pagerduty_events_are_ordered_per_subject_across_retries():
     for second in (1, 2, 3):
         ended(book, second * 1_000, succeeded=second == 2)
     book.now_ms += 1
-    book.do(ops.ClusterTrouble("voter_away", "node2", False))
+    book.do(ClusterTrouble("voter_away", "node2", False))
     *ordered, unrelated = notices(book)
     assert len(ordered) == 3
     for run in ordered:

@@ -4,8 +4,9 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import AttemptState
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.worker.protocol import Accept
@@ -15,9 +16,9 @@ from tests.rigs.checkpoint import Book, owned_book, rendered_events, spec
 EXPIRED_MS = 80_000  # no permit of these stories may be used any more
 
 
-def listed(book: Book, worker: str = "w1", incarnation: str = "a") -> tuple[ops.AttestedRow, ...]:
+def listed(book: Book, worker: str = "w1", incarnation: str = "a") -> tuple[AttestedRow, ...]:
     rows = attestable.attestable(book.db, worker, incarnation, 100)
-    return tuple(ops.AttestedRow(each.run_id, each.n, each.revision) for each in rows)
+    return tuple(AttestedRow(each.run_id, each.n, each.revision) for each in rows)
 
 
 def attest_all(book: Book, **changes: Any) -> OpResult:
@@ -31,7 +32,7 @@ def attest_all(book: Book, **changes: Any) -> OpResult:
         "attempts": listed(book),
     }
     book.now_ms = max(book.now_ms, EXPIRED_MS)
-    return book.do(ops.AttestIncarnationOp(**{**values, **changes}))
+    return book.do(AttestIncarnationOp(**{**values, **changes}))
 
 
 def lost_host() -> tuple[Book, str, str]:
@@ -70,7 +71,7 @@ def test_all_of_a_lost_incarnation_is_quiesced_by_one_statement_and_told_run_by_
 def test_an_attested_incarnation_that_returns_gets_nothing_and_is_still_answered() -> None:
     book, unknown, _ = lost_host()
     book.now_ms = 2_000
-    waiting = book.do(ops.Trigger(book.operation("t2"), "demo", "tick")).detail["run_id"]
+    waiting = book.do(Trigger(book.operation("t2"), "demo", "tick")).detail["run_id"]
     assert book.run(waiting).reason == "overlap"  # an Unknown run keeps its slot
     assert attest_all(book).kind == "done"
     later = book.a_run(3_000)
@@ -97,8 +98,8 @@ def test_another_list_than_there_is_changes_nothing_and_is_told_the_right_one(wr
     right = listed(book)
     rows = {
         "one is missing": right[1:],
-        "one too many": (*right, ops.AttestedRow("no-such-run", 1, 1)),
-        "another incarnation's": (*right[1:], ops.AttestedRow(right[0].run_id, 2, right[0].row_revision)),
+        "one too many": (*right, AttestedRow("no-such-run", 1, 1)),
+        "another incarnation's": (*right[1:], AttestedRow(right[0].run_id, 2, right[0].row_revision)),
         "named twice": (*right, right[0]),
         "none": (),
     }[wrong]
@@ -140,7 +141,7 @@ def test_what_a_process_that_only_hangs_may_still_launch_bars_the_statement() ->
     book, unknown, _ = lost_host()
     read = listed(book)
     said = (book.operation(principal="rita"), "w1", "a", "Rita", "it must be dead", "no answer to ping", read)
-    refused = book.do(ops.AttestIncarnationOp(*said))
+    refused = book.do(AttestIncarnationOp(*said))
     assert (refused.reason, refused.detail) == ("permit_unused", {"after": "1970-01-01T00:01:01Z"})
     assert book.states(unknown) == ("Unknown", "Unknown")
     assert attest_all(book).kind == "done", "after that instant"
@@ -156,7 +157,7 @@ def test_a_statement_needs_words_and_has_bounds() -> None:
     book, _, _ = lost_host()
     assert attest_all(book, statement=" ").reason == "incomplete"
     assert attest_all(book, evidence="x" * 5_000).reason == "attestation_too_long"
-    many = tuple(ops.AttestedRow("r", n, 1) for n in range(1, 1_002))
+    many = tuple(AttestedRow("r", n, 1) for n in range(1, 1_002))
     assert attest_all(book, attempts=many).reason == "too_many_attempts"
 
 

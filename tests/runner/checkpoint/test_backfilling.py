@@ -3,9 +3,10 @@
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
+from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Delete, Prune, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from tests.rigs.checkpoint import HOUR_MS, SCHEDULE, Book, spec
@@ -28,17 +29,17 @@ def row(book: Book) -> Schedule:
 
 def backfill(book: Book, *instants_ms: int, **changes: object) -> OpResult:
     said: dict[str, object] = {"name": "tick", "schedule_revision": row(book).definition_revision, **changes}
-    return book.do(ops.Backfill(book.operation(), "demo", instants=instants_ms, **said))
+    return book.do(Backfill(book.operation(), "demo", instants=instants_ms, **said))
 
 
 def switch(book: Book, *, enabled: bool, catch_up: bool = False) -> OpResult:
-    return book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled, catch_up))
+    return book.do(SetEnabled(book.operation(), "demo", "tick", enabled, catch_up))
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_one", "queue_all", "cancel_previous", "allow"])
 def test_backfilled_runs_wait_in_line_behind_what_holds_the_slot_oldest_first(overlap: str) -> None:
     book = book_of(overlap=overlap, queue_limit=1, max_runs=1, max_concurrent=1)
-    operation = ops.Trigger(book.operation(), "demo", "tick")
+    operation = Trigger(book.operation(), "demo", "tick")
     holder = book.do(operation).detail["run_id"]
     result = backfill(book, 1_000, 2_000, 3_000)
     made = result.detail["runs"]
@@ -71,7 +72,7 @@ def test_what_is_on_record_or_must_not_come_back_is_left_alone_and_listed() -> N
     assert result.detail["left"][0]["scheduled_for"] == "1970-01-01T00:16:41Z"
     again = backfill(book, CREATED_MS)
     assert (again.detail["runs"], again.detail["left"][0]["why"]) == ([], "has_run")
-    book.do(ops.Prune(SCHEDULE, 10_000, 10))
+    book.do(Prune(SCHEDULE, 10_000, 10))
     book.edit("UPDATE schedules SET pruned_before_ms = 10000")
     book.edit("UPDATE head SET restored_ms = 20000")
     result = backfill(book, 1_000, 10_000, 10_001, 20_000, 20_001)
@@ -108,16 +109,16 @@ def test_a_backfill_that_does_not_fit_changes_nothing(
 
 def test_neither_frozen_nor_deleted_is_anything_backfilled() -> None:
     book = book_of()
-    book.do(ops.SetFrozen(book.operation(), frozen=True))
+    book.do(SetFrozen(book.operation(), frozen=True))
     assert backfill(book, 1_000).reason == "frozen"
-    book.do(ops.SetFrozen(book.operation(), frozen=False))
-    book.do(ops.Delete(book.operation(), "demo", "tick"))
+    book.do(SetFrozen(book.operation(), frozen=False))
+    book.do(Delete(book.operation(), "demo", "tick"))
     assert backfill(book, 1_000).reason == "schedule_deleted"
 
 
 def test_the_same_backfill_again_is_told_the_same() -> None:
     book = book_of()
-    op = ops.Backfill(book.operation("k"), "demo", "tick", row(book).definition_revision, (1_000,))
+    op = Backfill(book.operation("k"), "demo", "tick", row(book).definition_revision, (1_000,))
     first, second = book.do(op), book.do(op)
     assert (second.again, second.detail, second.changed) == (True, first.detail, ())
 
@@ -137,14 +138,14 @@ def test_enabling_with_catch_up_plans_from_where_it_was_disabled() -> None:
     assert row(book).watermark_ms == CREATED_MS + 1_000, "an edit that leaves the calendar alone loses nothing"
     switch(book, enabled=False)
     book.now_ms += 60 * 24 * HOUR_MS
-    book.do(ops.Prune(SCHEDULE, book.now_ms - 40 * 24 * HOUR_MS, 10))
+    book.do(Prune(SCHEDULE, book.now_ms - 40 * 24 * HOUR_MS, 10))
     switch(book, enabled=True, catch_up=True)
     assert row(book).watermark_ms == CREATED_MS + 1_000, "nor does pruning"
 
 
 def test_accepting_the_clock_changes_no_row_and_stands_on_the_trail() -> None:
     book = book_of()
-    result = book.do(ops.AcceptClock(book.operation()))
+    result = book.do(AcceptClock(book.operation()))
     assert (result.kind, result.changed) == ("done", ())
     (event,) = [each for each in queries.events(book.db, run_id=None, limit=9) if each.op == "accept_clock"]
     assert (event.actor, event.from_state, event.to_state) == ("alice", None, None)

@@ -9,6 +9,8 @@ import pytest
 from fencepost.models.common import MAX_POOLS, MAX_SCHEDULES
 from fencepost.runner import ids, schedule_spec
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget, Finish
 from tests.rigs.checkpoint import CLUSTER, Book, delivering, hook, owned_book, spec
@@ -74,7 +76,7 @@ def test_a_pool_named_twice_is_refused_and_rows_are_named_once() -> None:
 def test_an_edit_keeps_slot_state_and_position_and_freezes_a_new_target() -> None:
     book = owned_book()
     run_id = book.a_run()
-    assert book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=False)).kind == "done"
+    assert book.do(SetEnabled(book.operation(), "demo", "tick", enabled=False)).kind == "done"
     other = CommandTarget(argv=("false",))
     assert book.apply(spec(target=other)).detail["schedules"][0]["outcome"] == "changed"
     row = queries.schedule_named(book.db, "demo", "tick")
@@ -135,15 +137,15 @@ def cost_of_runs(book: Book, at_ms: int) -> tuple[Counter[str], int]:
     rows = queries.schedules(book.db)
     runs = [ids.run_id(CLUSTER, row.schedule_id, ids.instant_text(at_ms), at_ms) for row in rows]
     plans = [
-        ops.Materialise(row.schedule_id, row.definition_revision, row.watermark_ms, at_ms, (), (at_ms,)) for row in rows
+        Materialise(row.schedule_id, row.definition_revision, row.watermark_ms, at_ms, (), (at_ms,)) for row in rows
     ]
     life = {"incarnation": "a", "ledger": "disk"}
-    claims = [ops.ClaimOp(run_id=run_id, attempt=1, worker="w1", **life, authorities=("default",)) for run_id in runs]
+    claims = [ClaimOp(run_id=run_id, attempt=1, worker="w1", **life, authorities=("default",)) for run_id in runs]
     steps: list[Callable[[], list[ops.Op]]] = [
         lambda: [*plans, *claims],
-        lambda: [ops.AdmitOp("w1", book.binding(run_id), f"x{run_id}") for run_id in runs],
+        lambda: [AdmitOp("w1", book.binding(run_id), f"x{run_id}") for run_id in runs],
         lambda: [
-            ops.ReportOp("w1", Finish(run_id=run_id, attempt=1, **life, succeeded=True, exit_code=0, ended_ms=at_ms))
+            ReportOp("w1", Finish(run_id=run_id, attempt=1, **life, succeeded=True, exit_code=0, ended_ms=at_ms))
             for run_id in runs
         ],
     ]

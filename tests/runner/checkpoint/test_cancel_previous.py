@@ -3,8 +3,8 @@
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import ConfirmStopped
@@ -127,7 +127,7 @@ def test_a_trigger_replaces_what_runs_too_and_is_replaced_by_the_next_instant() 
     book = replacing()
     first = book.admitted(1_000)
     book.now_ms = 1_500
-    triggered = book.do(ops.Trigger(book.operation("k"), "demo", "tick"))
+    triggered = book.do(Trigger(book.operation("k"), "demo", "tick"))
     manual = triggered.detail["run_id"]
     assert triggered.detail == {"run_id": manual, "state": "Pending", "reason": None, "cancelled": [first]}
     assert why(book, first) == [("cancel", "Cancelling", "cancel_previous: triggered with key k")]
@@ -142,7 +142,7 @@ def test_a_trigger_under_skip_is_skipped_behind_an_open_run_as_ever(held: bool) 
     book = owned_book()
     if held:
         book.admitted(1_000)
-    result = book.do(ops.Trigger(book.operation(), "demo", "tick"))
+    result = book.do(Trigger(book.operation(), "demo", "tick"))
     assert result.detail["state"] == ("Skipped" if held else "Pending")
 
 

@@ -4,8 +4,13 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import credentials as rules
+from fencepost.runner.checkpoint.ops.credential_ops import (
+    AddCredential,
+    JoinCredential,
+    RevokeCredential,
+    RotateCredential,
+)
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Credential
 from fencepost.runner.checkpoint.tables import credentials
@@ -24,19 +29,19 @@ def book() -> Book:
 
 def add(book: Book, name: str = "web3", invitation: str = "1" * 64, **changes: Any) -> OpResult:
     values = {"role": "worker", "namespaces": None, "pools": ("gpu",), "invitation": invitation}
-    return book.do(ops.AddCredential(book.operation(), name, **{**values, **changes}))
+    return book.do(AddCredential(book.operation(), name, **{**values, **changes}))
 
 
 def rotate(book: Book, invitation: str = "2" * 64, name: str = "web3", by: tuple[str, ...] = OPERATORS) -> OpResult:
-    return book.do(ops.RotateCredential(book.operation(), name, invitation, by))
+    return book.do(RotateCredential(book.operation(), name, invitation, by))
 
 
 def revoke(book: Book, name: str = "web3", *, older: bool = False, by: tuple[str, ...] = OPERATORS) -> OpResult:
-    return book.do(ops.RevokeCredential(book.operation(), name, older, by))
+    return book.do(RevokeCredential(book.operation(), name, older, by))
 
 
 def join(book: Book, digest: str = FIRST, invitation: str = "1" * 64, host: str = "h1") -> OpResult:
-    return book.do(ops.JoinCredential(book.operation(principal="web3"), invitation, digest, host))
+    return book.do(JoinCredential(book.operation(principal="web3"), invitation, digest, host))
 
 
 def row(book: Book, name: str = "web3") -> Credential:
@@ -117,17 +122,17 @@ def test_whoever_is_revoked_does_not_come_back_through_what_they_handed_out(book
     add(book, "web3")
     join(book)
     for name, invitation in (("back", "2" * 64), ("back2", "3" * 64)):
-        made = ops.AddCredential(book.operation(principal="boss"), name, "operator", None, None, invitation)
+        made = AddCredential(book.operation(principal="boss"), name, "operator", None, None, invitation)
         assert book.do(made).kind == "done"
-    assert book.do(ops.JoinCredential(book.operation(principal="back2"), "3" * 64, SECOND, "h2")).kind == "done"
-    assert book.do(ops.RotateCredential(book.operation(principal="boss"), "web3", "4" * 64, OPERATORS)).kind == "done"
-    assert book.do(ops.RotateCredential(book.operation(principal="boss"), "boss", "5" * 64, OPERATORS)).kind == "done"
+    assert book.do(JoinCredential(book.operation(principal="back2"), "3" * 64, SECOND, "h2")).kind == "done"
+    assert book.do(RotateCredential(book.operation(principal="boss"), "web3", "4" * 64, OPERATORS)).kind == "done"
+    assert book.do(RotateCredential(book.operation(principal="boss"), "boss", "5" * 64, OPERATORS)).kind == "done"
     detail = revoke(book, "boss").detail
     assert credentials.named(book.db, "boss") is None
     assert (detail["uninvited"], detail["let_in"]) == (["back", "web3"], ["back2", "web3"])
     tries = ("back", "2" * 64), ("web3", "4" * 64)
     for name, invitation in tries:
-        joining = ops.JoinCredential(book.operation(principal=name), invitation, THIRD, "h3")
+        joining = JoinCredential(book.operation(principal=name), invitation, THIRD, "h3")
         assert book.do(joining).reason == "invitation_ended"
     assert accepted(book) == {FIRST}, "what others let in goes on"
     assert [each for each in trail(book) if each[2] in {"revoked", "uninvited"}] == [
@@ -147,7 +152,7 @@ def test_nobody_takes_the_value_of_somebody_else(book: Book) -> None:
     add(book)
     join(book)
     add(book, "web4", OTHERS)
-    op = ops.JoinCredential(book.operation(principal="web4"), OTHERS, FIRST, "h2")
+    op = JoinCredential(book.operation(principal="web4"), OTHERS, FIRST, "h2")
     assert book.do(op).reason == "value_taken"
     assert row(book, "web4").digest is None
 

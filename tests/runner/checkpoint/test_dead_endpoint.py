@@ -1,6 +1,6 @@
 """One dead endpoint delays nobody: it rests while every try fails, and what waits is due once it is back."""
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import EnableEndpoint
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
 from tests.rigs.checkpoint import Book, delivering, hook, rendered_events
@@ -115,10 +115,10 @@ def test_410_of_two_runs_in_a_row_switches_it_off_until_somebody_enables_it() ->
     assert row(book).off
     book.now_ms += 10 * MINUTE_MS
     assert (book.claimable(), book.claim(third).reason) == ([], "endpoint_off")
-    enabled = book.do(ops.EnableEndpoint(book.operation(), "demo", "ledger"))
+    enabled = book.do(EnableEndpoint(book.operation(), "demo", "ledger"))
     assert enabled.detail == {"endpoint": "demo/ledger", "was_off": True}
     assert book.claimable() == sorted([first, second, third])
-    assert book.do(ops.EnableEndpoint(book.operation(), "demo", "absent")).reason == "no_such_endpoint"
+    assert book.do(EnableEndpoint(book.operation(), "demo", "absent")).reason == "no_such_endpoint"
 
 
 def test_the_trail_says_when_an_endpoint_fails_and_is_back() -> None:

@@ -3,9 +3,9 @@
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.schedules import NO_TARGET
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget
@@ -15,7 +15,7 @@ OLD = CommandTarget(argv=("old",))
 
 
 def delete(book: Book, name: str = "tick", key: str | None = None) -> OpResult:
-    return book.do(ops.Delete(operation=book.operation(key), namespace="demo", name=name))
+    return book.do(Delete(operation=book.operation(key), namespace="demo", name=name))
 
 
 def row(book: Book, name: str = "tick") -> Schedule:
@@ -77,9 +77,9 @@ def test_what_changes_planning_is_refused_in_words_of_its_own() -> None:
     book = owned_book()
     delete(book)
     for change in (
-        ops.Trigger(book.operation(), "demo", "tick"),
-        ops.SetEnabled(book.operation(), "demo", "tick", enabled=True),
-        ops.SetEnabled(book.operation(), "demo", "tick", enabled=False),
+        Trigger(book.operation(), "demo", "tick"),
+        SetEnabled(book.operation(), "demo", "tick", enabled=True),
+        SetEnabled(book.operation(), "demo", "tick", enabled=False),
     ):
         result = book.do(change)
         assert (result.kind, result.reason, result.changed) == ("refused", "schedule_deleted", ())
@@ -102,7 +102,7 @@ def test_an_apply_revives_the_same_id_enabled_and_never_plans_what_is_past(enabl
     book = owned_book()
     run_id = book.a_run(1_000)
     if not enabled:
-        book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=False))
+        book.do(SetEnabled(book.operation(), "demo", "tick", enabled=False))
     delete(book)
     book.now_ms = 5_500
     result = book.apply(spec(schedule_id=OTHER_SCHEDULE))

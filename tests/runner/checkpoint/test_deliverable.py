@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import deliverable as looks
 from fencepost.runner.checkpoint.tables.claimable import Served
 from fencepost.runner.schedule_spec import PoolSpec
@@ -26,7 +26,7 @@ def waiting() -> Book:
     ends = tuple(endpoint(namespace=namespace) for namespace in namespaces)
     assert book.apply(*schedules, pools=tuple(PoolSpec(name, 9) for name in POOLS), endpoints=ends).kind == "done"
     for one in schedules:
-        assert book.do(ops.Trigger(book.operation(), one.namespace, one.name)).kind == "done"
+        assert book.do(Trigger(book.operation(), one.namespace, one.name)).kind == "done"
     return book
 
 

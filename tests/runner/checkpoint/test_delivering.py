@@ -3,8 +3,9 @@
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, DeleteEndpoint, Trigger
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.fact_text import evidence_lines
@@ -71,9 +72,9 @@ def test_a_delivery_is_tried_until_its_deadline_with_pauses_that_grow_and_spread
     assert all(most // 2 <= pause <= most for pause, most in zip(pauses, longest, strict=True))
     assert [pause / most for pause, most in zip(pauses, longest, strict=True)] != [1.0] * 11
     book.now_ms = 24 * HOUR_MS + 1_000
-    assert book.do(ops.CloseOp(run_id)).reason == "window_open", "exactly as late still may"
+    assert book.do(CloseOp(run_id)).reason == "window_open", "exactly as late still may"
     book.now_ms += 1
-    assert book.do(ops.CloseOp(run_id)).detail["state"] == "Failed"
+    assert book.do(CloseOp(run_id)).detail["state"] == "Failed"
 
 
 def test_retry_after_is_respected_where_it_is_longer() -> None:
@@ -146,11 +147,11 @@ def test_a_limit_of_attempts_counts_if_it_is_given() -> None:
 def test_a_trigger_and_a_backfill_are_deliveries_like_others() -> None:
     book = delivering()
     (waits,) = due(book, 5_000)
-    triggered = book.do(ops.Trigger(book.operation(), "demo", "tick")).detail
+    triggered = book.do(Trigger(book.operation(), "demo", "tick")).detail
     assert triggered["state"] == "Pending"
     schedule = queries.schedule_named(book.db, "demo", "tick")
     assert schedule is not None
-    past = ops.Backfill(book.operation(), "demo", "tick", schedule.definition_revision, (1_000, 2_000))
+    past = Backfill(book.operation(), "demo", "tick", schedule.definition_revision, (1_000, 2_000))
     made = book.do(past).detail["runs"]
     assert book.claimable() == sorted([waits, str(triggered["run_id"]), *made])
     assert book.run(made[0]).closes_ms == book.now_ms + 24 * HOUR_MS + 1, "its deadline counts from the command"
@@ -160,15 +161,15 @@ def test_an_endpoint_has_to_exist_and_stays_while_it_is_used() -> None:
     book = delivering()
     assert book.apply(hook("other", to="absent")).reason == "unknown_endpoint"
     assert book.apply(hook("other", to="spare"), endpoints=(endpoint("spare"),)).kind == "done"
-    gone = ops.DeleteEndpoint(book.operation(), "demo", "ledger")
+    gone = DeleteEndpoint(book.operation(), "demo", "ledger")
     assert (book.do(gone).reason, book.do(gone).detail) == ("endpoint_used", {"schedule": "demo/tick"})
     (run_id,) = due(book, 1_000)
     assert book.apply(hook(to="spare")).kind == "done"
-    gone = ops.DeleteEndpoint(book.operation(), "demo", "ledger")
+    gone = DeleteEndpoint(book.operation(), "demo", "ledger")
     assert book.do(gone).detail == {"run_id": run_id}
     book.cancel(run_id)
-    assert book.do(ops.DeleteEndpoint(book.operation(), "demo", "ledger")).kind == "done"
-    assert book.do(ops.DeleteEndpoint(book.operation(), "demo", "ledger")).reason == "no_such_endpoint"
+    assert book.do(DeleteEndpoint(book.operation(), "demo", "ledger")).kind == "done"
+    assert book.do(DeleteEndpoint(book.operation(), "demo", "ledger")).reason == "no_such_endpoint"
     assert [each.name for each in queries.endpoints(book.db)] == ["spare"]
 
 

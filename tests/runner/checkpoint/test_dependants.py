@@ -6,9 +6,11 @@ from typing import Any
 import pytest
 
 from fencepost.runner import ids
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.after import MAX_DEPENDANTS
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
+from fencepost.runner.checkpoint.ops.management_ops import Rerun, SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, Delete, Prune, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.queries import MAX_CHAIN
@@ -64,7 +66,7 @@ def test_the_command_in_which_a_run_succeeds_makes_the_instant_once() -> None:
 
 def test_a_run_that_somebody_triggered_makes_none() -> None:
     book = owned_book(spec(), after("b"))
-    run_id = book.do(ops.Trigger(book.operation(), "demo", "tick")).detail["run_id"]
+    run_id = book.do(Trigger(book.operation(), "demo", "tick")).detail["run_id"]
     succeed(book, run_id)
     assert record(book) == []
 
@@ -100,7 +102,7 @@ def test_a_run_that_was_never_launched_in_time_skips_the_instant_too() -> None:
     book = owned_book(spec(), after("b"))
     run_id = book.a_run(1_000)
     book.now_ms = 2 * HOUR_MS
-    assert book.do(ops.CloseOp(run_id)).kind == "done"
+    assert book.do(CloseOp(run_id)).kind == "done"
     assert record(book) == [(1_000, "Skipped", "not_succeeded")]
 
 
@@ -118,12 +120,12 @@ def test_a_rerun_that_succeeds_takes_the_skip_back_and_no_rerun_makes_a_second_r
     run_id = book.admitted(1_000)
     book.finish(run_id, succeeded=False)
     for n in (2, 3):
-        assert book.do(ops.Rerun(book.operation(), run_id, succeeded=True)).kind == "done"
+        assert book.do(Rerun(book.operation(), run_id, succeeded=True)).kind == "done"
         if n == 2:
             assert record(book) == [(1_000, "Skipped", "not_succeeded")]
         succeed(book, run_id, n)
         assert record(book) == [(1_000, "Pending", None)]
-    assert book.do(ops.Rerun(book.operation(), run_id, succeeded=True)).kind == "done"
+    assert book.do(Rerun(book.operation(), run_id, succeeded=True)).kind == "done"
     assert book.claim(run_id, 4).kind == "claimed"
     assert book.admit(run_id, 4, reservation="x4").kind == "granted"
     book.finish(run_id, 4, succeeded=False)
@@ -138,11 +140,11 @@ def test_it_follows_only_instants_since_it_was_created_or_last_enabled() -> None
     succeed(book, first)
     assert record(book) == [], "created after that instant"
     second = book.admitted(2_000)
-    book.do(ops.SetEnabled(book.operation(), "demo", "b", enabled=False))
+    book.do(SetEnabled(book.operation(), "demo", "b", enabled=False))
     succeed(book, second)
     third = book.admitted(3_000)
     book.now_ms = 4_000
-    book.do(ops.SetEnabled(book.operation(), "demo", "b", enabled=True))
+    book.do(SetEnabled(book.operation(), "demo", "b", enabled=True))
     succeed(book, third)
     assert record(book) == [], "disabled when the one ended, and at the instant of the other"
     succeed(book, book.a_run(5_000))
@@ -172,11 +174,11 @@ def test_a_schedule_that_had_a_calendar_follows_from_the_edit_on() -> None:
 
 def test_a_backfilled_run_is_followed() -> None:
     book = owned_book(spec(), after("b"))
-    book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=False))
+    book.do(SetEnabled(book.operation(), "demo", "tick", enabled=False))
     book.now_ms = HOUR_MS
-    book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=True))
+    book.do(SetEnabled(book.operation(), "demo", "tick", enabled=True))
     tick = row(book, "tick")
-    done = book.do(ops.Backfill(book.operation(), "demo", "tick", tick.definition_revision, (1_000,)))
+    done = book.do(Backfill(book.operation(), "demo", "tick", tick.definition_revision, (1_000,)))
     succeed(book, done.detail["runs"][0])
     assert record(book) == [(1_000, "Pending", None)]
 
@@ -232,7 +234,7 @@ def test_a_run_goes_on_when_an_earlier_instant_or_one_of_a_freeze_comes(because:
     book.claim(running)
     book.admit(running, reservation="b1")
     if because == "frozen":
-        book.do(ops.SetFrozen(book.operation(), frozen=True))
+        book.do(SetFrozen(book.operation(), frozen=True))
     assert "cancelled" not in succeed(book, late).detail
     assert [state for _, state, _ in record(book)] == (
         ["Pending", "Active"] if because == "earlier" else ["Active", "Pending"]
@@ -285,7 +287,7 @@ def test_what_another_scheduler_ran_does_not_run_once_the_shadow_ends(stands: Ca
     book.now_ms = HOUR_MS
     book.apply(after("b"))
     n = 1 if stands is Book.lose else 2
-    assert n == 1 or book.do(ops.Rerun(book.operation(), run_id)).kind == "done"
+    assert n == 1 or book.do(Rerun(book.operation(), run_id)).kind == "done"
     succeed(book, run_id, n)
     assert record(book) == [(1_000, "Skipped", "shadow" if n == 1 else "not_succeeded")]
     succeed(book, book.a_run(HOUR_MS + 1))
@@ -300,7 +302,7 @@ def test_what_it_waits_for_when_it_is_told_to_run_after_another_one_is_on_record
     book.apply(spec("load"), edited)
     waited = [(1_000, "Pending", None), (2_000, "Skipped", "redefined")]
     assert record(book) == waited
-    assert book.do(ops.Delete(book.operation(), "demo", "tick")).kind == "done"
+    assert book.do(Delete(book.operation(), "demo", "tick")).kind == "done"
     succeed(book, run_id)
     assert record(book) == waited
 
@@ -323,7 +325,7 @@ def test_an_instant_that_may_have_run_before_a_restore_does_not_run_again() -> N
     book.finish(run_id, succeeded=False)
     book.now_ms = HOUR_MS
     book.restore()
-    assert book.do(ops.Rerun(book.operation(), run_id, force=True)).kind == "done"
+    assert book.do(Rerun(book.operation(), run_id, force=True)).kind == "done"
     succeed(book, run_id, 1_000_001)
     assert record(book) == [(1_000, "Skipped", "restored")]
 
@@ -335,9 +337,9 @@ def test_an_instant_that_was_forgotten_does_not_run_again() -> None:
     ((follower,),) = book.db.execute("SELECT run_id FROM runs WHERE schedule = 'b'").fetchall()
     succeed(book, follower)
     book.now_ms = HOUR_MS
-    pruned = book.do(ops.Prune("id of b", HOUR_MS, 100))
+    pruned = book.do(Prune("id of b", HOUR_MS, 100))
     assert (pruned.detail["runs"], row(book).watermark_ms) == (1, 0)
-    assert book.do(ops.Rerun(book.operation(), run_id, succeeded=True)).kind == "done"
+    assert book.do(Rerun(book.operation(), run_id, succeeded=True)).kind == "done"
     succeed(book, run_id, 2)
     assert record(book) == [(1_000, "Skipped", "pruned")]
 
@@ -350,7 +352,7 @@ def test_an_instant_that_comes_when_later_ones_are_forgotten_is_on_record_as_pru
         succeed(book, book.admitted(at_ms))
         succeed(book, runs_of(book)[-1])
     book.now_ms = HOUR_MS
-    assert book.do(ops.Prune("id of b", HOUR_MS, 100)).detail["runs"] == 1
+    assert book.do(Prune("id of b", HOUR_MS, 100)).detail["runs"] == 1
     succeed(book, late)
     assert record(book) == [(1_000, "Skipped", "pruned"), (3_000, "Succeeded", None)]
 
@@ -361,16 +363,16 @@ def test_an_instant_stops_waiting_when_the_other_run_is_forgotten() -> None:
     book.lose(run_id)
     assert (book.run(run_id).ended_ms, record(book)) == (1_000, []), "it was released, and may still succeed"
     book.now_ms = HOUR_MS
-    assert book.do(ops.Prune(row(book, "tick").schedule_id, HOUR_MS, 100)).detail["runs"] == 1
+    assert book.do(Prune(row(book, "tick").schedule_id, HOUR_MS, 100)).detail["runs"] == 1
     assert record(book) == [(1_000, "Skipped", "not_succeeded")]
 
 
 def test_a_schedule_stays_while_another_one_runs_after_it() -> None:
     book = owned_book(spec(), after("b"))
-    refused = book.do(ops.Delete(book.operation(), "demo", "tick"))
+    refused = book.do(Delete(book.operation(), "demo", "tick"))
     assert (refused.reason, refused.detail) == ("has_dependants", {"schedule": "demo/b"})
     for name in ("b", "tick"):
-        assert book.do(ops.Delete(book.operation(), "demo", name)).kind == "done"
+        assert book.do(Delete(book.operation(), "demo", name)).kind == "done"
     assert book.apply(after("b")).reason == "no_predecessor", "a deleted one is none"
     assert book.apply(after("b"), spec()).kind == "done"
 
@@ -447,9 +449,9 @@ def test_dependants_that_stand_count_with_those_that_come() -> None:
 def test_it_has_nothing_to_catch_up_or_backfill() -> None:
     book = owned_book(spec(), after("b"))
     revision = row(book).definition_revision
-    assert book.do(ops.Backfill(book.operation(), "demo", "b", revision, (1_000,))).reason == "runs_after"
+    assert book.do(Backfill(book.operation(), "demo", "b", revision, (1_000,))).reason == "runs_after"
     for enabled in (False, True):
-        result = book.do(ops.SetEnabled(book.operation(), "demo", "b", enabled=enabled, catch_up=enabled))
+        result = book.do(SetEnabled(book.operation(), "demo", "b", enabled=enabled, catch_up=enabled))
     assert (result.reason, row(book).enabled) == ("runs_after", False)
 
 

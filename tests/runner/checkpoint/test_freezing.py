@@ -4,16 +4,18 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import freeze as freezing
+from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Accept
 from tests.rigs.checkpoint import Book, owned_book
 
 
 def freeze(book: Book, *, frozen: bool = True) -> OpResult:
-    return book.do(ops.SetFrozen(book.operation(principal="olga"), frozen))
+    return book.do(SetFrozen(book.operation(principal="olga"), frozen))
 
 
 def test_a_freeze_is_on_record_with_who_and_since_when_and_ends_so() -> None:
@@ -36,7 +38,7 @@ def test_a_freeze_is_on_record_with_who_and_since_when_and_ends_so() -> None:
 
 def test_a_freeze_keeps_why_somebody_wanted_it() -> None:
     book = owned_book()
-    book.do(ops.SetFrozen(replace(book.operation(principal="olga"), because="the database moves"), True))
+    book.do(SetFrozen(replace(book.operation(principal="olga"), because="the database moves"), True))
     assert freezing.freeze_of(book.db) == freezing.Freeze(book.now_ms, "olga", "the database moves")
 
 
@@ -49,8 +51,8 @@ def test_nothing_starts_while_frozen() -> None:
     assert book.admit(claimed).reason == "frozen"
     assert book.materialise(2_000).reason == "frozen"
     assert book.materialise(missed=(schedule_spec.Missed(2_000, 2_000, 1, "missed_window"),)).reason == "frozen"
-    assert book.do(ops.Trigger(book.operation(), "demo", "tick")).reason == "frozen"
-    book.do(ops.FenceOp(claimed, 1, "claim_deadline"))
+    assert book.do(Trigger(book.operation(), "demo", "tick")).reason == "frozen"
+    book.do(FenceOp(claimed, 1, "claim_deadline"))
     book.now_ms = 9_000
     assert book.claim(claimed, 2).reason == "frozen"
     assert freeze(book, frozen=False).kind == "done"
@@ -78,6 +80,6 @@ def test_edits_go_on_and_may_put_on_record_what_they_keep_from_running(frozen: b
     book.now_ms = 3_000
     kept = book.materialise(missed=(schedule_spec.Missed(1_000, 3_000, 3, "frozen"),))
     assert (kept.kind, kept.detail["missed"]) == ("done", 3)
-    assert book.do(ops.SetEnabled(book.operation(), "demo", "tick", False)).kind == "done"
+    assert book.do(SetEnabled(book.operation(), "demo", "tick", False)).kind == "done"
     (skipped,) = queries.runs(book.db, schedule_id=None, state=None, limit=9)
     assert (skipped.reason, skipped.count) == ("frozen", 3)

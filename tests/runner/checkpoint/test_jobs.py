@@ -3,9 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import jobs as job_rules
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, PruneJobs, StartJobs
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Rerun, SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint
 from fencepost.runner.checkpoint.tables import claimable, jobs, queries, schedule_lists, watched
 from fencepost.runner.checkpoint.tables.notifications import uncovered_namespaces
 from fencepost.runner.checkpoint.tables.planned import Planned, planned_work
@@ -110,16 +112,16 @@ def test_late_job_runs_unless_it_has_a_deadline(book, target):
     assert book.claim(urgent).kind == "denied"
     book.now_ms = 400 * DAY_MS
     assert queries.closing(book.db, book.now_ms, 10) == [urgent]
-    assert book.do(ops.CloseOp(urgent)).detail["state"] == "Skipped"
+    assert book.do(CloseOp(urgent)).detail["state"] == "Skipped"
     launch(book)
 
 
 def test_freeze_delays_jobs(book):
-    book.do(ops.SetFrozen(book.operation(), frozen=True))
+    book.do(SetFrozen(book.operation(), frozen=True))
     submit(book)
     turn(book, 1_000)
     assert job(book).state == "Scheduled"
-    book.do(ops.SetFrozen(book.operation(), frozen=False))
+    book.do(SetFrozen(book.operation(), frozen=False))
     turn(book, DAY_MS)
     launch(book)
 
@@ -172,7 +174,7 @@ def test_restore_never_launches_a_task_that_may_have_run(book):
     assert queries.pool(book.db, "default").held == 0
     run_id = job(book).run_id
     book.attest(run_id)
-    assert book.do(ops.Rerun(book.operation(), run_id, succeeded=False, despite=None)).kind == "done"
+    assert book.do(Rerun(book.operation(), run_id, succeeded=False, despite=None)).kind == "done"
     assert job(book).state == "Pending"
 
 
@@ -191,7 +193,7 @@ def test_retry_after_its_job_and_key_were_pruned_creates_nothing(book):
     book.do(op)
     book.finish(launch(book))
     turn(book, 8 * DAY_MS)
-    book.do(ops.ForgetOperations(book.now_ms, 100))
+    book.do(ForgetOperations(book.now_ms, 100))
     assert book.do(op).reason == "job_outcome_unknown"
 
 
@@ -216,9 +218,9 @@ def test_failed_job_notifies_but_has_no_listing_or_metrics():
 
 def test_only_unfinished_jobs_keep_their_endpoint(book):
     submit(book, delay_ms=1_000, **HOOK)
-    assert book.do(ops.DeleteEndpoint(book.operation(), "demo", "ledger")).reason == "endpoint_used"
+    assert book.do(DeleteEndpoint(book.operation(), "demo", "ledger")).reason == "endpoint_used"
     cancel(book)
-    assert book.do(ops.DeleteEndpoint(book.operation(), "demo", "ledger")).kind == "done"
+    assert book.do(DeleteEndpoint(book.operation(), "demo", "ledger")).kind == "done"
 
 
 def test_backlog_does_not_delay_another_namespace(book):

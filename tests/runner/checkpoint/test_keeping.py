@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import expired
 from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Backfill, Delete, SetEnabled
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.retention import scan_expired
@@ -98,13 +98,13 @@ def test_nothing_that_went_is_planned_or_backfilled_again() -> None:
     pruned(book)
     revision = row(book).definition_revision
     gone_ms, kept_ms = START_MS + 2_000, START_MS + 3_000
-    fill = ops.Backfill(book.operation(), "demo", "tick", revision, (gone_ms, kept_ms))
+    fill = Backfill(book.operation(), "demo", "tick", revision, (gone_ms, kept_ms))
     assert [each["why"] for each in book.do(fill).detail["left"]] == ["pruned", "has_run"]
     for edit in (
-        ops.SetEnabled(book.operation(), "demo", "tick", enabled=False),
-        ops.SetEnabled(book.operation(), "demo", "tick", enabled=True, catch_up=True),
-        ops.Delete(book.operation(), "demo", "tick"),
-        ops.Apply(book.operation(), (), (spec(keep=1),)),
+        SetEnabled(book.operation(), "demo", "tick", enabled=False),
+        SetEnabled(book.operation(), "demo", "tick", enabled=True, catch_up=True),
+        Delete(book.operation(), "demo", "tick"),
+        Apply(book.operation(), (), (spec(keep=1),)),
     ):
         assert book.do(edit).kind == "done"
         assert row(book).watermark_ms >= gone_ms
@@ -112,12 +112,12 @@ def test_nothing_that_went_is_planned_or_backfilled_again() -> None:
 
 def test_backfilled_runs_count_by_their_instant() -> None:
     book = keeping(2)
-    book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=False))
+    book.do(SetEnabled(book.operation(), "demo", "tick", enabled=False))
     book.now_ms += 10_000
-    book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=True))
+    book.do(SetEnabled(book.operation(), "demo", "tick", enabled=True))
     runs = ran_each_second(book, 2)
     instants = (START_MS + 4_000, START_MS + 5_000)
-    made = book.do(ops.Backfill(book.operation(), "demo", "tick", row(book).definition_revision, instants))
+    made = book.do(Backfill(book.operation(), "demo", "tick", row(book).definition_revision, instants))
     assert counted(book)
     for run_id in made.detail["runs"]:
         assert book.claim(run_id).kind == "claimed"

@@ -1,7 +1,8 @@
 import pytest
 
 from fencepost.runner import ids, schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled
 from fencepost.runner.checkpoint.records import RunState, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget
@@ -100,7 +101,7 @@ def test_skips_do_not_coalesce_across_an_edit_or_a_pause() -> None:
         if change == "pause":
             for enabled in (False, True):
                 operation = book.operation()
-                book.do(ops.SetEnabled(operation=operation, namespace="demo", name="tick", enabled=enabled))
+                book.do(SetEnabled(operation=operation, namespace="demo", name="tick", enabled=enabled))
         book.now_ms += 500
         book.materialise(book.now_ms)
     assert [count for _, _, count, _ in skips(book)] == [1, 1, 1]
@@ -185,7 +186,7 @@ def test_the_same_batch_from_two_owners_is_made_once() -> None:
     book.now_ms = 1_000
     schedule = queries.schedule_named(book.db, "demo", "tick")
     assert schedule is not None
-    plan = ops.Materialise(SCHEDULE, schedule.definition_revision, 0, 1_000, (), (1_000,))
+    plan = Materialise(SCHEDULE, schedule.definition_revision, 0, 1_000, (), (1_000,))
     assert book.do(plan).kind == "done"
     book.acquire("node2")
     assert book.do(plan).reason == "stale_plan"
@@ -214,7 +215,7 @@ def test_a_run_freezes_what_it_was_made_from() -> None:
 
 def test_a_disabled_schedule_plans_nothing() -> None:
     book = owned_book()
-    book.do(ops.SetEnabled(operation=book.operation(), namespace="demo", name="tick", enabled=False))
+    book.do(SetEnabled(operation=book.operation(), namespace="demo", name="tick", enabled=False))
     book.now_ms = 1_000
     assert book.materialise(1_000).reason == "disabled"
 
@@ -230,9 +231,9 @@ def test_what_closes_in_line_is_missed_and_the_slot_goes_on() -> None:
     assert book.claimable() == []
     assert book.claim(first).reason == "window_passed"
     for run_id in (second, first):
-        assert book.do(ops.CloseOp(run_id=run_id)).kind == "done"
+        assert book.do(CloseOp(run_id=run_id)).kind == "done"
         assert (book.run(run_id).state, book.run(run_id).reason) == (RunState.SKIPPED, "missed_window")
-    assert book.do(ops.CloseOp(run_id=third)).reason == "window_open"
-    assert book.do(ops.CloseOp(run_id=first)).reason == "illegal_move"
+    assert book.do(CloseOp(run_id=third)).reason == "window_open"
+    assert book.do(CloseOp(run_id=first)).reason == "illegal_move"
     assert slot(book) == third
     assert book.claimable() == [third]

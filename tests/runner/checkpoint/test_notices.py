@@ -8,7 +8,9 @@ from msgspec import UNSET
 from fencepost.cluster.http.auth import Principal
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
-from fencepost.runner.checkpoint.ops.attempt_ops import RenderedNotification
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, CloseOp, LoseOp, RenderedNotification
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble, Delete, Overdue, Prune, SetEnabled, Trigger
 from fencepost.runner.checkpoint.ops.versions import downgrade
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
@@ -101,7 +103,7 @@ def test_missed_instants_are_told_with_their_number() -> None:
 
 def set_frozen(book: Book, at_ms: int, *, frozen: bool) -> None:
     book.now_ms = at_ms
-    assert book.do(ops.SetFrozen(book.operation(), frozen)).kind == "done"
+    assert book.do(SetFrozen(book.operation(), frozen)).kind == "done"
 
 
 @pytest.mark.parametrize(
@@ -130,7 +132,7 @@ def test_a_run_whose_time_ends_in_a_freeze_is_told_as_that() -> None:
     run_id = book.a_run(1_000)
     set_frozen(book, 2_000, frozen=True)
     book.now_ms = book.run(run_id).closes_ms
-    assert book.do(ops.CloseOp(run_id)).kind == "done"
+    assert book.do(CloseOp(run_id)).kind == "done"
     set_frozen(book, book.now_ms + 1, frozen=False)
     (notice,) = notices(book)
     (event,) = sent(book, notice)["events"]  # type: ignore[misc]  # a list
@@ -181,7 +183,7 @@ def test_a_notice_that_nobody_took_makes_no_notice_and_stands_on_its_rule() -> N
     ended(book, 1_000, succeeded=False)
     (notice,) = notices(book)
     book.now_ms = notice.closes_ms + 1
-    assert book.do(ops.CloseOp(notice.run_id)).detail["state"] == "Skipped"
+    assert book.do(CloseOp(notice.run_id)).detail["state"] == "Skipped"
     assert len(notices(book)) == 1
     rule = queries.schedule_named(book.db, "demo", "on-call")
     assert rule is not None
@@ -208,7 +210,7 @@ def test_status_names_a_rule_as_soon_as_one_of_its_notices_did_not_arrive() -> N
 def test_notices_go_out_while_the_cluster_is_frozen() -> None:
     book = told()
     run_id = book.admitted(1_000)
-    book.do(ops.SetFrozen(book.operation(), frozen=True))
+    book.do(SetFrozen(book.operation(), frozen=True))
     book.finish(run_id, succeeded=False)
     (notice,) = notices(book)
     assert "failed" in str(sent(book, notice)["text"])
@@ -216,7 +218,7 @@ def test_notices_go_out_while_the_cluster_is_frozen() -> None:
 
 def test_a_trigger_sends_a_test() -> None:
     book = told()
-    made = book.do(ops.Trigger(book.operation(), "demo", "on-call"))
+    made = book.do(Trigger(book.operation(), "demo", "on-call"))
     (notice,) = notices(book)
     assert made.detail["run_id"] == notice.run_id
     assert sent(book, notice) == {"text": "Test notification from demo/on-call. No action is needed."}
@@ -226,7 +228,7 @@ def test_a_test_and_real_news_never_share_a_notice() -> None:
     book = told()
     ended(book, 1_000, succeeded=False)
     for _ in range(2):
-        book.do(ops.Trigger(book.operation(), "demo", "on-call"))
+        book.do(Trigger(book.operation(), "demo", "on-call"))
     ended(book, 2_000, succeeded=True)
     said = [str(sent(book, notice)["text"]) for notice in notices(book)]
     assert len(said) == 3
@@ -237,7 +239,7 @@ def test_a_test_and_real_news_never_share_a_notice() -> None:
 
 def test_a_disabled_rule_is_silent() -> None:
     book = told()
-    book.do(ops.SetEnabled(book.operation(), "demo", "on-call", enabled=False))
+    book.do(SetEnabled(book.operation(), "demo", "on-call", enabled=False))
     ended(book, 1_000, succeeded=False)
     assert notices(book) == []
 
@@ -265,12 +267,12 @@ def test_a_success_that_stays_away_is_told_once_and_counts_from_the_last_one() -
     schedule_id = spec().schedule_id
     ended(book, 1_000, succeeded=True)
     book.now_ms = 1_000 + HOUR_MS - 1
-    assert book.do(ops.Overdue(schedule_id)).reason == "not_yet"
+    assert book.do(Overdue(schedule_id)).reason == "not_yet"
     assert queries.overdue(book.db, book.now_ms, 9) == []
     book.now_ms += 1
     assert queries.overdue(book.db, book.now_ms, 9) == [schedule_id]
-    assert book.do(ops.Overdue(schedule_id)).kind == "done"
-    assert book.do(ops.Overdue(schedule_id)).reason == "not_yet", "once"
+    assert book.do(Overdue(schedule_id)).kind == "done"
+    assert book.do(Overdue(schedule_id)).reason == "not_yet", "once"
     (notice,) = notices(book)
     assert "overdue: no run has succeeded since 1970-01-01T00:00:01Z" in str(sent(book, notice)["text"])
     ended(book, book.now_ms + 1, succeeded=True)
@@ -280,25 +282,25 @@ def test_a_success_that_stays_away_is_told_once_and_counts_from_the_last_one() -
 
 def test_nothing_is_expected_of_a_disabled_schedule() -> None:
     book = delivering(spec(expect_s=3_600))
-    book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=False))
+    book.do(SetEnabled(book.operation(), "demo", "tick", enabled=False))
     assert queries.overdue(book.db, 100 * HOUR_MS, 9) == []
     book.now_ms = 50 * HOUR_MS
-    book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=True))
+    book.do(SetEnabled(book.operation(), "demo", "tick", enabled=True))
     assert queries.overdue(book.db, 51 * HOUR_MS - 1, 9) == []
     assert queries.overdue(book.db, 51 * HOUR_MS, 9) == [spec().schedule_id]
 
 
 def test_a_trouble_of_the_cluster_is_told_once_and_so_is_its_end() -> None:
     book = delivering(spec(), rows.rule("on-call", "no_worker"))
-    gone = ops.ClusterTrouble("no_worker", "reports", is_over=False)
+    gone = ClusterTrouble("no_worker", "reports", is_over=False)
     book.do(gone)
     assert book.do(gone).detail == {"unchanged": True}, "whoever owns next sees that it was told"
     (notice,) = notices(book)
     assert str(sent(book, notice)["text"]).startswith("Pool reports has pending runs")
-    book.do(ops.ClusterTrouble("voter_away", "node3", is_over=False))
+    book.do(ClusterTrouble("voter_away", "node3", is_over=False))
     assert len(notices(book)) == 1, "it asked for one kind"
     book.now_ms += 1
-    book.do(ops.ClusterTrouble("no_worker", "reports", is_over=True))
+    book.do(ClusterTrouble("no_worker", "reports", is_over=True))
     _, over = notices(book)
     assert "recovered: it has a worker" in str(sent(book, over)["text"])
 
@@ -309,7 +311,7 @@ def test_a_command_is_told_in_its_environment_with_the_end_of_the_output() -> No
     run_id = book.admitted(1_000)
     book.finish(run_id, succeeded=False, tail="disk full\0\n")
     (notice,) = notices(book)
-    book.do(ops.SetFrozen(book.operation(), frozen=True))
+    book.do(SetFrozen(book.operation(), frozen=True))
     assert book.claim(notice.run_id).kind == "claimed"
     target = queries.target(book.db, book.run(notice.run_id).digest)
     assert isinstance(target, CommandTarget)
@@ -325,7 +327,7 @@ def test_a_command_is_told_in_its_environment_with_the_end_of_the_output() -> No
 def test_what_a_deleted_rule_has_gathered_still_goes_out() -> None:
     book = told()
     ended(book, 1_000, succeeded=False)
-    book.do(ops.Delete(book.operation(), "demo", "on-call"))
+    book.do(Delete(book.operation(), "demo", "on-call"))
     (notice,) = notices(book)
     assert "failed" in str(sent(book, notice)["text"])
 
@@ -344,8 +346,8 @@ def test_an_event_in_the_same_command_neither_blocks_the_claim_nor_is_lost() -> 
     book = told()
     ended(book, 1_000, succeeded=False)
     (notice,) = notices(book)
-    lose = ops.LoseOp(book.admitted(2_000), 1, "not_held")
-    claim = ops.ClaimOp(notice.run_id, 1, "w1", "a", "w1-disk", ("default",))
+    lose = LoseOp(book.admitted(2_000), 1, "not_held")
+    claim = ClaimOp(notice.run_id, 1, "w1", "a", "w1-disk", ("default",))
     slots = with_notifications([BatchItem(lose), BatchItem(claim)], drafts(book.db, [notice.run_id, lose.run_id]))
     assert [each.kind for each in book.send(*(slot.op for slot in slots)).results] == ["claimed", "recorded"]
     assert lose.run_id in sent(book, notices(book)[1])["text"]
@@ -361,8 +363,8 @@ def test_finished_notifications_expire_from_cluster_version_2(monkeypatch, versi
     ended(book, 2_000, succeeded=True)
     first, waiting = notices(book)
     book.now_ms = first.ended_ms + 30 * 24 * HOUR_MS - 1
-    assert book.do(ops.Prune(RULE_ID, book.now_ms, 100)).detail["runs"] == 0
+    assert book.do(Prune(RULE_ID, book.now_ms, 100)).detail["runs"] == 0
     book.now_ms += HOUR_MS
     assert scan_expired(book.db, "", book.now_ms, book.now_ms, version).found.count(RULE_ID) == pruned
-    assert book.do(ops.Prune(RULE_ID, book.now_ms, 100)).detail["runs"] == pruned
+    assert book.do(Prune(RULE_ID, book.now_ms, 100)).detail["runs"] == pruned
     assert notices(book) == [first, waiting][pruned:]

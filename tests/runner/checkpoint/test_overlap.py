@@ -3,8 +3,8 @@
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Materialise, Trigger
 from fencepost.runner.checkpoint.records import RunState, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
@@ -40,7 +40,7 @@ def skipped(book: Book) -> list[tuple[int, int, str]]:
 
 
 def trigger(book: Book, *, beside: bool = False) -> OpResult:
-    result = book.do(ops.Trigger(book.operation(), "demo", "tick", beside=beside))
+    result = book.do(Trigger(book.operation(), "demo", "tick", beside=beside))
     assert result.kind == "done", result
     return result
 
@@ -233,7 +233,7 @@ def test_max_runs_counts_what_became_a_run_and_then_nothing_is_planned_or_stoppe
     assert (row(book)[1:], book.run(second).state) == ((2, 5_000), RunState.PENDING)
     edit(book, "cancel_previous", max_runs=3)
     assert len(due(book, 6_000, 7_000)) == 1, "an edit that raises it goes on counting"
-    book.do(ops.Delete(book.operation(), "demo", "tick"))
+    book.do(Delete(book.operation(), "demo", "tick"))
     edit(book, "cancel_previous", max_runs=3)
     assert (row(book)[1], len(due(book, 8_000, 9_000, 10_000, 11_000))) == (0, 3)
 
@@ -264,7 +264,7 @@ def test_where_no_run_has_the_slot_the_oldest_beside_it_is_named() -> None:
     made = due(book, 1_000, 2_000, 3_000)
     due(book, 4_000)
     assert blockers(book) == [(3_000, 2, made[0])]
-    assert book.do(ops.Materialise(SCHEDULE, *_plan(book, 5_000))).kind == "done"
+    assert book.do(Materialise(SCHEDULE, *_plan(book, 5_000))).kind == "done"
     assert blockers(book) == [(3_000, 2, made[0]), (5_000, 1, None)], "no run was in the way of what came too late"
 
 

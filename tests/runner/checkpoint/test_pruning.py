@@ -2,8 +2,10 @@
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp, ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Prune, SetEnabled
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import CommandTarget, Finish
@@ -65,12 +67,12 @@ def test_reports_about_a_run_that_is_gone_are_finally_answered() -> None:
     book = retained()
     run_id = book.admitted(START_MS + 1_000)
     of = {"run_id": run_id, "attempt": 1, "incarnation": "a", "ledger": "w1-disk"}
-    fence, admit = ops.FenceOp(run_id, 1, "worker_asked", "w1"), ops.AdmitOp("w1", book.binding(run_id), "x1")
+    fence, admit = FenceOp(run_id, 1, "worker_asked", "w1"), AdmitOp("w1", book.binding(run_id), "x1")
     book.finish(run_id)
     book.now_ms += DAY_MS
     pruned(book)
     finish = Finish(**of, succeeded=True, exit_code=0, ended_ms=0)
-    assert book.do(ops.ReportOp("w1", finish)).kind == "no_such_run"
+    assert book.do(ReportOp("w1", finish)).kind == "no_such_run"
     assert book.do(fence).kind == "no_such_run"
     assert (book.do(admit).kind, book.do(admit).reason) == ("denied", "no_such_run")
 
@@ -114,7 +116,7 @@ def test_nothing_at_or_before_the_mark_is_ever_planned_again() -> None:
     book.edit(f"UPDATE schedules SET watermark_ms = {START_MS}")
     assert book.materialise(START_MS + 1_000).reason == "pruned"
     assert book.materialise(START_MS + 5_000).reason == "pruned", "the plan starts before the mark"
-    book.do(ops.Delete(book.operation(), "demo", "tick"))
+    book.do(Delete(book.operation(), "demo", "tick"))
     book.apply(spec())
     assert row(book).watermark_ms == book.now_ms
 
@@ -131,8 +133,8 @@ def test_the_mark_never_passes_instants_that_are_not_planned_yet() -> None:
 def test_time_that_was_never_planned_does_not_count_as_pruned(how: str) -> None:
     book = retained()
     ran(book, START_MS + 1_000)
-    off = ops.SetEnabled(book.operation(), "demo", "tick", enabled=False)
-    book.do(off if how == "disabled" else ops.Delete(book.operation(), "demo", "tick"))
+    off = SetEnabled(book.operation(), "demo", "tick", enabled=False)
+    book.do(off if how == "disabled" else Delete(book.operation(), "demo", "tick"))
     book.now_ms = START_MS + DAY_MS
     assert pruned(book).detail["runs"] == 1
     assert row(book).pruned_before_ms == row(book).watermark_ms == START_MS + 1_000
@@ -151,7 +153,7 @@ def test_the_answer_of_an_operation_key_outlives_its_run() -> None:
     for principal in ("alice", "bob", "carol"):
         again = trigger(book, key, principal)
         assert again.again or again.reason in {"key_too_old", "trigger_exists"}
-    book.do(ops.ForgetOperations(1 << 47, 100))
+    book.do(ForgetOperations(1 << 47, 100))
     assert trigger(book, key).reason == "key_too_old"
     assert kept(book) == []
 
@@ -175,7 +177,7 @@ def test_a_key_that_is_never_too_old_keeps_its_run(key: str) -> None:
     book.now_ms = START_MS + 400 * DAY_MS
     assert pruned(book).detail["runs"] == 0
     assert trigger(book, key, principal="bob").again
-    book.do(ops.ForgetOperations(1 << 47, 100))
+    book.do(ForgetOperations(1 << 47, 100))
     assert trigger(book, key).reason == "trigger_exists"
 
 
@@ -218,7 +220,7 @@ def test_only_the_named_schedule_is_touched() -> None:
     pruned(book)
     assert kept(book) == [other]
     assert pruned(book, schedule_id=OTHER_SCHEDULE).detail["runs"] == 1
-    refused = book.do(ops.Prune("nobody", 1, 1))
+    refused = book.do(Prune("nobody", 1, 1))
     assert (refused.kind, refused.reason) == ("refused", "no_such_schedule")
 
 

@@ -4,10 +4,10 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import quota
 from fencepost.runner.checkpoint.apply.limits import MAX_WINDOW_S
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.forms.refusal_text import with_text_fields
 from fencepost.runner.schedule_spec import ScheduleSpec
@@ -32,11 +32,11 @@ def named(name: str, **changes: Any) -> ScheduleSpec:
 
 
 def store(book: Book, *schedules: ScheduleSpec, bounded: bool = True, **more: Any) -> OpResult:
-    return book.do(ops.Apply(book.operation(), (), schedules, bounded=bounded, **more))
+    return book.do(Apply(book.operation(), (), schedules, bounded=bounded, **more))
 
 
 def delete(book: Book, name: str) -> OpResult:
-    return book.do(ops.Delete(book.operation(), "demo", name))
+    return book.do(Delete(book.operation(), "demo", name))
 
 
 def held(book: Book) -> tuple[int, int]:

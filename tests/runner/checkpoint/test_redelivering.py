@@ -1,15 +1,17 @@
 """Deliveries that are sent once more because somebody asks."""
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver, SetFrozen
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, DeleteEndpoint
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import idempotency_key
 from tests.rigs.checkpoint import HOUR_MS, Book, delivering, hook, owned_book
 
 
 def redeliver(book: Book, run_id: str, *, succeeded: bool = False) -> OpResult:
-    return book.do(ops.Redeliver(book.operation(principal="olga"), (run_id,), succeeded=succeeded))
+    return book.do(Redeliver(book.operation(principal="olga"), (run_id,), succeeded=succeeded))
 
 
 def ended(*, succeeded: bool = False) -> tuple[Book, str]:
@@ -49,7 +51,7 @@ def test_one_that_was_never_sent_is_sent_after_all() -> None:
     book.now_ms = 25 * HOUR_MS
     assert queries.closing(book.db, book.now_ms, 9) == [run_id]
     assert book.claim(run_id).reason == "window_passed"
-    assert book.do(ops.CloseOp(run_id)).detail["state"] == "Skipped"
+    assert book.do(CloseOp(run_id)).detail["state"] == "Skipped"
     assert redeliver(book, run_id).kind == "done"
     assert book.claim(run_id).kind == "claimed"
 
@@ -72,14 +74,14 @@ def test_what_cannot_be_sent_again_is_refused_and_nothing_changes() -> None:
     refused = redeliver(book, run_id)
     assert (refused.reason, refused.detail["state"], refused.changed) == ("not_ended", "Pending", ())
     book.cancel(run_id)
-    book.do(ops.Delete(book.operation(), "demo", "tick"))
-    assert book.do(ops.DeleteEndpoint(book.operation(), "demo", "ledger")).kind == "done"
+    book.do(Delete(book.operation(), "demo", "tick"))
+    assert book.do(DeleteEndpoint(book.operation(), "demo", "ledger")).kind == "done"
     assert redeliver(book, run_id).reason == "no_such_endpoint"
 
 
 def test_while_frozen_it_waits() -> None:
     book, run_id = ended()
-    book.do(ops.SetFrozen(book.operation(), True))
+    book.do(SetFrozen(book.operation(), True))
     assert redeliver(book, run_id).kind == "done"
     assert book.claim(run_id, 2).reason == "frozen"
 
@@ -107,8 +109,8 @@ def made_up_for(book: Book, instants: tuple[int, ...], *left: tuple[int, int], f
     schedule = queries.schedule_named(book.db, "demo", "tick")
     assert schedule is not None
     rest = tuple(schedule_spec.Missed(a, b, (b - a) // 1_000 + 1, "missed_window") for a, b in left)
-    part = ops.MissedInstants(schedule.schedule_id, schedule.definition_revision, first_ms, instants, rest)
-    return book.do(ops.Redeliver(book.operation(principal="olga"), (), (part,)))
+    part = MissedInstants(schedule.schedule_id, schedule.definition_revision, first_ms, instants, rest)
+    return book.do(Redeliver(book.operation(principal="olga"), (), (part,)))
 
 
 def ranges(book: Book) -> list[tuple[int, int, int]]:
@@ -149,6 +151,6 @@ def test_a_range_that_has_changed_or_is_told_wrong_stays_as_it_is() -> None:
 
 def test_what_cannot_be_sent_hinders_nothing_else() -> None:
     book, run_id = ended()
-    result = book.do(ops.Redeliver(book.operation(), ("absent", run_id)))
+    result = book.do(Redeliver(book.operation(), ("absent", run_id)))
     assert (result.kind, result.detail["runs"]) == ("done", [run_id])
     assert result.detail["left"] == [{"run_id": "absent", "why": "no_such_run"}]

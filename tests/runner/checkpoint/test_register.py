@@ -7,6 +7,9 @@ from fencepost.cluster.errors import FailStop
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.idempotency import KEPT_MS
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, CloseOp, FenceOp
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, ForgetOperations
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import LARGEST, CommandTarget
@@ -28,7 +31,7 @@ def test_a_stale_epoch_or_another_revision_changes_nothing() -> None:
     book.acquire("node2")
     before = dump(book)
     for epoch, revision, verdict in ((1, None, "stale"), (2, 1, "conflict"), (1, 1, "stale"), (3, None, "stale")):
-        result = book.send(ops.CloseOp(run_id="x"), ops.Acquire(owner="node3"), epoch=epoch, revision=revision)
+        result = book.send(CloseOp(run_id="x"), ops.Acquire(owner="node3"), epoch=epoch, revision=revision)
         assert (result.verdict, result.epoch, result.revision, result.results) == (verdict, 2, 3, ())
     assert dump(book) == before
 
@@ -36,8 +39,8 @@ def test_a_stale_epoch_or_another_revision_changes_nothing() -> None:
 def test_the_revision_grows_by_one_per_command_and_an_op_sees_those_before_it() -> None:
     book = owned_book()
     book.now_ms = 1_000
-    plan = ops.Materialise(SCHEDULE, tick(book).definition_revision, 0, 1_000, (), (1_000,))
-    result = book.send(plan, plan, ops.CancelOp(operation=book.operation(), run_id="nobody"))
+    plan = Materialise(SCHEDULE, tick(book).definition_revision, 0, 1_000, (), (1_000,))
+    result = book.send(plan, plan, CancelOp(operation=book.operation(), run_id="nobody"))
     assert [each.kind for each in result.results] == ["done", "refused", "refused"]
     assert (result.revision, queries.head(book.db).revision) == (3, 3)
 
@@ -131,7 +134,7 @@ def test_only_an_edit_of_the_trigger_moves_the_watermark_and_the_anchor() -> Non
 def test_an_edit_touches_neither_slot_nor_switch() -> None:
     book = owned_book()
     run_id = book.a_run()
-    book.do(ops.SetEnabled(operation=book.operation(), namespace="demo", name="tick", enabled=False))
+    book.do(SetEnabled(operation=book.operation(), namespace="demo", name="tick", enabled=False))
     book.apply(spec(retry=schedule_spec.Retry(attempts=3)))
     assert (tick(book).enabled, tick(book).slot_run_id) == (False, run_id)
 
@@ -140,7 +143,7 @@ def test_enable_and_disable() -> None:
     book = owned_book()
     book.a_run()
     operation = book.operation("k")
-    off = ops.SetEnabled(operation=operation, namespace="demo", name="tick", enabled=False)
+    off = SetEnabled(operation=operation, namespace="demo", name="tick", enabled=False)
     done = book.do(off)
     assert done.detail == {"schedule_id": SCHEDULE, "enabled": False, "open_runs": 1, "unchanged": False}
     book.now_ms = 9_000
@@ -155,7 +158,7 @@ def test_enable_and_disable() -> None:
 
 def test_an_operation_key_stands_for_one_change_and_its_answer() -> None:
     book = owned_book()
-    first = ops.Trigger(operation=book.operation("k"), namespace="demo", name="tick")
+    first = Trigger(operation=book.operation("k"), namespace="demo", name="tick")
     done = book.do(first)
     book.acquire("node2")
     repeat = book.do(first)
@@ -171,7 +174,7 @@ def test_an_operation_key_stands_for_one_change_and_its_answer() -> None:
 
 def test_a_refusal_is_kept_too() -> None:
     book = owned_book()
-    cancel = ops.CancelOp(operation=book.operation("k"), run_id="nobody")
+    cancel = CancelOp(operation=book.operation("k"), run_id="nobody")
     assert book.do(cancel).reason == "no_such_run"
     again = book.do(cancel)
     assert (again.reason, again.again) == ("no_such_run", True)
@@ -187,20 +190,20 @@ def test_a_kept_result_is_forgotten_only_when_its_key_is_refused() -> None:
     book.now_ms = 10 * KEPT_MS
     ahead_ms = book.now_ms + HOUR_MS  # the client's clock runs an hour ahead
     for key in (key_at(book.now_ms), key_at(ahead_ms), "short"):
-        assert book.do(ops.CancelOp(operation=book.operation(key), run_id="x")).reason == "no_such_run"
-    forget = ops.ForgetOperations(before_ms=1 << 40, limit=10)
+        assert book.do(CancelOp(operation=book.operation(key), run_id="x")).reason == "no_such_run"
+    forget = ForgetOperations(before_ms=1 << 40, limit=10)
     book.now_ms += KEPT_MS
     book.do(forget)
     assert queries.stored_result(book.db, key_at(book.now_ms - KEPT_MS)) is not None
     book.now_ms += 1
     assert book.do(forget).detail == {"forgotten": 2}
-    late = ops.CancelOp(operation=book.operation(key_at(10 * KEPT_MS)), run_id="x")
+    late = CancelOp(operation=book.operation(key_at(10 * KEPT_MS)), run_id="x")
     assert book.do(late).reason == "key_too_old"
     assert queries.stored_result(book.db, key_at(ahead_ms)) is not None
     book.now_ms = ahead_ms + KEPT_MS + 1
     assert book.do(msgspec.structs.replace(forget, limit=-1)).detail == {"forgotten": 0}
     assert book.do(forget).detail == {"forgotten": 1}
-    assert book.do(ops.CancelOp(operation=book.operation("k" * 65), run_id="x")).reason == "bad_key"
+    assert book.do(CancelOp(operation=book.operation("k" * 65), run_id="x")).reason == "bad_key"
 
 
 def test_integers_beyond_what_a_table_holds_are_refused() -> None:
@@ -208,11 +211,11 @@ def test_integers_beyond_what_a_table_holds_are_refused() -> None:
     run_id = book.admitted()
     before = dump(book)
     huge = (1 << 64) - 1
-    assert book.do(ops.FenceOp(run_id=run_id, attempt=huge, why="x")).reason == "out_of_range"
+    assert book.do(FenceOp(run_id=run_id, attempt=huge, why="x")).reason == "out_of_range"
     assert book.finish(run_id, ended_ms=LARGEST).reason == "out_of_range"
     assert book.materialise(huge, until_ms=huge).reason == "out_of_range"
     binding = msgspec.structs.replace(book.binding(run_id), attempt=LARGEST)  # the most that a message may say
-    assert book.do(ops.AdmitOp(worker="w1", binding=binding, reservation="x")).reason == "out_of_range"
+    assert book.do(AdmitOp(worker="w1", binding=binding, reservation="x")).reason == "out_of_range"
     assert [line for line in dump(book) if "INTO head" not in line.replace('"', "")] == [
         line for line in before if "INTO head" not in line.replace('"', "")
     ]

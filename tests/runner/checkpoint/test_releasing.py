@@ -2,7 +2,7 @@
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import PoolSpec, Retry
 from fencepost.worker.protocol import CannotTell
@@ -82,7 +82,7 @@ def test_a_released_run_is_forgotten_in_its_time_and_no_other_unknown_one() -> N
         book.now_ms = DAY_MS
         schedule = queries.schedule_named(book.db, "demo", "tick")
         assert schedule is not None
-        book.do(ops.Prune(schedule.schedule_id, DAY_MS, 100))
+        book.do(Prune(schedule.schedule_id, DAY_MS, 100))
         assert (queries.run(book.db, run_id) is not None) is stays
 
 

@@ -4,15 +4,16 @@ from collections.abc import Callable
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete
 from fencepost.runner.ids import idempotency_key
 from fencepost.worker.protocol import CannotTell, ConfirmStopped
 from tests.rigs.checkpoint import Book, owned_book, rendered_events
 
 
 def rerun(book: Book, run_id: str, *, succeeded: bool = False) -> OpResult:
-    return book.do(ops.Rerun(book.operation(), run_id, succeeded))
+    return book.do(Rerun(book.operation(), run_id, succeeded))
 
 
 def attested(book: Book, run_id: str) -> None:
@@ -85,8 +86,8 @@ def test_a_word_that_comes_after_the_attestation_counts() -> None:
     book.report(CannotTell, run_id, evidence="alive now: process(es) 20146", alive=True)
     refused = rerun(book, run_id)
     assert (refused.reason, "20146" in refused.detail["reports"][0]["message"]) == ("still_alive", True)
-    assert book.do(ops.Rerun(book.operation(), run_id, heard="a worker lists it")).reason == "still_alive"
-    assert book.do(ops.Rerun(book.operation(), run_id, despite="20146 was ended")).kind == "done"
+    assert book.do(Rerun(book.operation(), run_id, heard="a worker lists it")).reason == "still_alive"
+    assert book.do(Rerun(book.operation(), run_id, despite="20146 was ended")).kind == "done"
     assert "20146 was ended" in (rendered_events(book.db, run_id=run_id, limit=1)[0].why or "")
 
 
@@ -107,7 +108,7 @@ def test_a_deleted_schedule_runs_nothing() -> None:
     book = owned_book()
     run_id = book.admitted()
     book.finish(run_id, succeeded=False)
-    book.do(ops.Delete(book.operation(), "demo", "tick"))
+    book.do(Delete(book.operation(), "demo", "tick"))
     assert rerun(book, run_id).reason == "schedule_deleted"
 
 

@@ -7,7 +7,9 @@ import msgspec
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, FenceOp
+from fencepost.runner.checkpoint.ops.management_ops import Rerun
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, Served, claimable
 from fencepost.runner.checkpoint.tables.deliverable import deliverable
@@ -107,13 +109,13 @@ def test_permits_and_fences_of_the_old_generation_get_nothing() -> None:
     book, run_id = in_state("Claimed")
     asked = book.binding(run_id)
     book.restore()
-    assert book.do(ops.AdmitOp("w1", asked, "x1")).kind == "denied"
-    assert book.do(ops.FenceOp(run_id, 1, "worker_asked", "w1")).kind == "permit_exists"
+    assert book.do(AdmitOp("w1", asked, "x1")).kind == "denied"
+    assert book.do(FenceOp(run_id, 1, "worker_asked", "w1")).kind == "permit_exists"
     book.attest(run_id)
     later = book.a_run(5_000)
     book.claim(later, worker="w1/b")
     current = book.binding(later)
-    old = ops.AdmitOp("w1", msgspec.structs.replace(current, generation=1), "x2")
+    old = AdmitOp("w1", msgspec.structs.replace(current, generation=1), "x2")
     assert book.do(old).reason == "binding_differs"
     assert book.admit(later).kind == "granted"
 
@@ -167,14 +169,14 @@ def test_a_change_that_was_asked_for_before_the_restore_is_never_made_after_it()
     """Its reply was lost with the voters, and the person repeats it with the same key, as exit code 3 told them."""
     book, answered, lost = owned_book(), uuid7(900, Random(1)), uuid7(1_500, Random(2))
     book.now_ms = 1_000
-    first = book.do(ops.Trigger(book.operation(answered), "demo", "tick"))
+    first = book.do(Trigger(book.operation(answered), "demo", "tick"))
     book.now_ms = 2_000
     book.restore()
-    assert book.do(ops.Trigger(book.operation(lost), "demo", "tick")).reason == "key_before_restore"
-    again = book.do(ops.Trigger(book.operation(answered), "demo", "tick"))
+    assert book.do(Trigger(book.operation(lost), "demo", "tick")).reason == "key_before_restore"
+    again = book.do(Trigger(book.operation(answered), "demo", "tick"))
     assert (again.again, again.detail) == (True, first.detail)
     book.now_ms = 3_000
-    assert book.do(ops.Trigger(book.operation(uuid7(2_500, Random(3))), "demo", "tick")).kind == "done"
+    assert book.do(Trigger(book.operation(uuid7(2_500, Random(3))), "demo", "tick")).kind == "done"
 
 
 def tried(book: Book, run_id: str) -> int:
@@ -219,9 +221,9 @@ def test_an_occurrence_that_is_run_again_after_a_restore_takes_no_number_of_a_re
     assert tried(book, run_id) == 1
     book.restore()
     book.now_ms += 1
-    assert book.do(ops.Rerun(book.operation(), run_id, force=True)).kind == "done"
+    assert book.do(Rerun(book.operation(), run_id, force=True)).kind == "done"
     assert tried(book, run_id) == 1_000_001
-    assert book.do(ops.Rerun(book.operation(), run_id)).kind == "done"
+    assert book.do(Rerun(book.operation(), run_id)).kind == "done"
     assert [tried(book, run_id), book.run(run_id).reopened_after] == [1_000_002, 1_000_001]
 
 

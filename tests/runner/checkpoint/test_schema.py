@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import TABLES
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Prune
 from fencepost.runner.checkpoint.records import AttemptState, RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.tables import queries, schedule_lists, schema, slot_queue
@@ -114,7 +114,7 @@ def test_forgetting_is_found_by_index() -> None:
     book.apply(spec(retention_s=1, target=CommandTarget(argv=("new",))))
     book.now_ms = 40 * 86_400_000
     result: list[OpResult] = []
-    found = plans(book, lambda: result.append(book.do(ops.Prune(SCHEDULE, book.now_ms, 100))))
+    found = plans(book, lambda: result.append(book.do(Prune(SCHEDULE, book.now_ms, 100))))
     assert (result[0].detail["runs"], result[0].detail["skips"]) == (1, 1)
     for statement, plan in found.items():
         assert scans(plan) == [], (statement, plan)
@@ -173,7 +173,7 @@ def test_tallies_are_what_counting_says() -> None:
             book.materialise(book.now_ms, name="other")
     book.cancel(slot_queue.queued_runs(book.db, OTHER_SCHEDULE)[0])
     book.now_ms = 20_000
-    book.do(ops.Prune(SCHEDULE, 3_000, 100))
+    book.do(Prune(SCHEDULE, 3_000, 100))
     told = {state: count for state, count in queries.counts(book.db).items() if count}
     counted = dict(book.db.execute("SELECT state, COUNT(*) FROM runs GROUP BY state").fetchall())
     ranged = book.db.execute("SELECT SUM(count) FROM skips").fetchone()[0]

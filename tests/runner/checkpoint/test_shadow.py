@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill, SetEnabled
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At, Missed
@@ -55,7 +55,7 @@ def test_a_success_is_expected_from_the_end_of_the_shadow_on() -> None:
     book = owned_book(spec(expect_s=3_600, shadow=True))
     assert row(book).overdue_ms is None
     for enabled in (False, True):
-        book.do(ops.SetEnabled(book.operation(), "demo", "tick", enabled=enabled))
+        book.do(SetEnabled(book.operation(), "demo", "tick", enabled=enabled))
         assert row(book).overdue_ms is None
     book.now_ms = 9 * HOUR_MS
     book.apply(spec(expect_s=3_600))
@@ -78,7 +78,7 @@ def test_a_backfill_runs_nothing_of_the_shadow(in_shadow: bool) -> None:
     shadowed(book, 1_000, 2_000)
     if not in_shadow:
         book.apply(spec())
-    result = book.do(ops.Backfill(book.operation(), "demo", "tick", row(book).definition_revision, (1_000, 2_000)))
+    result = book.do(Backfill(book.operation(), "demo", "tick", row(book).definition_revision, (1_000, 2_000)))
     if in_shadow:
         assert result.reason == "in_shadow"
     else:

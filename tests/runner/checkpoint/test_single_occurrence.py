@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.new_runs import new_run
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cache import Cache
 from tests.rigs.checkpoint import SCHEDULE, Book, spec
@@ -38,7 +38,7 @@ def planned_twice(patch: pytest.MonkeyPatch, left: str | None) -> tuple[int, str
     schedule = queries.schedule_named(book.db, "demo", "tick")
     assert schedule is not None
     book.now_ms = AT_MS
-    plan = ops.Materialise(SCHEDULE, schedule.definition_revision, schedule.watermark_ms, AT_MS, (), (AT_MS,))
+    plan = Materialise(SCHEDULE, schedule.definition_revision, schedule.watermark_ms, AT_MS, (), (AT_MS,))
     if left != "existence check":
         patch.setattr(Cache, "has_run", lambda *_: False)
     if left != "computed id":

@@ -11,6 +11,34 @@ from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.admission import binding_of
 from fencepost.runner.checkpoint.apply.write_run import history_of
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, CloseOp, FenceOp, LoseOp, ReportOp
+from fencepost.runner.checkpoint.ops.management_ops import (
+    REFUSED,
+    AcceptClock,
+    AttestedRow,
+    AttestIncarnationOp,
+    AttestOp,
+    CancelOp,
+    ForgetOperations,
+    Line,
+    MissedInstants,
+    Note,
+    NoteBackup,
+    Operation,
+    Redeliver,
+    Rerun,
+    SetFrozen,
+)
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    Apply,
+    Backfill,
+    Delete,
+    DeleteEndpoint,
+    EnableEndpoint,
+    Materialise,
+    SetEnabled,
+    Trigger,
+)
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.attempt import holds_capacity
 from fencepost.runner.checkpoint.states.run import TERMINAL, conclude
@@ -72,7 +100,7 @@ SPECS = st.builds(
     deadline_s=st.sampled_from([1, 60, 86_400, 1 << 62]),
 )
 OPERATIONS = st.builds(
-    ops.Operation,
+    Operation,
     principal=st.sampled_from(["alice", "rita"]),
     key=st.one_of(st.integers(0, 10_000).map(str), st.text(max_size=70)),
     digest=st.sampled_from(["d", "e"]),
@@ -102,7 +130,7 @@ def report(kind: type[AnyReport], draw: Any, db: Any, **said: st.SearchStrategy[
         "ledger": f"{worker}-disk",
     }
     drawn = {name: draw(strategy) for name, strategy in said.items()}
-    return ops.ReportOp(worker, kind(**of, **drawn, evidence=draw(TEXTS)))
+    return ReportOp(worker, kind(**of, **drawn, evidence=draw(TEXTS)))
 
 
 def any_op(draw: Any, book: Book) -> ops.Op:
@@ -129,7 +157,7 @@ def any_op(draw: Any, book: Book) -> ops.Op:
 def _claim(draw: Any, book: Book) -> ops.Op:
     worker = draw(WORKERS)
     who = {"worker": worker, "incarnation": draw(LIVES), "ledger": f"{worker}-disk"}
-    return ops.ClaimOp(**draw(about(book.db)), **who, authorities=("default", "gpu"))
+    return ClaimOp(**draw(about(book.db)), **who, authorities=("default", "gpu"))
 
 
 def _finish(draw: Any, book: Book) -> ops.Op:
@@ -147,11 +175,11 @@ def _stopped(draw: Any, book: Book) -> ops.Op:
 def _lose(draw: Any, book: Book) -> ops.Op:
     if draw(st.booleans()):
         return report(CannotTell, draw, book.db)
-    return ops.LoseOp(**draw(about(book.db)), why=draw(TEXTS), evidence=draw(TEXTS))
+    return LoseOp(**draw(about(book.db)), why=draw(TEXTS), evidence=draw(TEXTS))
 
 
 def _cancel(draw: Any, book: Book) -> ops.Op:
-    return ops.CancelOp(operation=draw(OPERATIONS), run_id=draw(about(book.db))["run_id"])
+    return CancelOp(operation=draw(OPERATIONS), run_id=draw(about(book.db))["run_id"])
 
 
 def _plan(draw: Any, book: Book) -> ops.Op:
@@ -162,7 +190,7 @@ def _plan(draw: Any, book: Book) -> ops.Op:
         )
         lists = draw(st.lists(missed, max_size=2)), draw(st.lists(INTS, max_size=3)), draw(st.lists(INTS, max_size=3))
         ranges, due, starts = (tuple(each) for each in lists)
-        return ops.Materialise(SCHEDULE, draw(INTS), draw(INTS), draw(INTS), ranges, due, draw(INTS), starts)
+        return Materialise(SCHEDULE, draw(INTS), draw(INTS), draw(INTS), ranges, due, draw(INTS), starts)
     after_ms = schedule.watermark_ms
     due = tuple(range(after_ms + 1_000, book.now_ms + 1, 1_000))[:4]
     until_ms = due[-1] if due else after_ms
@@ -170,7 +198,7 @@ def _plan(draw: Any, book: Book) -> ops.Op:
     ranges = tuple(schedule_spec.Missed(at_ms, at_ms, 1, draw(st.sampled_from(REASONS))) for at_ms in due[1::3])
     due = tuple(at_ms for at_ms in due if at_ms not in {each.first_ms for each in ranges})
     starts = tuple(at_ms + draw(st.integers(0, 500)) for at_ms in due) if draw(st.booleans()) else ()
-    return ops.Materialise(*plan, ranges, due, draw(st.integers(0, len(due))), starts)
+    return Materialise(*plan, ranges, due, draw(st.integers(0, len(due))), starts)
 
 
 def _admit(draw: Any, book: Book) -> ops.Op:
@@ -181,7 +209,7 @@ def _admit(draw: Any, book: Book) -> ops.Op:
     if run is None or not attempts:
         return report(Forfeit, draw, book.db)
     binding = binding_of(queries.head(book.db), run, attempts[-1])
-    return ops.AdmitOp(worker=draw(st.sampled_from([binding.worker, "w2"])), binding=binding, reservation=reservation)
+    return AdmitOp(worker=draw(st.sampled_from([binding.worker, "w2"])), binding=binding, reservation=reservation)
 
 
 def _attest(draw: Any, book: Book) -> ops.Op:
@@ -189,7 +217,7 @@ def _attest(draw: Any, book: Book) -> ops.Op:
     attempts = queries.attempts(book.db, where["run_id"])
     revision = attempts[-1].revision if attempts else draw(INTS)
     words = {"attester": draw(TEXTS), "statement": draw(TEXTS), "evidence": draw(TEXTS)}
-    return ops.AttestOp(operation=draw(OPERATIONS), **where, **words, row_revision=revision)
+    return AttestOp(operation=draw(OPERATIONS), **where, **words, row_revision=revision)
 
 
 def _recover(draw: Any, book: Book) -> ops.Op:
@@ -197,19 +225,19 @@ def _recover(draw: Any, book: Book) -> ops.Op:
     where, operation = draw(about(book.db)), draw(OPERATIONS)
     worker, life = draw(WORKERS), draw(LIVES)
     left = attestable.attestable(book.db, worker, life, 100)
-    rows = tuple(ops.AttestedRow(each.run_id, each.n, each.revision) for each in left)
+    rows = tuple(AttestedRow(each.run_id, each.n, each.revision) for each in left)
     words = {"attester": draw(TEXTS), "statement": draw(TEXTS), "evidence": draw(TEXTS)}
     made: tuple[ops.Op, ...] = (
-        ops.AttestIncarnationOp(operation, worker, life, "Rita", "gone", "ticket 7", rows),
-        ops.AttestIncarnationOp(operation, worker, life, **words, attempts=(ops.AttestedRow(**where, row_revision=1),)),
-        ops.SetFrozen(operation, frozen=draw(st.integers(0, 3)) == 0),
+        AttestIncarnationOp(operation, worker, life, "Rita", "gone", "ticket 7", rows),
+        AttestIncarnationOp(operation, worker, life, **words, attempts=(AttestedRow(**where, row_revision=1),)),
+        SetFrozen(operation, frozen=draw(st.integers(0, 3)) == 0),
         _redeliver(draw, book, operation),
-        ops.Rerun(operation, where["run_id"], draw(st.booleans())),
+        Rerun(operation, where["run_id"], draw(st.booleans())),
     )
     return draw(st.sampled_from(made))
 
 
-def _redeliver(draw: Any, book: Book, operation: ops.Operation) -> ops.Op:
+def _redeliver(draw: Any, book: Book, operation: Operation) -> ops.Op:
     missed = []
     for row in queries.runs(book.db, schedule_id=None, state=None, limit=20):
         schedule = queries.schedule(book.db, row.schedule_id)
@@ -217,8 +245,8 @@ def _redeliver(draw: Any, book: Book, operation: ops.Operation) -> ops.Op:
             rest = (schedule_spec.Missed(row.first_ms + 1, row.last_ms, row.count - 1, "missed_window"),)
             left = draw(st.sampled_from([(), rest]))
             revision = schedule.definition_revision
-            missed.append(ops.MissedInstants(row.schedule_id, revision, row.first_ms, (row.first_ms,), left))
-    return ops.Redeliver(operation, (draw(about(book.db))["run_id"],), tuple(missed), draw(st.booleans()))
+            missed.append(MissedInstants(row.schedule_id, revision, row.first_ms, (row.first_ms,), left))
+    return Redeliver(operation, (draw(about(book.db))["run_id"],), tuple(missed), draw(st.booleans()))
 
 
 def _other(draw: Any, book: Book) -> ops.Op:
@@ -226,39 +254,39 @@ def _other(draw: Any, book: Book) -> ops.Op:
     name = {"namespace": "demo", "name": draw(NAMES)}
     made: tuple[ops.Op, ...] = (
         ops.Acquire(owner=draw(TEXTS)),
-        ops.Apply(
+        Apply(
             operation,
             tuple(draw(st.lists(POOLS, max_size=2))),
             tuple(draw(st.lists(SPECS, max_size=2))),
             tuple(draw(st.lists(ENDPOINTS, max_size=2))),
         ),
-        ops.DeleteEndpoint(operation, "demo", "ledger"),
-        ops.EnableEndpoint(operation, "demo", "ledger"),
-        ops.SetEnabled(operation=operation, **name, enabled=draw(st.booleans()), catch_up=draw(st.booleans())),
-        ops.Trigger(operation=operation, **name, beside=draw(st.booleans())),
+        DeleteEndpoint(operation, "demo", "ledger"),
+        EnableEndpoint(operation, "demo", "ledger"),
+        SetEnabled(operation=operation, **name, enabled=draw(st.booleans()), catch_up=draw(st.booleans())),
+        Trigger(operation=operation, **name, beside=draw(st.booleans())),
         _backfill(draw, book, operation),
-        ops.AcceptClock(operation),
-        ops.NoteBackup(operation, draw(TEXTS), draw(INTS)),
-        ops.Delete(operation, **name),
-        ops.FenceOp(**where, why=draw(TEXTS), worker=draw(MAYBE)),
+        AcceptClock(operation),
+        NoteBackup(operation, draw(TEXTS), draw(INTS)),
+        Delete(operation, **name),
+        FenceOp(**where, why=draw(TEXTS), worker=draw(MAYBE)),
         report(Accept, draw, book.db, execution_id=TEXTS, started_ms=INSTANTS),
-        ops.CloseOp(run_id=where["run_id"]),
-        ops.ForgetOperations(before_ms=draw(INTS), limit=draw(INTS)),
-        ops.Note((ops.Line(draw(TEXTS), draw(st.sampled_from([ops.REFUSED, "other"])), draw(TEXTS)),)),
+        CloseOp(run_id=where["run_id"]),
+        ForgetOperations(before_ms=draw(INTS), limit=draw(INTS)),
+        Note((Line(draw(TEXTS), draw(st.sampled_from([REFUSED, "other"])), draw(TEXTS)),)),
     )
     return draw(st.sampled_from(made))
 
 
-def _backfill(draw: Any, book: Book, operation: ops.Operation) -> ops.Op:
+def _backfill(draw: Any, book: Book, operation: Operation) -> ops.Op:
     name = draw(NAMES)
     schedule = queries.schedule_named(book.db, "demo", name)
     revision = INTS if schedule is None else st.just(schedule.definition_revision) | INTS
-    return ops.Backfill(operation, "demo", name, draw(revision), tuple(draw(st.lists(INTS, max_size=3))))
+    return Backfill(operation, "demo", name, draw(revision), tuple(draw(st.lists(INTS, max_size=3))))
 
 
 def allow(allowed: Counter[str], op: ops.Op) -> None:
     """Remember the most runs of each schedule that any definition sent so far lets go on at once."""
-    for each in op.schedules if isinstance(op, ops.Apply) else ():
+    for each in op.schedules if isinstance(op, Apply) else ():
         limit = (each.max_concurrent or 10) if each.overlap == "allow" else 1
         allowed[each.name] = max(allowed[each.name], limit)
 

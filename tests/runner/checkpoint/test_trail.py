@@ -8,7 +8,38 @@ from msgspec.structs import replace
 
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply import machine
+from fencepost.runner.checkpoint.ops.credential_ops import (
+    AddCredential,
+    JoinCredential,
+    RevokeCredential,
+    RotateCredential,
+)
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob
+from fencepost.runner.checkpoint.ops.management_ops import (
+    REFUSED,
+    AcceptClock,
+    AttestedRow,
+    AttestIncarnationOp,
+    AttestOp,
+    CancelOp,
+    Line,
+    Note,
+    NoteBackup,
+    Operation,
+    Redeliver,
+    Rerun,
+    SetDrained,
+    SetFrozen,
+)
+from fencepost.runner.checkpoint.ops.schedule_ops import (
+    Apply,
+    Backfill,
+    Delete,
+    DeleteEndpoint,
+    EnableEndpoint,
+    SetEnabled,
+    Trigger,
+)
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.transaction import MAX_EVIDENCE_CHARS
 from fencepost.runner.schedule_spec import PoolSpec, Retry
@@ -77,29 +108,29 @@ def test_each_kind_of_change_is_on_the_trail_with_who_asked_for_it() -> None:
     (row,) = attestable.attestable(book.db, "w2", "b", 9)
     schedule = queries.schedule_named(book.db, *other)
     assert schedule is not None
-    changes: tuple[Callable[[ops.Operation], ops.Change], ...] = (
-        lambda by: ops.Redeliver(by, (failed,)),
-        lambda by: ops.AttestOp(by, one, 1, *words, book.attempt(one).revision),
-        lambda by: ops.AttestIncarnationOp(by, "w2", "b", *words, (ops.AttestedRow(row.run_id, 1, row.revision),)),
-        lambda by: ops.Rerun(by, one),
+    changes: tuple[Callable[[Operation], ops.Change], ...] = (
+        lambda by: Redeliver(by, (failed,)),
+        lambda by: AttestOp(by, one, 1, *words, book.attempt(one).revision),
+        lambda by: AttestIncarnationOp(by, "w2", "b", *words, (AttestedRow(row.run_id, 1, row.revision),)),
+        lambda by: Rerun(by, one),
         lambda by: replace(submission(book, delay_ms=1), operation=by),
         lambda by: CancelJob(by, "demo", "job:Order-42"),
-        lambda by: ops.CancelOp(by, one),
-        lambda by: ops.Backfill(by, *other, schedule.definition_revision, (500,)),
-        lambda by: ops.Trigger(by, *other, beside=True),
-        lambda by: ops.SetEnabled(by, *other, enabled=False),
-        lambda by: ops.Delete(by, *other),
-        lambda by: ops.EnableEndpoint(by, "demo", "unused"),
-        lambda by: ops.DeleteEndpoint(by, "demo", "unused"),
-        lambda by: ops.SetDrained(by, "w1", drained=True),
-        lambda by: ops.SetFrozen(by, frozen=True),
-        ops.AcceptClock,
-        lambda by: ops.NoteBackup(by, "node2", 40),
-        lambda by: ops.Apply(by, (PoolSpec("gpu", 2),), ()),
-        lambda by: ops.AddCredential(by, "joincredential", "worker", None, None, "1" * 64),
-        lambda by: ops.JoinCredential(by, "1" * 64, "a" * 64, "host3"),
-        lambda by: ops.RotateCredential(by, "joincredential", "2" * 64, ("worker",)),
-        lambda by: ops.RevokeCredential(by, "joincredential", older=False, hands_out=("worker",)),
+        lambda by: CancelOp(by, one),
+        lambda by: Backfill(by, *other, schedule.definition_revision, (500,)),
+        lambda by: Trigger(by, *other, beside=True),
+        lambda by: SetEnabled(by, *other, enabled=False),
+        lambda by: Delete(by, *other),
+        lambda by: EnableEndpoint(by, "demo", "unused"),
+        lambda by: DeleteEndpoint(by, "demo", "unused"),
+        lambda by: SetDrained(by, "w1", drained=True),
+        lambda by: SetFrozen(by, frozen=True),
+        AcceptClock,
+        lambda by: NoteBackup(by, "node2", 40),
+        lambda by: Apply(by, (PoolSpec("gpu", 2),), ()),
+        lambda by: AddCredential(by, "joincredential", "worker", None, None, "1" * 64),
+        lambda by: JoinCredential(by, "1" * 64, "a" * 64, "host3"),
+        lambda by: RotateCredential(by, "joincredential", "2" * 64, ("worker",)),
+        lambda by: RevokeCredential(by, "joincredential", older=False, hands_out=("worker",)),
     )
     for make in changes:
         kind = type(make(book.operation())).__name__.lower()
@@ -114,8 +145,8 @@ def test_of_refusals_the_newest_are_kept_and_nothing_else_is_forgotten(monkeypat
     book = owned_book()
     before = rendered_events(book.db, run_id=None, limit=100)
     for n in range(4):
-        book.do(ops.Note((ops.Line("unknown", ops.REFUSED, f"a{n}"), ops.Line("tina", ops.REFUSED, f"b{n}"))))
-    book.do(ops.Note((ops.Line("olga", "replace_voter", "node2"),)))
+        book.do(Note((Line("unknown", REFUSED, f"a{n}"), Line("tina", REFUSED, f"b{n}"))))
+    book.do(Note((Line("olga", "replace_voter", "node2"),)))
     found = [each for each in rendered_events(book.db, run_id=None, limit=100) if each not in before]
     assert [(each.actor, each.op, each.why) for each in found] == [
         ("olga", "replace_voter", "node2"),

@@ -3,7 +3,7 @@
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.tables import claimable as waiting
 from fencepost.runner.checkpoint.tables.claimable import Claimable, ScanCursor, claimable
 from fencepost.worker.protocol import TaskTarget
@@ -20,7 +20,7 @@ def many(book: Book, count: int, *, namespace: str = "demo", pool: str = "defaul
             for name, one in zip(names[at : at + 500], ids[at : at + 500], strict=True)
         ]
         assert book.apply(*part, pools=(schedule_spec.PoolSpec(pool, 64),)).kind == "done"
-    triggers = [ops.Trigger(book.operation(), namespace, name) for name in names for _ in range(line)]
+    triggers = [Trigger(book.operation(), namespace, name) for name in names for _ in range(line)]
     for at in range(0, len(triggers), 500):
         book.send(*triggers[at : at + 500])
 
@@ -146,7 +146,7 @@ def test_calls_that_no_program_can_make_hide_no_other_work() -> None:
     last = [spec("close", schedule_id="y", target=TaskTarget("close")), spec("command", schedule_id="z")]
     assert book.apply(*several, *last).kind == "done"
     names = ["a-gone", *(each.name for each in (*several, *last))]
-    book.send(*(ops.Trigger(book.operation(), "demo", name) for name in names))
+    book.send(*(Trigger(book.operation(), "demo", name) for name in names))
 
     def offered(*does: str) -> set[tuple[str, str | None]]:
         found, _ = claimable(book.db, {"default": None}, book.now_ms, ScanCursor(), room=2, does=does)
@@ -169,7 +169,7 @@ def test_arguments_that_no_program_takes_hide_no_other_work(
     new = spec("new", schedule_id="z", overlap=overlap, target=TaskTarget("close", {"month": "last"}))
     assert book.apply(*old, new).kind == "done"
     names = [*(each.name for each in old), "new"]
-    book.send(*(ops.Trigger(book.operation(), "demo", name) for name in names))
+    book.send(*(Trigger(book.operation(), "demo", name) for name in names))
 
     def is_taken(run: Claimable) -> bool:
         return b"month" in (run.call or b"")

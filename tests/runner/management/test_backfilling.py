@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.http.problem import Problem
 from fencepost.models.requests import BackfillBody
-from fencepost.runner.checkpoint.ops import Materialise
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import backfill
 from fencepost.runner.management.api.request_kinds import Read, Steps

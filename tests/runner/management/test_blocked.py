@@ -8,7 +8,7 @@ from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
 from fencepost.client.decoding import decode
 from fencepost.models.schedules import ExplainedForm, ScheduleForm
-from fencepost.runner.checkpoint.ops import LoseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, permitted
 from tests.rigs.management import NOW_MS, Voter, decoded
 

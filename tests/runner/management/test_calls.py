@@ -3,7 +3,8 @@
 from collections.abc import Collection
 from typing import Any
 
-from fencepost.runner.checkpoint.ops import Materialise, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import ReportOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.workers.registry import Contact

@@ -7,8 +7,9 @@ import pytest
 from fencepost.cluster.api.relay import ReplyLost, Unreachable
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.models.common import MAX_POOLS
-from fencepost.runner.checkpoint.ops import Apply, AttestOp, CancelOp, SetEnabled, Trigger
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, SetEnabled, Trigger
 from fencepost.runner.management.api.service import CHANGES_AT_ONCE
 from fencepost.runner.schedule_spec import Cron, Every, PoolSpec
 from tests.rigs.management import (

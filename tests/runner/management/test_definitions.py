@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from fencepost.runner.checkpoint.ops import Apply
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.management.api import apply
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, NamedDates
 from tests.rigs.live_management import change, live_cluster

@@ -6,7 +6,8 @@ from typing import Any
 import pytest
 
 from fencepost.runner.checkpoint.apply.admission import binding_of
-from fencepost.runner.checkpoint.ops import AdmitOp, ClaimOp, Materialise, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import instant_text
 from fencepost.runner.schedule_spec import Missed

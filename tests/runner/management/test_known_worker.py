@@ -2,7 +2,8 @@
 
 import pytest
 
-from fencepost.runner.checkpoint.ops import AddCredential, Operation, RevokeCredential
+from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, RevokeCredential
+from fencepost.runner.checkpoint.ops.management_ops import Operation
 from tests.rigs.live_management import change, key, live_cluster
 from tests.rigs.management import bearers_with_workers, decoded
 

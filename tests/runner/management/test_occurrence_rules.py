@@ -8,7 +8,8 @@ from fencepost.cli import change_text
 from fencepost.cli.output import plain
 from fencepost.client.calls import Result
 from fencepost.models.changes import Backfilled
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.management_ops import Note
 from fencepost.runner.checkpoint.ops.versions import version_of
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import At
@@ -177,7 +178,7 @@ async def test_a_version_1_cluster_is_never_sent_a_backfill_that_it_would_get_wr
 
     async def submit(op):
         needed.append(version_of(op))
-        return site.live.commit(ops.Note(()))
+        return site.live.commit(Note(()))
 
     monkeypatch.setattr(site.live, "submit", submit)
     for first, last in ((-3, -1), (1, 2)):
@@ -320,7 +321,7 @@ async def test_a_pause_ends_at_its_time_unless_it_was_made_indefinite(site):
 async def test_the_console_offers_the_skipped_occurrences_after_an_attestation(site):
     await site.apply(HOURLY | {"overlap": "queue_one"})
     run_id, _ = site.block(6)
-    site.live.commit(ops.LoseOp(run_id, 1, "worker_out_of_contact"))
+    site.live.commit(LoseOp(run_id, 1, "worker_out_of_contact"))
     form = dict.fromkeys(("attester", "statement", "ground", "evidence"), "checked") | {
         "run_id": run_id,
         "attempt": "1",

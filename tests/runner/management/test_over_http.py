@@ -9,7 +9,7 @@ import pytest
 from fencepost.cluster.http.listener import Listener, bound
 from fencepost.models.requests import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
-from fencepost.runner.checkpoint.ops import CancelOp
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.management.api.routes import management_routes
 from tests.rigs.management import BEARERS, KEY, NOW_MS, Voter, cluster, put_run, put_schedule, spec
 

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from fencepost.models.requests import RetryBody
-from fencepost.runner.checkpoint.ops import Apply
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.management.definitions.policies import BadPolicy, retention_of, retry_of
 from fencepost.runner.schedule_spec import Retry
 from tests.rigs.management import NOW_MS, cluster, decoded, put_run, put_schedule, spec

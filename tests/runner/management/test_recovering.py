@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.runner.checkpoint.ops import LoseOp, ReportOp
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp, ReportOp
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.resources.recovery import ATTESTING_DOES_NOT
 from fencepost.worker.protocol import CannotTell

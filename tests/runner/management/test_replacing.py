@@ -3,8 +3,7 @@
 import pytest
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
-from fencepost.runner.checkpoint.ops import Line, Note
-from fencepost.runner.checkpoint.ops.management_ops import LineFields
+from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
 from tests.rigs.management import TENANT, cluster, decoded
 
 PATH = "/v1/voters/replace"

@@ -9,7 +9,9 @@ from fencepost.cluster.http.access import Reach
 from fencepost.cluster.http.auth import Principal
 from fencepost.models.scope import matches, pattern_error
 from fencepost.runner.authorization import MANAGEMENT
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.credential_ops import JoinCredential
+from fencepost.runner.checkpoint.ops.management_ops import Operation
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.ops.versions import version_of
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.credentials import principals_by_digest
@@ -176,7 +178,7 @@ async def test_missed_webhooks_are_redelivered_only_within_the_scope(api):
     at_ms = api.voter.clock.now_ms = NOW_MS + 60_000
     for row in queries.schedules(api.voter.db):
         missed = (Missed(at_ms, at_ms, 1, "missed_window"),)
-        api.owner.commit(ops.Materialise(row.schedule_id, row.definition_revision, row.watermark_ms, at_ms, missed, ()))
+        api.owner.commit(Materialise(row.schedule_id, row.definition_revision, row.watermark_ms, at_ms, missed, ()))
     assert await api.violation("/v1/redeliver", {"endpoint": "demo/payouts", "since": START}) == "target"
     assert len((await api.done("/v1/redeliver", {"endpoint": "demo/orders", "since": START}, APP))["runs"]) == 1
 
@@ -212,7 +214,7 @@ async def test_definitions_and_output_are_readable_only_within_the_scope(api):
 async def test_limits_are_stored_audited_and_survive_rotation(api):
     await api.done("/v1/credentials/add", ADD | {"targets": ["task"], "rate_limit": 900})
     await api.done("/v1/credentials/rotate", {"name": "app", "invitation": "b" * 64})
-    api.owner.commit(ops.JoinCredential(ops.Operation("app", key(99), "d"), "b" * 64, "c" * 64, "host"))
+    api.owner.commit(JoinCredential(Operation("app", key(99), "d"), "b" * 64, "c" * 64, "host"))
     principal = principals_by_digest(credentials.listed(api.voter.db), NOW_MS)[b"\xcc" * 32]
     assert (principal.targets, principal.rate_limit) == (("task",), 900)
     assert b"targets task, rate limit 900/s" in (await api.voter.ask("GET", "/v1/events")).body

@@ -8,7 +8,8 @@ from fencepost.cli import schedule_text
 from fencepost.cli.output import plain
 from fencepost.client.decoding import decode
 from fencepost.models.schedules import ScheduleForm, WhyForm
-from fencepost.runner.checkpoint.ops import LoseOp, Materialise
+from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.schedule_spec import Missed
 from tests.rigs.live_management import NAME, TICK, LiveOwner, change, live_cluster, permitted

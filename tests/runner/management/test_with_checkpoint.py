@@ -2,7 +2,8 @@
 
 import msgspec
 
-from fencepost.runner.checkpoint.ops import ClaimOp, Materialise
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from tests.rigs.live_management import NAME, TICK, change, live_cluster
 from tests.rigs.management import NOW_MS, RECOVERY, decoded

@@ -7,7 +7,9 @@ from uuid import UUID
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.credential_ops import AddCredential, RevokeCredential
+from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from fencepost.runner.ids import uuid7
 from tests.rigs.clock import simulate
 from tests.rigs.rows import spec
@@ -17,7 +19,7 @@ HOUR_MS = 3_600_000
 
 
 async def accept(one: Voter, key: str = "c1") -> str:
-    return (await one.runner.submit(ops.AcceptClock(operation(key)))).kind
+    return (await one.runner.submit(AcceptClock(operation(key)))).kind
 
 
 def planned(one: Voter) -> int:
@@ -103,14 +105,14 @@ def key_of(one: Voter, number: int) -> str:
 async def all_changes_are_done(one: Voter, number: int) -> None:
     """What somebody needs in such a night."""
     held = (
-        lambda by: ops.SetFrozen(by, frozen=True),
-        lambda by: ops.SetFrozen(by, frozen=False),
-        lambda by: ops.SetEnabled(by, "demo", "tick", enabled=False),
-        lambda by: ops.SetEnabled(by, "demo", "tick", enabled=True),
-        lambda by: ops.Trigger(by, "demo", "tick"),
-        lambda by: ops.AddCredential(by, f"w{number}", "worker", None, ("default",), "d" * 63 + str(number)),
-        lambda by: ops.RevokeCredential(by, f"w{number}", False, ("worker",)),
-        ops.AcceptClock,
+        lambda by: SetFrozen(by, frozen=True),
+        lambda by: SetFrozen(by, frozen=False),
+        lambda by: SetEnabled(by, "demo", "tick", enabled=False),
+        lambda by: SetEnabled(by, "demo", "tick", enabled=True),
+        lambda by: Trigger(by, "demo", "tick"),
+        lambda by: AddCredential(by, f"w{number}", "worker", None, ("default",), "d" * 63 + str(number)),
+        lambda by: RevokeCredential(by, f"w{number}", False, ("worker",)),
+        AcceptClock,
     )
     for n, op in enumerate(held):
         result = await one.runner.submit(op(operation(key_of(one, 100 * number + n))))
@@ -171,7 +173,7 @@ def test_while_a_wrong_now_is_on_record_every_change_goes_on() -> None:
             await asyncio.sleep(HOUR_MS / 1000)
             assert one.runner.clock_state() == "clock_behind"
             await all_changes_are_done(one, 1)
-            late = await one.runner.submit(ops.AcceptClock(operation(before)))
+            late = await one.runner.submit(AcceptClock(operation(before)))
             assert (late.again, late.reason) == (False, "key_too_old"), "its answer is forgotten: it may not act again"
 
     simulate(story)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.records import Attempt, Run
 from fencepost.runner.checkpoint.tables import queries
@@ -25,7 +25,7 @@ CONTACT_S = 30.0
 
 
 async def cancelled(one: Voter, run_id: str, key: str = "c1") -> OpResult:
-    return await one.runner.submit(ops.CancelOp(operation(key), run_id))
+    return await one.runner.submit(CancelOp(operation(key), run_id))
 
 
 async def started(one: Voter, **policies: Any) -> tuple[FakeWorker, Claim]:

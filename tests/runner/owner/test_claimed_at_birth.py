@@ -6,7 +6,9 @@ import pytest
 
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import AdmitOp, ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.owner.owned_epoch import MIN_BATCH_OPS
 from tests.rigs.clock import simulate
 from tests.rigs.rows import NOON_MS, spec
@@ -18,8 +20,8 @@ def births(one: Voter) -> list[tuple[list[str], list[str]]]:
     found = []
     for command, results in zip(one.log.commands, one.log.results, strict=True):
         pairs: list[tuple[ops.Op, OpResult]] = list(zip(command.ops, results, strict=True))
-        made = [run for op, result in pairs if isinstance(op, ops.Materialise) for run in result.detail.get("runs", ())]
-        claims = [op.run_id for op, result in pairs if isinstance(op, ops.ClaimOp) and result.kind == "claimed"]
+        made = [run for op, result in pairs if isinstance(op, Materialise) for run in result.detail.get("runs", ())]
+        claims = [op.run_id for op, result in pairs if isinstance(op, ClaimOp) and result.kind == "claimed"]
         if made:
             found.append((made, claims))
     return found
@@ -96,9 +98,9 @@ def test_a_run_costs_three_commands() -> None:
             await worker.report(worker.finish(await worker.launched()))
             assert one.states() == ["Succeeded"]
             assert [[type(op) for op in command.ops] for command in one.log.commands[before:]] == [
-                [ops.Materialise, ops.ClaimOp],
-                [ops.AdmitOp],
-                [ops.ReportOp],
+                [Materialise, ClaimOp],
+                [AdmitOp],
+                [ReportOp],
             ]
 
     simulate(story)

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.worker.protocol import Claim, CommandTarget, WebhookTarget
 from tests.rigs.clock import simulate
@@ -22,7 +22,7 @@ def story_of(story: Callable[[Voter], Any]) -> None:
         one = voter()
         async with running(one):
             await one.apply(webhook(body='{"a":1}'), endpoints=(endpoint(sign_with=("s",)),))
-            await one.runner.submit(ops.SetEnabled(operation("off"), "demo", "tick", enabled=False))
+            await one.runner.submit(SetEnabled(operation("off"), "demo", "tick", enabled=False))
             await story(one)
 
     simulate(whole)
@@ -96,7 +96,7 @@ def test_the_next_owner_gives_a_lost_try_up_once_its_worker_would_have_been_hear
         one, two = voter(log), voter(log, name="node2")
         async with running(one, two):
             await one.apply(webhook(), endpoints=(endpoint(),))
-            await one.runner.submit(ops.SetEnabled(operation("off"), "demo", "tick", enabled=False))
+            await one.runner.submit(SetEnabled(operation("off"), "demo", "tick", enabled=False))
             run_id = await triggered(one)
             await FakeWorker(one).launched()
             await asyncio.sleep(40)
@@ -115,7 +115,7 @@ def test_a_try_goes_on_although_the_clocks_were_set_forward_before_the_next_owne
         one, two = voter(log), voter(log, name="node2")
         async with running(one, two):
             await one.apply(webhook(), endpoints=(endpoint(timeout_ms=60_000),))
-            await one.runner.submit(ops.SetEnabled(operation("off"), "demo", "tick", enabled=False))
+            await one.runner.submit(SetEnabled(operation("off"), "demo", "tick", enabled=False))
             run_id = await triggered(one)
             worker = FakeWorker(one)
             claim = await worker.launched()

@@ -2,14 +2,14 @@
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import SetDrained
 from tests.rigs.checkpoint import owned_book
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, triggered, voter
 
 
 async def drain(one: Voter, key: str, *, drained: bool = True, worker: str = "w1") -> dict[str, object]:
-    answer = await one.runner.submit(ops.SetDrained(operation(key), worker, drained))
+    answer = await one.runner.submit(SetDrained(operation(key), worker, drained))
     assert answer.kind == "done"
     return answer.detail
 
@@ -63,7 +63,7 @@ def test_the_name_of_a_credential_drains_all_copies_that_share_it_and_their_own_
                     assert (await drain(one, "again", worker="web", drained=True))["open_attempts"] == 1
                     await taker.report(taker.finish(claim))
                     taker.drop(claim)
-            part = ops.SetDrained(operation("part"), "web/00000002", drained=False)
+            part = SetDrained(operation("part"), "web/00000002", drained=False)
             assert (await one.runner.submit(part)).reason == "drained_together"
             await drain(one, "all", worker="web", drained=False)
             assert (await first.claim()).binding.run_id == run_id, "its own drain has ended, too"
@@ -78,7 +78,7 @@ def test_what_is_no_worker_s_name_is_refused(name: str) -> None:
     async def story() -> None:
         one = voter()
         async with running(one):
-            answer = await one.runner.submit(ops.SetDrained(operation("d1"), name, drained=True))
+            answer = await one.runner.submit(SetDrained(operation("d1"), name, drained=True))
             assert (answer.kind, answer.reason) == ("refused", "bad_name")
 
     simulate(story)
@@ -87,5 +87,5 @@ def test_what_is_no_worker_s_name_is_refused(name: str) -> None:
 def test_what_may_still_live_on_a_host_counts_though_its_worker_was_given_up() -> None:
     book = owned_book()
     book.lose(book.admitted())
-    answer = book.do(ops.SetDrained(book.operation(), "w1", drained=True))
+    answer = book.do(SetDrained(book.operation(), "w1", drained=True))
     assert (answer.detail["open_attempts"], answer.detail["unknown"]) == (1, 1)

@@ -8,9 +8,9 @@ import pytest
 
 from fencepost.cluster.errors import OutcomeUnknown
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Trigger
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.worker.protocol import Held
 from tests.rigs.clock import simulate
@@ -169,7 +169,7 @@ def test_c37_a_materialisation_whose_reply_is_lost_with_the_owner_is_not_made_ag
             await take_over(two, one)
             await until(1.5 * MINUTE_S)
             assert told(two) == [(1, "Pending")]
-            assert sum(isinstance(op, ops.Materialise) for c in log.commands for op in c.ops) == 1
+            assert sum(isinstance(op, Materialise) for c in log.commands for op in c.ops) == 1
 
     simulate(story)
 
@@ -193,7 +193,7 @@ def test_c40_clocks_that_are_far_apart_fire_an_instant_once_whoever_leads() -> N
             await take_over(slow, fast)
             await until(1.5 * MINUTE_S)
             assert told(slow) == [(1, "Pending")], "the slow one finds it in the checkpoint"
-            made = [c for c in log.commands if any(isinstance(op, ops.Materialise) for op in c.ops)]
+            made = [c for c in log.commands if any(isinstance(op, Materialise) for op in c.ops)]
             assert [c.now_ms // 1000 for c in made] == [(NOON_MS + MINUTE_MS) // 1000]
 
     simulate(story)
@@ -219,7 +219,7 @@ def test_c43_a_clock_set_back_is_told_and_fires_nothing_twice() -> None:
                 assert told(one) == before, "an instant that has its run gets no other one"
             assert seen == {"clock_stepped", "clock_behind"}, "silence without a signal"
             assert one.runner.drives, "the clock on the wall moves no leadership"
-            trigger = ops.Trigger(operation("by hand"), "demo", "tick")
+            trigger = Trigger(operation("by hand"), "demo", "tick")
             assert (await one.runner.submit(trigger)).kind == "done", "callers are served meanwhile"
             await until(5.5 * MINUTE_S)
             assert one.runner.clock_state() == "ok"
@@ -238,7 +238,7 @@ OTHERS = 10_000
 def test_c45_a_trigger_whose_reply_was_lost_is_repeated_at_the_next_owner_and_makes_one_run() -> None:
     async def story() -> None:
         one, two = voter(log := FakeLog()), voter(log, name="node2")
-        asked = ops.Trigger(operation("K"), "demo", "tick")
+        asked = Trigger(operation("K"), "demo", "tick")
         async with running(one, two):
             await one.apply(tick(every_s=86_400))
             one.node.fail = one.node.lose_reply
@@ -260,12 +260,12 @@ def test_c45_a_trigger_whose_reply_was_lost_is_repeated_at_the_next_owner_and_ma
 def test_c45_the_key_is_kept_through_many_other_commands_and_in_a_snapshot() -> None:
     async def story() -> None:
         one = voter()
-        asked = ops.Trigger(operation("K"), "demo", "tick")
+        asked = Trigger(operation("K"), "demo", "tick")
         async with running(one):
             await one.apply(tick(every_s=86_400))
             first = await one.runner.submit(asked)
             for start in range(0, OTHERS, 1_000):
-                others = [ops.Trigger(operation(f"o{start + n}"), "demo", "nobody") for n in range(1_000)]
+                others = [Trigger(operation(f"o{start + n}"), "demo", "nobody") for n in range(1_000)]
                 assert {each.reason for each in await one.runner.submit_all(others)} == {"no_such_schedule"}
             assert (await one.runner.submit(asked)).detail == first.detail
             copy = FakeLog(machine=Checkpoint(CLUSTER_ID))

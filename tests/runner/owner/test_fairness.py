@@ -3,7 +3,7 @@
 import asyncio
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from tests.rigs.clock import simulate
 from tests.rigs.rows import spec
 from tests.rigs.runner import FakeWorker, Voter, elapsed_s, operation, running, voter
@@ -15,7 +15,7 @@ async def backlog(one: Voter, namespace: str, count: int, pool: str = "default")
     names = [f"{namespace}{n:03}" for n in range(count)]
     specs = [spec(name, every, namespace=namespace, pool=pool, schedule_id=f"id-{pool}-{name}") for name in names]
     await one.apply(*specs, key=f"apply-{namespace}-{pool}", pools=(schedule_spec.PoolSpec(pool, 64),))
-    await one.runner.submit_all([ops.Trigger(operation(f"{pool}-{name}"), namespace, name) for name in names])
+    await one.runner.submit_all([Trigger(operation(f"{pool}-{name}"), namespace, name) for name in names])
 
 
 async def claimed(worker: FakeWorker, count: int) -> list[str]:
@@ -70,7 +70,7 @@ def test_hanging_work_of_one_namespace_never_keeps_another_ones_run_waiting() ->
             await one.driving()
             await stays_idle(worker)
             since_s = elapsed_s()
-            await one.runner.submit(ops.Trigger(operation("due"), "b", "b"))
+            await one.runner.submit(Trigger(operation("due"), "b", "b"))
             assert (await worker.claim()).binding.namespace == "b"
             assert elapsed_s() - since_s < 1
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.schedule_spec import After
 from tests.rigs.clock import simulate
@@ -43,13 +43,13 @@ def test_what_succeeds_during_a_freeze_is_followed_after_it() -> None:
             await one.apply(tick(every_s=20), spec("b", After("tick")))
             worker = FakeWorker(one)
             first = await worker.launched()
-            await one.runner.submit(ops.SetFrozen(operation("f1"), frozen=True))
+            await one.runner.submit(SetFrozen(operation("f1"), frozen=True))
             await worker.report(worker.finish(first))
             worker.drop(first)
             await asyncio.sleep(5)
             assert (await worker.poll()).claims == []
             assert [run.state.value for run in runs_of(one, "b")] == ["Pending"]
-            await one.runner.submit(ops.SetFrozen(operation("f2"), frozen=False))
+            await one.runner.submit(SetFrozen(operation("f2"), frozen=False))
             assert (await worker.launched()).binding.run_id == runs_of(one, "b")[0].run_id
 
     simulate(story)

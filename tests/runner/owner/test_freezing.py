@@ -2,14 +2,15 @@
 
 import asyncio
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import SetFrozen
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.checkpoint.records import RunState, SkipRange
 from tests.rigs.clock import simulate
 from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, voter
 
 
 async def set_frozen(one: Voter, key: str, *, frozen: bool) -> None:
-    assert (await one.runner.submit(ops.SetFrozen(operation(key), frozen))).kind == "done"
+    assert (await one.runner.submit(SetFrozen(operation(key), frozen))).kind == "done"
 
 
 def rows(one: Voter) -> list[tuple[str, str | None, int]]:
@@ -79,7 +80,7 @@ def test_a_freeze_and_an_edit_in_one_turn_lose_no_instant() -> None:
             await one.apply(tick(every_s=10))
             await set_frozen(one, "f1", frozen=True)
             await asyncio.sleep(35)
-            thaw, edit = ops.SetFrozen(operation("f2"), False), ops.Apply(operation("k2"), (), (tick(every_s=20),))
+            thaw, edit = SetFrozen(operation("f2"), False), Apply(operation("k2"), (), (tick(every_s=20),))
             results = await one.runner.submit_all([thaw, edit])
             assert [result.kind for result in results] == ["done", "done"]
             assert [row[:2] for row in rows(one)] == [("Pending", None)] * 3

@@ -1,6 +1,6 @@
 """The owner tells of the cluster's own troubles once they have lasted, and of their end."""
 
-from fencepost.runner.checkpoint.ops import ClusterTrouble
+from fencepost.runner.checkpoint.ops.schedule_ops import ClusterTrouble
 from fencepost.runner.owner.health_watch import MIN_DURATION_S, HealthWatch, find_problems
 from tests.rigs import rows
 

@@ -8,7 +8,9 @@ from structlog.testing import capture_logs
 
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import ClaimOp, ReportOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.owner.proposer import MAX_REFUSED
 from fencepost.runner.owner.quarantine import QUARANTINE_S, Quarantine
@@ -18,7 +20,7 @@ from tests.rigs.runner import FakeWorker, Voter, operation, running, tick, trigg
 
 
 def materialises(op: ops.Op) -> bool:
-    return isinstance(op, ops.Materialise)
+    return isinstance(op, Materialise)
 
 
 async def outcome(one: Voter, op: ops.Op) -> OpResult | NotApplied:
@@ -35,12 +37,12 @@ def set_aside(logs: list[Any]) -> list[tuple[str, str]]:
 def test_the_caller_of_the_one_operation_that_cannot_be_applied_is_told_and_all_others_are_served() -> None:
     async def story() -> None:
         one = voter()
-        one.node.fails_trial = lambda op: isinstance(op, ops.Trigger) and op.operation.key == "t13"
+        one.node.fails_trial = lambda op: isinstance(op, Trigger) and op.operation.key == "t13"
         async with running(one):
             await one.apply(tick(every_s=3_600))
             async with asyncio.TaskGroup() as group:
                 asked = [
-                    group.create_task(outcome(one, ops.Trigger(operation(f"t{n}"), "demo", "tick"))) for n in range(40)
+                    group.create_task(outcome(one, Trigger(operation(f"t{n}"), "demo", "tick"))) for n in range(40)
                 ]
             epoch = one.runner.epoch
             results = [task.result() for task in asked]
@@ -49,9 +51,7 @@ def test_the_caller_of_the_one_operation_that_cannot_be_applied_is_told_and_all_
             assert culprit.why is Why.FAILED_TRIAL
             assert {result.kind for result in results if isinstance(result, OpResult)} == {"done"}
             assert len(results) == len(one.runs()) == 39
-            order = [
-                op.operation.key for command in one.log.commands for op in command.ops if isinstance(op, ops.Trigger)
-            ]
+            order = [op.operation.key for command in one.log.commands for op in command.ops if isinstance(op, Trigger)]
             assert order == [f"t{n}" for n in range(40) if n != 13], "halving keeps the order"
             assert epoch == 1, "no epoch ended"
 
@@ -64,7 +64,7 @@ def test_an_own_operation_that_cannot_be_applied_is_named_once_and_left_out_for_
         async with running(one):
             await one.apply(tick("bad"), tick("good"))
             bad = next(row for row in one.log.commands[1].ops[0].schedules if row.name == "bad").schedule_id
-            one.node.fails_trial = lambda op: isinstance(op, ops.Materialise) and op.schedule_id == bad
+            one.node.fails_trial = lambda op: isinstance(op, Materialise) and op.schedule_id == bad
             with capture_logs() as logs:
                 await asyncio.sleep(30)
             assert set_aside(logs) == [("Materialise", bad)]
@@ -84,7 +84,7 @@ def test_an_edit_of_a_schedule_whose_past_cannot_be_put_on_record_is_not_done() 
             await one.apply(tick())
             one.node.fails_trial = materialises
             await asyncio.sleep(5)
-            disable = ops.SetEnabled(operation("d1"), "demo", "tick", enabled=False)
+            disable = SetEnabled(operation("d1"), "demo", "tick", enabled=False)
             refused = await outcome(one, disable)
             assert isinstance(refused, NotApplied)
             assert "could not be recorded" in str(refused)
@@ -102,7 +102,7 @@ def test_a_claim_that_cannot_be_applied_takes_no_slot_from_the_next_run() -> Non
         async with running(one):
             await one.apply(tick("a", 3_600), tick("b", 3_600))
             first = await triggered(one, "ta", "a")
-            one.node.fails_trial = lambda op: isinstance(op, ops.ClaimOp) and op.run_id == first
+            one.node.fails_trial = lambda op: isinstance(op, ClaimOp) and op.run_id == first
             second = await triggered(one, "tb", "b")
             claim = await FakeWorker(one, slots=1).claim()
             assert claim.binding.run_id == second
@@ -121,7 +121,7 @@ def test_a_workers_word_that_cannot_be_applied_leaves_the_others_of_its_list_ans
                 await triggered(one, f"t{name}", name)
                 claims.append(await worker.launched())
             bad = claims[0].binding.run_id
-            one.node.fails_trial = lambda op: isinstance(op, ops.ReportOp) and op.report.run_id == bad
+            one.node.fails_trial = lambda op: isinstance(op, ReportOp) and op.report.run_id == bad
             said = Reports(1, worker.next_number(), [worker.finish(claim) for claim in claims])
             answers = await one.admission.reports(worker.principal, said)
             assert isinstance(answers, Answers)
@@ -137,8 +137,8 @@ def test_when_nothing_can_be_applied_the_turn_ends_and_every_caller_is_answered(
     async def story() -> None:
         one = voter()
         async with running(one):
-            one.node.fails_trial = lambda op: isinstance(op, ops.Trigger)
-            batch = [ops.Trigger(operation(f"t{n}"), "demo", "tick") for n in range(400)]
+            one.node.fails_trial = lambda op: isinstance(op, Trigger)
+            batch = [Trigger(operation(f"t{n}"), "demo", "tick") for n in range(400)]
             assert one.runner.owned is not None
             one.runner.owned.most = len(batch)  # all in one turn
             async with asyncio.TaskGroup() as group:

@@ -6,7 +6,9 @@ from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.runner import schedule_spec
 from fencepost.runner.calendar.planning import MAX_COUNTED
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, CancelOp
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Materialise, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.runner.planning.due_schedules import MAX_CHAINED
 from tests.rigs.clock import simulate
@@ -15,8 +17,8 @@ from tests.rigs.rows import MINUTE_MS, NOON_MS, spec
 from tests.rigs.runner import Voter, operation, running, tick, voter
 
 
-def trigger(key: str, name: str = "tick") -> ops.Trigger:
-    return ops.Trigger(operation(key), "demo", name)
+def trigger(key: str, name: str = "tick") -> Trigger:
+    return Trigger(operation(key), "demo", name)
 
 
 def kinds(command: ops.Command) -> list[str]:
@@ -84,7 +86,7 @@ def test_urgent_operations_go_before_the_ordinary_and_the_owners_own_come_last()
                 group.create_task(one.runner.submit(trigger("t2")))
                 await asyncio.sleep(0.6)  # in flight, and held there while the schedule falls due
                 group.create_task(one.runner.submit(trigger("t3")))
-                group.create_task(one.runner.submit(ops.CancelOp(operation("c1"), run_id)))
+                group.create_task(one.runner.submit(CancelOp(operation("c1"), run_id)))
                 await asyncio.sleep(0.01)
                 mark = len(one.log.commands)
                 one.node.flowing.set()
@@ -95,8 +97,8 @@ def test_urgent_operations_go_before_the_ordinary_and_the_owners_own_come_last()
 
 
 EDITS = (
-    ops.SetEnabled(operation("d1"), "demo", "tick", enabled=False),
-    ops.Delete(operation("d1"), "demo", "tick"),
+    SetEnabled(operation("d1"), "demo", "tick", enabled=False),
+    Delete(operation("d1"), "demo", "tick"),
 )
 
 
@@ -119,7 +121,7 @@ def test_an_edit_first_puts_on_record_what_is_due_before_it(edit: ops.Op) -> Non
             commands = one.log.commands[mark:]
             assert [kinds(command) for command in commands] == [["Trigger"], ["Materialise", type(edit).__name__]]
             made = commands[1].ops[0]
-            assert isinstance(made, ops.Materialise)
+            assert isinstance(made, Materialise)
             assert made.until_ms == commands[1].now_ms
             assert len(made.due) >= 3
 
@@ -139,8 +141,8 @@ def test_an_edit_after_a_very_long_gap_waits_until_all_of_it_is_on_record() -> N
         minutes = 2 * MAX_CHAINED * MAX_COUNTED
         two.clock.step_ms += minutes * MINUTE_MS
         async with running(two):
-            assert (await two.runner.submit(ops.AcceptClock(operation("c1")))).kind == "done"
-            disable = ops.SetEnabled(operation("d1"), "demo", "tick", enabled=False)
+            assert (await two.runner.submit(AcceptClock(operation("c1")))).kind == "done"
+            disable = SetEnabled(operation("d1"), "demo", "tick", enabled=False)
             assert (await two.runner.submit(disable)).kind == "done"
         assert abs(planned(two) - minutes) <= 1
         edited = [kinds(command) for command in log.commands if "SetEnabled" in kinds(command)]

@@ -6,7 +6,8 @@ import pytest
 
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.ports import PeerStatus
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import REFUSED, Line, Note
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Delete, SetEnabled, Trigger
 from fencepost.runner.owner.successor import has_disk_space
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY
@@ -35,16 +36,16 @@ def test_nothing_new_begins_and_what_makes_room_goes_on_until_there_is_space() -
             await asyncio.sleep(2)
             made = len(one.runs())
             for op in (
-                ops.Apply(operation("a9"), (), (tick("new"),)),
-                ops.Trigger(operation("t9"), "demo", "gone"),
-                ops.SetEnabled(operation("e8"), "demo", "gone", enabled=True),
-                ops.Note((ops.Line("unknown", ops.REFUSED, "management, 9 times"),)),
+                Apply(operation("a9"), (), (tick("new"),)),
+                Trigger(operation("t9"), "demo", "gone"),
+                SetEnabled(operation("e8"), "demo", "gone", enabled=True),
+                Note((Line("unknown", REFUSED, "management, 9 times"),)),
             ):
                 with pytest.raises(NotApplied) as refused:
                     await one.runner.submit(op)
                 assert refused.value.why is Why.STORE_LOW
-            assert (await one.runner.submit(ops.Delete(operation("d9"), "demo", "gone"))).kind == "done"
-            disable = ops.SetEnabled(operation("e9"), "demo", "tick", enabled=False)
+            assert (await one.runner.submit(Delete(operation("d9"), "demo", "gone"))).kind == "done"
+            disable = SetEnabled(operation("e9"), "demo", "tick", enabled=False)
             assert (await one.runner.submit(disable)).kind == "done"
             await asyncio.sleep(10)
             assert len(one.runs()) == made, "nothing is materialised"

@@ -12,8 +12,8 @@ from fencepost.cluster.ports import Timing as RaftTiming
 from fencepost.cluster.storage.disk_identity import create_disk
 from fencepost.runner import ports
 from fencepost.runner.admission.service import Admission
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.runner import Runner
 from fencepost.runner.settings import Timing
 from tests.rigs.fake_node import CLUSTER_ID
@@ -62,7 +62,7 @@ async def test_a_run_goes_from_its_instant_to_success_and_outlives_the_process(t
                 while not runner.drives:  # noqa: ASYNC110 -- the runner has no hook only for tests
                     await asyncio.sleep(0.005)
                 worker = FakeWorker(Opened(admission), incarnation=f"i{life}")
-                applied = await runner.submit(ops.Apply(operation("k1"), (), (tick(),)))
+                applied = await runner.submit(Apply(operation("k1"), (), (tick(),)))
                 assert (applied.kind, applied.again) == ("done", life == 2)
                 claim = await worker.claim()
                 worker.hold(claim)

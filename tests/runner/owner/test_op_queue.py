@@ -3,8 +3,11 @@ import asyncio
 import pytest
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
-from fencepost.runner.checkpoint.ops import CloseOp, ForgetOperations, Op, Operation, Trigger
+from fencepost.runner.checkpoint.ops import Op
+from fencepost.runner.checkpoint.ops.attempt_ops import CloseOp
+from fencepost.runner.checkpoint.ops.management_ops import ForgetOperations, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.owner.op_queue import MAX_OP_BYTES, MAX_WAITING, OpQueue, answer_all, outcomes
 
 DONE = OpResult("done")

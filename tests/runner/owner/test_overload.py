@@ -5,7 +5,8 @@ from collections import Counter
 
 import pytest
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise, Trigger
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner.op_queue import OpQueue
 from fencepost.runner.owner.overload import MIN_SHARE_OPS, SHORTEST_TURNS_PER_S, Backlogs
@@ -66,7 +67,7 @@ def test_a_blocked_schedule_records_skips_in_batches_and_resumes_when_its_run_fi
             worker = FakeWorker(one)
             claim = await worker.launched()
             await asyncio.sleep(14.5)
-            plans = [op for command in one.log.commands for op in command.ops if isinstance(op, ops.Materialise)]
+            plans = [op for command in one.log.commands for op in command.ops if isinstance(op, Materialise)]
             assert [len(op.due) for op in plans] == [1, 1, 1, 4, 1, 4]
             await worker.report(worker.finish(claim))
             await asyncio.sleep(0.1)
@@ -98,8 +99,8 @@ def test_a_new_owner_reads_a_small_namespace_in_its_first_turn():
 async def test_a_busy_worker_starves_neither_other_workers_nor_api_requests():
     queue = OpQueue()
     queue.open()
-    others = [ops.FenceOp("r", 1, "why", "quiet"), ops.Trigger(operation("t"), "demo", "tick")]
-    queue.put([*(ops.FenceOp("r", 1, "why", f"busy/{n}") for n in range(100)), *others])
+    others = [FenceOp("r", 1, "why", "quiet"), Trigger(operation("t"), "demo", "tick")]
+    queue.put([*(FenceOp("r", 1, "why", f"busy/{n}") for n in range(100)), *others])
     assert [entry.op for entry in queue.drain(3, 10_000)][1:] == others
 
 

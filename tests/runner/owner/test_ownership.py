@@ -4,6 +4,7 @@ import pytest
 
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY, FakeLog
 from tests.rigs.runner import FakeWorker, operation, running, tick, voter
@@ -126,9 +127,7 @@ def test_leadership_news_of_a_new_term_starts_a_new_tenure() -> None:
             one.node.elect()
             await asyncio.sleep(0.1)
             assert one.runner.epoch == 2
-            assert (
-                await one.runner.submit(ops.SetEnabled(operation("k"), "demo", "x", enabled=True))
-            ).kind == "refused"
+            assert (await one.runner.submit(SetEnabled(operation("k"), "demo", "x", enabled=True))).kind == "refused"
 
     simulate(story)
 

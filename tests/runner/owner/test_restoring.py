@@ -11,7 +11,8 @@ from msgspec import structs
 from fencepost.runner import schedule_spec
 from fencepost.runner.admission.lineage import LineageRefused
 from fencepost.runner.admission.routes import problem_of
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, CancelOp
+from fencepost.runner.checkpoint.ops.schedule_ops import Trigger
 from fencepost.runner.checkpoint.records import Head, SkipRange
 from fencepost.runner.planning.due_schedules import Cutoff, catch_up, cutoffs, due
 from fencepost.worker.protocol import Fences, Permits, Reports
@@ -124,7 +125,7 @@ def test_the_owner_drives_on_and_the_open_run_waits_for_a_human() -> None:
         async with running(image):
             worker = FakeWorker(image)
             await image.apply(tick(every_s=3_600))
-            await image.runner.submit(ops.Trigger(operation("t1"), "demo", "tick"))
+            await image.runner.submit(Trigger(operation("t1"), "demo", "tick"))
             claim = await worker.launched()
         async with restored(image, after_s=90) as one:
             worker.voter = one
@@ -133,10 +134,10 @@ def test_the_owner_drives_on_and_the_open_run_waits_for_a_human() -> None:
             answer = await worker.report(worker.finish(claim))
             assert (answer.kind, answer.reason) == ("evidence", "generation_differs")
             (attempt,) = one.attempts()
-            rows = ops.AttestedRow(attempt.run_id, 1, attempt.revision)
+            rows = AttestedRow(attempt.run_id, 1, attempt.revision)
             words = ("w1", "i1", "Rita", "looked", "log")
             done = await one.runner.submit(
-                ops.AttestIncarnationOp(operation("a1"), *words, (rows,), despite="its host is cut off")
+                AttestIncarnationOp(operation("a1"), *words, (rows,), despite="its host is cut off")
             )
             assert done.kind == "done"
             assert (await worker.poll()).retired
@@ -152,7 +153,7 @@ def test_a_worker_is_told_to_stop_what_was_cancelled_before_the_restore() -> Non
             await image.apply(tick(every_s=3_600))
             run_id = await triggered(image)
             claim = await worker.launched()
-            await image.runner.submit(ops.CancelOp(operation("c1"), run_id))
+            await image.runner.submit(CancelOp(operation("c1"), run_id))
         async with restored(image, after_s=5) as one:
             worker.voter = one
             assert [(stop.run_id, stop.attempt) for stop in (await worker.poll()).stops] == [(run_id, 1)]

@@ -6,7 +6,9 @@ from typing import Any
 import pytest
 
 from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Operation
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, Materialise, Prune, Trigger
 from fencepost.runner.checkpoint.records import Run
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.owner import retention
@@ -19,8 +21,8 @@ from tests.rigs.runner import FakeWorker, Voter, running, tick, triggered, voter
 DAY_MS = 86_400_000
 
 
-def prunes(commands: list[ops.Command]) -> list[ops.Prune]:
-    return [op for command in commands for op in command.ops if isinstance(op, ops.Prune)]
+def prunes(commands: list[ops.Command]) -> list[Prune]:
+    return [op for command in commands for op in command.ops if isinstance(op, Prune)]
 
 
 def test_old_runs_go_while_new_ones_are_launched_as_ever() -> None:
@@ -57,7 +59,7 @@ def test_a_takeover_with_clocks_that_are_not_believed_forgets_nothing() -> None:
         async with running(one):
             await one.apply(tick(every_s=3_600, retention_s=60))
             await triggered(one, "t1")
-            await one.runner.submit(ops.CancelOp(ops.Operation("operator", "c1", "d"), one.runs()[0].run_id))
+            await one.runner.submit(CancelOp(Operation("operator", "c1", "d"), one.runs()[0].run_id))
             owned = one.runner.owned
             assert owned is not None
             owned.served.served_s = 1_000.0
@@ -83,14 +85,14 @@ def full_book(schedules: int, runs_each: int) -> Book:
         for n in range(runs_each):
             key = f"{DAY_MS:012x}"
             operation = book.operation(f"{key[:8]}-{key[8:]}-7000-8000-{n:04x}{name.encode().hex()}")
-            made = book.do(ops.Trigger(operation, "demo", name))
+            made = book.do(Trigger(operation, "demo", name))
             book.cancel(made.detail["run_id"])
     return book
 
 
 def grow(sweep: RetentionScan, schedule_id: str, runs: int) -> None:
     made = OpResult("done", detail={"runs": ["r"] * runs})
-    sweep.committed(ops.Materialise(schedule_id, 1, 0, 0, missed=(), due=()), made, 0.0)
+    sweep.committed(Materialise(schedule_id, 1, 0, 0, missed=(), due=()), made, 0.0)
 
 
 def forget(book: Book, sweep: RetentionScan, served_s: float) -> list[str]:
@@ -136,12 +138,12 @@ def test_who_had_something_to_forget_has_its_turn_after_a_handful_of_runs() -> N
     assert sweep.wait_s(0.0) is None, "nobody knows of anything to forget"
     sweep.take(ScanResult(("a", "b"), None), 10.0)
     assert [op.schedule_id for op in sweep.prunes(10.0, 7, lambda one: one == "a")] == ["b"], "a cannot be pruned now"
-    sweep.committed(ops.Prune("b", 7, 1), none, 10.0)
-    sweep.committed(ops.Prune("a", 7, 1), OpResult("done", detail={"skips": 3, "more": True}), 10.0)
+    sweep.committed(Prune("b", 7, 1), none, 10.0)
+    sweep.committed(Prune("a", 7, 1), OpResult("done", detail={"skips": 3, "more": True}), 10.0)
     assert sweep.wait_s(10.0) == pytest.approx(retention.NEXT_PRUNE_S), "there is more, and it waits for nothing else"
     assert sweep.prunes(10.0, 7, lambda _: False) == ()
-    assert sweep.prunes(11.0, 7, lambda _: False) == (ops.Prune("a", 7, retention.MAX_ROWS),)
-    sweep.committed(ops.Prune("a", 7, 1), some, 11.0)
+    assert sweep.prunes(11.0, 7, lambda _: False) == (Prune("a", 7, retention.MAX_ROWS),)
+    sweep.committed(Prune("a", 7, 1), some, 11.0)
     grow(sweep, "a", retention.PRUNE_EVERY_RUNS - 1)
     grow(sweep, "b", 99)
     assert sweep.wait_s(11.0) is None, "b had nothing: the round will find it"
@@ -229,7 +231,7 @@ def test_a_number_that_was_lowered_is_reached_in_one_go() -> None:
 
 def test_deleted_schedules_are_swept_too() -> None:
     book = full_book(1, 1)
-    book.do(ops.Delete(book.operation(), "demo", "s000"))
+    book.do(Delete(book.operation(), "demo", "s000"))
     later_ms = 31 * DAY_MS
     assert scan_expired(book.db, "", later_ms, later_ms) == ScanResult(("s000",), None)
     assert scan_expired(book.db, "s000", later_ms, later_ms) == ScanResult((), None)

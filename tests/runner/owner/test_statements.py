@@ -2,7 +2,7 @@
 
 import asyncio
 
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.management_ops import AttestOp, Rerun
 from fencepost.runner.checkpoint.ops.results import OpResult
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import FakeLog
@@ -11,7 +11,7 @@ from tests.rigs.runner import FakeWorker, Voter, cancel, operation, running, tic
 
 async def attest(one: Voter, key: str) -> OpResult:
     (row,) = one.attempts()
-    return await one.runner.submit(ops.AttestOp(operation(key), row.run_id, 1, "Rita", "gone", "OPS-7", row.revision))
+    return await one.runner.submit(AttestOp(operation(key), row.run_id, 1, "Rita", "gone", "OPS-7", row.revision))
 
 
 def test_a_worker_that_is_heard_at_its_work_stands_against_a_statement_whoever_owns() -> None:
@@ -64,6 +64,6 @@ def test_a_new_owner_believes_a_statement_once_a_living_worker_would_have_been_h
             assert (await attest(two, "a1")).reason == "still_alive"
             await asyncio.sleep(31)
             assert (await attest(two, "a2")).kind == "done"
-            assert (await two.runner.submit(ops.Rerun(operation("r1"), run_id))).kind == "done"
+            assert (await two.runner.submit(Rerun(operation("r1"), run_id))).kind == "done"
 
     simulate(story)

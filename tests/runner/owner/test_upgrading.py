@@ -10,6 +10,7 @@ from fencepost.cluster.errors import NotApplied, Why
 from fencepost.runner import schedule_spec
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops import versions
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Trigger
 from tests.rigs.clock import simulate
 from tests.rigs.rows import spec
 from tests.rigs.runner import operation, running, tick, voter
@@ -25,7 +26,7 @@ class Later(Struct, frozen=True):
 @pytest.fixture(autouse=True)
 def _is_later(monkeypatch: pytest.MonkeyPatch) -> None:
     """Make this the next version, which brought manual runs, named instants and a field."""
-    since = {ops.Trigger: LATER, schedule_spec.At: LATER, (Later, "nice"): LATER}
+    since = {Trigger: LATER, schedule_spec.At: LATER, (Later, "nice"): LATER}
     monkeypatch.setattr(ops, "VERSION", LATER)
     monkeypatch.setattr(versions, "SINCE", since)
 
@@ -50,7 +51,7 @@ def test_what_not_every_voter_knows_is_refused_with_the_reason_and_all_else_is_d
         one.node.cluster_version = ops.VERSION - 1
         async with running(one):
             await one.apply(tick(every_s=3_600))
-            trigger = ops.Trigger(operation("t1"), "demo", "tick")
+            trigger = Trigger(operation("t1"), "demo", "tick")
             with pytest.raises(NotApplied, match="being upgraded") as refused:
                 await one.runner.submit(trigger)
             assert refused.value.why is Why.NOT_YET
@@ -62,8 +63,8 @@ def test_what_not_every_voter_knows_is_refused_with_the_reason_and_all_else_is_d
 
 def test_what_a_later_version_brought_counts_wherever_it_stands() -> None:
     known, later = tick(), spec("later", schedule_spec.AnyOf((schedule_spec.Every(1), schedule_spec.At((1,)))))
-    assert versions.version_of(ops.Apply(operation("a1"), (), (known,))) == versions.FIRST
-    assert versions.version_of(ops.Apply(operation("a2"), (), (known, later))) == LATER
+    assert versions.version_of(Apply(operation("a1"), (), (known,))) == versions.FIRST
+    assert versions.version_of(Apply(operation("a2"), (), (known, later))) == LATER
 
 
 def test_a_field_counts_where_it_is_set() -> None:

@@ -6,7 +6,7 @@ import pytest
 
 from fencepost.cluster.errors import NotApplied, Why
 from fencepost.cluster.ports import PeerStatus
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled, Trigger
 from tests.rigs.clock import simulate
 from tests.rigs.fake_node import HEALTHY
 from tests.rigs.runner import FakeWorker, Voter, cancel, elapsed_s, operation, running, tick, triggered, voter
@@ -48,8 +48,8 @@ def test_without_one_reports_are_taken_to_the_last_and_nothing_new_begins() -> N
                 await asyncio.sleep(0.2)
                 made = len(one.runs())
                 for op in (
-                    ops.Trigger(operation("t9"), "demo", "waiting"),
-                    ops.SetEnabled(operation("d9"), "demo", "quick", enabled=False),
+                    Trigger(operation("t9"), "demo", "waiting"),
+                    SetEnabled(operation("d9"), "demo", "quick", enabled=False),
                 ):
                     with pytest.raises(NotApplied) as refused:
                         await one.runner.submit(op)

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Apply, Materialise
 from fencepost.runner.checkpoint.records import Run, Schedule, SkipRange
 from fencepost.runner.owner.quarantine import plan_of, subject_of
 from fencepost.runner.planning import due_schedules
@@ -111,7 +111,7 @@ def test_however_many_are_set_aside_the_others_are_read() -> None:
 
 
 def test_a_plan_is_known_by_its_schedule_before_and_after_it_is_drafted() -> None:
-    plan = ops.Materialise("s1", schedule_revision=5, after_ms=1, until_ms=2, missed=(), due=())
+    plan = Materialise("s1", schedule_revision=5, after_ms=1, until_ms=2, missed=(), due=())
     assert subject_of(plan) == plan_of("s1")
 
 
@@ -253,7 +253,7 @@ def test_an_edit_of_many_schedules_after_a_takeover_waits_until_their_instants_a
         two = voter(log, name="node2")
         two.clock.step_ms += 61_000
         looks.clear()
-        edit = ops.Apply(operation("k2"), (), tuple(tick(name, every_s=61, schedule_id=name) for name in names))
+        edit = Apply(operation("k2"), (), tuple(tick(name, every_s=61, schedule_id=name) for name in names))
         asked: list[asyncio.Task[Any]] = []
         seen = shares(two, looks, lambda: asked.append(asyncio.get_running_loop().create_task(two.runner.submit(edit))))
         async with running(two):

@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.apply.machine import Checkpoint
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.runner.checkpoint.tables import queries
 from tests.rigs.clock import simulate
@@ -163,7 +163,7 @@ def test_c29_after_its_end_nothing_brings_it_back(at_ms: int, end: Callable[[Vot
             )
             assert [each["outcome"] for each in edited.detail["schedules"]] == ["changed"]
             for enabled in (False, True):
-                await last.runner.submit(ops.SetEnabled(operation(f"{enabled}"), "demo", "once", enabled=enabled))
+                await last.runner.submit(SetEnabled(operation(f"{enabled}"), "demo", "once", enabled=enabled))
             await asyncio.sleep(61)
             assert told(last) == ended
 
@@ -242,7 +242,7 @@ def test_c29_a_schedule_that_becomes_a_one_shot_runs_nothing_it_has_planned_alre
 def test_c29_deleted_and_applied_again_it_runs_only_if_it_never_came() -> None:
     async def story() -> None:
         one = voter()
-        delete = ops.Delete(operation("d1"), "demo", "once")
+        delete = Delete(operation("d1"), "demo", "once")
         async with running(one):
             await one.apply(once(SOON_MS))
             await asyncio.sleep(11)

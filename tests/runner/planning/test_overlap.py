@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fencepost.runner import schedule_spec
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled
 from fencepost.runner.checkpoint.records import SkipRange
 from fencepost.worker.protocol import Claim
 from tests.rigs.clock import simulate
@@ -225,15 +225,15 @@ async def _edited(one: Voter) -> None:
 
 
 async def _applied_anew(one: Voter) -> None:
-    await one.runner.submit(ops.Delete(operation("delete"), "demo", "tick"))
+    await one.runner.submit(Delete(operation("delete"), "demo", "tick"))
     await one.apply(spec(trigger=FIVE_AM), key="anew")
 
 
 async def _resumed(one: Voter) -> None:
-    await one.runner.submit(ops.SetEnabled(operation("off"), "demo", "tick", enabled=False))
+    await one.runner.submit(SetEnabled(operation("off"), "demo", "tick", enabled=False))
     await one.apply(spec(trigger=FIVE_AM), key="edit")
     await asyncio.sleep(1)
-    await one.runner.submit(ops.SetEnabled(operation("on"), "demo", "tick", enabled=True))
+    await one.runner.submit(SetEnabled(operation("on"), "demo", "tick", enabled=True))
 
 
 async def _restored(one: Voter) -> None:

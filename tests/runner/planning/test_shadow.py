@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from fencepost.runner.calendar import Timing, plan, shadowed
 from fencepost.runner.calendar.exclusions import entry, exclusions
-from fencepost.runner.checkpoint import ops
+from fencepost.runner.checkpoint.ops.schedule_ops import SetEnabled
 from fencepost.runner.checkpoint.records import Run, SkipRange
 from fencepost.runner.planning.due_schedules import due, next_fire_time_of
 from fencepost.runner.schedule_spec import AnyOf, At, CatchUp, Cron, Every, TriggerSpec
@@ -71,9 +71,9 @@ def test_time_in_which_it_was_disabled_is_not_caught_up_as_runs() -> None:
         one = voter()
         async with running(one):
             await one.apply(spec("tick", TENS, shadow=True, catch_up=UNLIMITED))
-            await one.runner.submit(ops.SetEnabled(operation("d1"), "demo", "tick", enabled=False))
+            await one.runner.submit(SetEnabled(operation("d1"), "demo", "tick", enabled=False))
             await asyncio.sleep(35)
-            await one.runner.submit(ops.SetEnabled(operation("e1"), "demo", "tick", enabled=True, catch_up=True))
+            await one.runner.submit(SetEnabled(operation("e1"), "demo", "tick", enabled=True, catch_up=True))
             await asyncio.sleep(1)
             assert (ran(one), skipped(one)) == ([], [(10, 30, 3, "shadow")])
 

@@ -1,6 +1,6 @@
 import pytest
 
-from fencepost.runner.checkpoint.ops import FenceOp, LoseOp
+from fencepost.runner.checkpoint.ops.attempt_ops import FenceOp, LoseOp
 from fencepost.runner.checkpoint.records import Attempt, AttemptState
 from fencepost.runner.settings import Timing
 from fencepost.runner.workers.failure_detector import overdue, watch

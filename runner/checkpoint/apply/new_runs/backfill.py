@@ -17,8 +17,8 @@ from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, 
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.schedules import NO_SUCH_SCHEDULE, RUNS_AFTER
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
-from fencepost.runner.checkpoint.ops import Backfill
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Backfill
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import Backlog, Head, Run, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.attempt_numbers import forced_base

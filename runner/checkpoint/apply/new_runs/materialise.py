@@ -22,8 +22,8 @@ from fencepost.runner.checkpoint.apply.overlap import (
     slot_state_of,
 )
 from fencepost.runner.checkpoint.apply.write_run import insert_run
-from fencepost.runner.checkpoint.ops import Materialise
 from fencepost.runner.checkpoint.ops.results import OpResult
+from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import RESTORED, counted_runs

@@ -9,7 +9,7 @@ from fencepost.runner.checkpoint.apply.new_runs import skip_ranges
 from fencepost.runner.checkpoint.apply.new_runs.new_run import NewRunPlacement, planned_run
 from fencepost.runner.checkpoint.apply.reopen import reopen_run
 from fencepost.runner.checkpoint.apply.write_run import insert_run, run_with_history
-from fencepost.runner.checkpoint.ops import MissedInstants, Redeliver
+from fencepost.runner.checkpoint.ops.management_ops import MissedInstants, Redeliver
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.ops.versions import OCCURRENCE_RULES
 from fencepost.runner.checkpoint.records import RunState, Schedule, SkipRange

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from fencepost.models.facts import Fact
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
-from fencepost.runner.checkpoint.ops import SkipSlice
+from fencepost.runner.checkpoint.ops.schedule_ops import SkipSlice
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import REPLAYABLE, Verdict
 from fencepost.runner.checkpoint.tables import coverage, queries

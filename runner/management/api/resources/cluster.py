@@ -9,33 +9,14 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models import changes
 from fencepost.models.cluster import WorkersForm
-from fencepost.models.requests import (
-    BackupBody,
-    EmptyBody,
-    ReplaceBody,
-    WorkerBody,
-)
-from fencepost.runner.checkpoint.ops import (
-    AcceptClock,
-    NoteBackup,
-    SetDrained,
-    SetFrozen,
-)
+from fencepost.models.requests import BackupBody, EmptyBody, ReplaceBody, WorkerBody
+from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, NoteBackup, SetDrained, SetFrozen
 from fencepost.runner.checkpoint.tables import credentials, queries
-from fencepost.runner.management.api.parameters import (
-    allow_only,
-    plain_body,
-)
+from fencepost.runner.management.api.parameters import allow_only, plain_body
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.replace_voter import replace_disk
-from fencepost.runner.management.api.replies import (
-    json_reply,
-)
-from fencepost.runner.management.api.request_kinds import (
-    Change,
-    OwnerRequest,
-    ParsedRequest,
-)
+from fencepost.runner.management.api.replies import json_reply
+from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.api.status import workers_form
 

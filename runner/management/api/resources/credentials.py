@@ -11,16 +11,11 @@ from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
 from fencepost.models import changes
 from fencepost.models.cluster import CredentialForm
-from fencepost.models.requests import (
-    AddCredentialBody,
-    JoinBody,
-    RevokeCredentialBody,
-    RotateCredentialBody,
-)
+from fencepost.models.requests import AddCredentialBody, JoinBody, RevokeCredentialBody, RotateCredentialBody
 from fencepost.models.scope import pattern_error
 from fencepost.runner.authorization import HANDS_OUT, JOIN
 from fencepost.runner.checkpoint.apply.credentials import join_refusal
-from fencepost.runner.checkpoint.ops import (
+from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
     JoinCredential,
     RevokeCredential,
@@ -29,20 +24,11 @@ from fencepost.runner.checkpoint.ops import (
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import parameters
-from fencepost.runner.management.api.parameters import (
-    allow_only,
-    plain_body,
-)
+from fencepost.runner.management.api.parameters import allow_only, plain_body
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 from fencepost.runner.management.api.ports import Terms, Voter
-from fencepost.runner.management.api.replies import (
-    json_reply,
-)
-from fencepost.runner.management.api.request_kinds import (
-    Change,
-    OwnerRequest,
-    ParsedRequest,
-)
+from fencepost.runner.management.api.replies import json_reply
+from fencepost.runner.management.api.request_kinds import Change, OwnerRequest, ParsedRequest
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.credentials import credential_forms
 

@@ -9,7 +9,7 @@ from typing import Final
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models.runs import EventForm
-from fencepost.runner.checkpoint.ops import REFUSED
+from fencepost.runner.checkpoint.ops.management_ops import REFUSED
 from fencepost.runner.checkpoint.records import Event
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.checkpoint.tables.cursors import EventCursor
@@ -17,13 +17,7 @@ from fencepost.runner.checkpoint.tables.events import fact_of
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.parameters import allow_only, cursor, number, qualified_name
 from fencepost.runner.management.api.permissions import may_access, may_read_output, visible_run
-from fencepost.runner.management.api.request_kinds import (
-    MOST_ROWS,
-    PLAIN_ROWS,
-    Page,
-    ParsedRequest,
-    Read,
-)
+from fencepost.runner.management.api.request_kinds import MOST_ROWS, PLAIN_ROWS, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import event_form
 

@@ -9,42 +9,16 @@ from typing import Final
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models import changes
-from fencepost.models.requests import (
-    AttestBody,
-    AttestIncarnationBody,
-)
-from fencepost.models.runs import (
-    UnknownForm,
-)
-from fencepost.runner.checkpoint.ops import (
-    AttestedRow,
-    AttestIncarnationOp,
-    AttestOp,
-    Operation,
-)
+from fencepost.models.requests import AttestBody, AttestIncarnationBody
+from fencepost.models.runs import UnknownForm
+from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, AttestOp, Operation
 from fencepost.runner.checkpoint.records import Attempt
 from fencepost.runner.checkpoint.tables import attestable, queries
 from fencepost.runner.checkpoint.tables.attestable import FIRST, Cursor
 from fencepost.runner.checkpoint.tables.schedule_zones import timezones
-from fencepost.runner.management.api.parameters import (
-    allow_only,
-    bad_request,
-    check_statement,
-    number,
-    plain_body,
-)
-from fencepost.runner.management.api.permissions import (
-    may_access,
-    redact_output,
-    require_visible_runs,
-)
-from fencepost.runner.management.api.request_kinds import (
-    MOST_ROWS,
-    Change,
-    Page,
-    ParsedRequest,
-    Read,
-)
+from fencepost.runner.management.api.parameters import allow_only, bad_request, check_statement, number, plain_body
+from fencepost.runner.management.api.permissions import may_access, redact_output, require_visible_runs
+from fencepost.runner.management.api.request_kinds import MOST_ROWS, Change, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.runs import unknown_form
 

@@ -12,24 +12,11 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models import changes
 from fencepost.models.jobs import ALL_JOBS
-from fencepost.models.requests import (
-    CancelBody,
-    RerunBody,
-)
-from fencepost.models.runs import (
-    OutputForm,
-    RangeForm,
-    RunForm,
-    ShowForm,
-    SpanForm,
-    WaitingForm,
-)
+from fencepost.models.requests import CancelBody, RerunBody
+from fencepost.models.runs import OutputForm, RangeForm, RunForm, ShowForm, SpanForm, WaitingForm
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
-from fencepost.runner.checkpoint.ops import (
-    CancelOp,
-    Rerun,
-)
+from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
 from fencepost.runner.checkpoint.records import Run, RunState, Schedule, SkipRange
 from fencepost.runner.checkpoint.states.occurrence import predates_restore
 from fencepost.runner.checkpoint.tables import queries, slot_queue

@@ -11,41 +11,18 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models import changes
 from fencepost.models.changes import PreviewForm
-from fencepost.models.requests import (
-    ApplyBody,
-    CalendarBody,
-    DisableBody,
-    EnableBody,
-    ManualBody,
-    ScheduleName,
-)
-from fencepost.models.schedules import (
-    CountForm,
-    ScheduleForm,
-)
+from fencepost.models.requests import ApplyBody, CalendarBody, DisableBody, EnableBody, ManualBody, ScheduleName
+from fencepost.models.schedules import CountForm, ScheduleForm
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
-from fencepost.runner.checkpoint.ops import (
-    Delete,
-    SetEnabled,
-    Trigger,
-)
+from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api import parameters
 from fencepost.runner.management.api.apply import check, empty_op, prepare, preview
 from fencepost.runner.management.api.dependency_chains import Chains
-from fencepost.runner.management.api.parameters import (
-    allow_only,
-    namespaced_body,
-    number,
-    qualified_name,
-)
-from fencepost.runner.management.api.permissions import (
-    live_schedule,
-    may_access,
-    protect_global_rules,
-)
+from fencepost.runner.management.api.parameters import allow_only, namespaced_body, number, qualified_name
+from fencepost.runner.management.api.permissions import live_schedule, may_access, protect_global_rules
 from fencepost.runner.management.api.replies import refusal
 from fencepost.runner.management.api.request_kinds import (
     MOST_ROWS,

@@ -9,15 +9,9 @@ from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.models import changes
 from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm, RedeliveryForm
-from fencepost.models.requests import (
-    RedeliverBody,
-    ScheduleName,
-)
-from fencepost.runner.checkpoint.ops import (
-    DeleteEndpoint,
-    EnableEndpoint,
-    Redeliver,
-)
+from fencepost.models.requests import RedeliverBody, ScheduleName
+from fencepost.runner.checkpoint.ops.management_ops import Redeliver
+from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.records import Schedule
 from fencepost.runner.checkpoint.tables import queries, schedule_lists
 from fencepost.runner.checkpoint.tables.cursors import RunCursor
@@ -31,14 +25,7 @@ from fencepost.runner.management.api.parameters import (
     qualified_name,
     state,
 )
-from fencepost.runner.management.api.request_kinds import (
-    MOST_ROWS,
-    Change,
-    DeferredChange,
-    Page,
-    ParsedRequest,
-    Read,
-)
+from fencepost.runner.management.api.request_kinds import MOST_ROWS, Change, DeferredChange, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.endpoints import endpoint_form
 from fencepost.runner.management.forms.notify import notify_form
