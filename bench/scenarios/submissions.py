@@ -13,8 +13,7 @@ from bench.support.figures import MS, quantile
 from bench.support.member import leader_of
 from bench.support.processes import Failed
 from bench.support.table import table
-from fencepost.client import api
-from fencepost.models.jobs import JobBody
+from fencepost.models.jobs import SUBMIT_JOB, JobBody
 from fencepost.worker.protocol import TaskTarget
 
 CLIENTS: Final = 16
@@ -56,7 +55,7 @@ async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> l
         for order in orders:
             sent_s, key = time.perf_counter(), runners.operation_key(time.time_ns())
             target = TaskTarget("billing.charge", {"order": order})
-            call = api.submit_job(JobBody("bench", f"Order-{order}", call=target, delay_ms=86_400_000))
+            call = SUBMIT_JOB.call(JobBody("bench", f"Order-{order}", call=target, delay_ms=86_400_000))
             writer.write(wire.request(call.target, call.body, {**headers, "Idempotency-Key": key}))
             reply = json.loads((await wire.read_answer(reader)).body)
             if not reply.get("created"):

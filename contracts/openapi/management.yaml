@@ -4748,35 +4748,48 @@ components:
           anyOf:
           - $ref: '#/components/schemas/TaskTarget'
           - type: 'null'
+          default: null
         webhook:
           anyOf:
           - $ref: '#/components/schemas/WebhookTarget'
           - type: 'null'
+          default: null
         at:
           description: due time in RFC 3339, UTC unless it has an offset.
           type:
           - string
           - 'null'
+          default: null
         delay_ms:
           description: time from the commit until the job is due.
           type:
           - integer
           - 'null'
           minimum: 0
+          default: null
         deadline_s:
           description: how long after its due time a task may start or a webhook is retried; null for no limit.
           type:
           - integer
           - 'null'
           minimum: 1
+          default: null
         pool:
           type: string
+          default: default
           pattern: ^[a-z0-9]([a-z0-9._-]{0,62}[a-z0-9])?$
         retry:
           $ref: '#/components/schemas/RetryBody'
+          default:
+            attempts: null
+            backoff_ms: 1000
+            factor: 2
+            max_ms: 300000
+            on_exit_codes: null
         retention_s:
           description: how long the finished job is kept and its `id` is deduplicated.
           type: integer
+          default: 604800
     JobChanged:
       description: A job as of the commit of a submission or cancellation; see `JobForm`.
       type: object
@@ -5252,6 +5265,7 @@ components:
             - integer
             - string
           - type: 'null'
+          default: null
         default:
           description: used by scheduled runs and when a trigger omits the value; without it, the parameter is required.
           anyOf:
@@ -5262,6 +5276,7 @@ components:
             maximum: 9007199254740991
           - type: boolean
           - type: 'null'
+          default: null
         choices:
           description: the allowed values.
           type:
@@ -5277,13 +5292,14 @@ components:
             - type: boolean
           maxItems: 100
           minItems: 1
+          default: null
         description:
           description: help text for the console form.
           type:
           - string
           - 'null'
           maxLength: 200
-      required: []
+          default: null
     PlacesForm:
       description: A worker's total and occupied slots, as of its last poll.
       type: object

@@ -13,7 +13,8 @@ from fencepost.cli.parser import Commands
 from fencepost.cli.shell import Shell, add_change, schedule_name
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unfitting
-from fencepost.models.requests import ApplyBody
+from fencepost.models.definitions import ApplyBody
+from fencepost.models.schedules import DELETE_SCHEDULE
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_set import load_set
 
@@ -110,7 +111,7 @@ def _prune(names: Sequence[str], key: str, shell: Shell) -> Exit:
         refused.clear()
         for name in remaining:
             try:
-                shell.client.change(api.delete(schedule_name(name)), shell.new_key())
+                shell.client.change(DELETE_SCHEDULE.call(schedule_name(name)), shell.new_key())
             except Failure as error:
                 refused[name] = str(error)
             except Uncertain as error:

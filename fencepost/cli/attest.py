@@ -12,13 +12,12 @@ from fencepost.cli.parser import Commands, Parser, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
-from fencepost.client.calls import Change
 from fencepost.client.records import is_attestable
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, Uncertain
-from fencepost.models.changes import Decided
-from fencepost.models.common import MAX_ATTESTED
-from fencepost.models.requests import MAX_ATTEMPT, AttestBody, AttestedBody, AttestIncarnationBody
+from fencepost.models.calls import Change
+from fencepost.models.common import MAX_ATTEMPT, MAX_ATTESTED, Decided
+from fencepost.models.recovery import ATTEST, ATTEST_INCARNATION, AttestBody, AttestedBody, AttestIncarnationBody
 from fencepost.models.runs import AttemptInFull, UnknownForm
 from fencepost.runner.management.api.plain_line import is_one_plain_line
 
@@ -171,7 +170,7 @@ def _for_attempt(arguments: Namespace, shell: Shell) -> Attestation:
         despite_evidence=arguments.despite,
     )
     read_now = {"row_revision": [row_revision]} if arguments.row_revision is None else {}
-    return Attestation(api.attest(body), (), read_now)
+    return Attestation(ATTEST.call(body), (), read_now)
 
 
 def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
@@ -197,7 +196,7 @@ def _for_incarnation(arguments: Namespace, shell: Shell) -> Attestation:
     )
     named = [f"{row.run_id}:{row.attempt}:{row.row_revision}" for row in listed]
     repeat_with = {"row": named} if arguments.rows is None else {}
-    return Attestation(api.attest_incarnation(body), summary, repeat_with)
+    return Attestation(ATTEST_INCARNATION.call(body), summary, repeat_with)
 
 
 def _confirm(arguments: Namespace, shell: Shell, rows: Sequence[str], options: str) -> None:

@@ -18,7 +18,6 @@ import msgspec
 
 from fencepost.cli.output import Good, Part, Table
 from fencepost.cli.shell import Shell
-from fencepost.client import api
 from fencepost.client.failover import ResponseLost
 from fencepost.cluster.errors import Unfit
 from fencepost.cluster.snapshot import image
@@ -30,7 +29,7 @@ from fencepost.cluster.storage.fsync import sync_folder
 from fencepost.cluster.storage.page_checksums import PageChecksums
 from fencepost.cluster.storage.sqlite import open_reader, open_unmodified
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unwritten
-from fencepost.models.requests import BackupBody
+from fencepost.models.cluster import RECORD_BACKUP, BackupBody
 from fencepost.runner.ids import instant_text
 
 _TEMP_PREFIX, _TEMP_SUFFIX = ".fencepost-", ".part"
@@ -171,7 +170,7 @@ def _check_integrity(db: sqlite3.Connection) -> None:
 
 def _record_backup(shell: Shell, origin: image.Origin) -> None:
     """Report the backup to the cluster, for the backup age in `status` and metrics. A failure only warns."""
-    call = api.record_backup(BackupBody(origin.voter, origin.applied_index))
+    call = RECORD_BACKUP.call(BackupBody(origin.voter, origin.applied_index))
     try:
         shell.client.change(call, shell.new_key())
     except (Failure, Uncertain) as error:

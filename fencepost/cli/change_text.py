@@ -7,10 +7,13 @@ from msgspec import Struct, structs
 
 from fencepost.cli.output import Bad, Good, Page, Part, cell
 from fencepost.cli.schedule_text import NO_OCCURRENCES
-from fencepost.client.calls import Result
 from fencepost.client.formatting import plural, replay_command
-from fencepost.models import changes
-from fencepost.models.deliveries import RedeliveryForm
+from fencepost.client.results import Result
+from fencepost.models.common import Decided
+from fencepost.models.definitions import AppliedSchedule, PreviewForm
+from fencepost.models.deliveries import NotSent, RedeliveryForm
+from fencepost.models.recovery import Attested, AttestedAttempt, IncarnationAttested, SkippedMeanwhile
+from fencepost.models.schedules import Backfilled, BackfillForm, LeftForm, Triggered, UnresolvedForm
 from fencepost.runner.checkpoint.states.occurrence import DOUBTS, REPLAYABLE
 
 _OMITTED: Final = {
@@ -32,14 +35,14 @@ def outcome(result: Result[Struct]) -> Page:
     status: str = Good("done")
     if is_skipped(value):
         status = "recorded, not launched"
-    elif isinstance(value, changes.Backfilled) and not value.runs:
+    elif isinstance(value, Backfilled) and not value.runs:
         status = Bad("no run was created")
-    if isinstance(value, changes.Decided) and value.again:
+    if isinstance(value, Decided) and value.again:
         status = f"{status} (earlier request with this key)"
     lines = [status, *_field_lines(result)]
-    if isinstance(value, changes.Attested | changes.IncarnationAttested):
+    if isinstance(value, Attested | IncarnationAttested):
         lines += [f"to run them: {replay_command(skipped)}" for skipped in value.skipped or ()]
-    if isinstance(value, changes.Backfilled):
+    if isinstance(value, Backfilled):
         lines += _backfill_hints(value.left)
     return lines
 
@@ -56,36 +59,36 @@ def _field_lines(result: Result[Struct]) -> Iterator[str]:
 def _describe(item: object) -> str:
     """Return a short phrase for one list item in the result of a change."""
     match item:
-        case changes.AppliedSchedule():
+        case AppliedSchedule():
             text = f"{item.namespace}/{item.name} {item.outcome}"
-        case changes.LeftForm():
+        case LeftForm():
             text = f"{item.scheduled_for} alone ({_OMITTED.get(item.why, item.why)})"
-        case changes.SkippedMeanwhile():
+        case SkippedMeanwhile():
             text = f"{plural(item.count, 'occurrence')} of {item.schedule} from {item.first} to {item.last}"
-        case changes.UnresolvedForm():
+        case UnresolvedForm():
             text = f"{plural(item.count, 'occurrence')} between {item.first} and {item.last} ({item.why}); original times unknown"
-        case changes.AttestedAttempt():
+        case AttestedAttempt():
             text = f"attempt {item.attempt} of run {item.run_id} is {item.state}, the run {item.run_state}"
-        case changes.NotSent():
+        case NotSent():
             text = f"{item.run_id or item.schedule_id} ({item.why}{f', {item.state}' if item.state else ''})"
         case _:
             text = cell(item)
     return text
 
 
-def is_skipped(value: object) -> TypeGuard[changes.Triggered]:
+def is_skipped(value: object) -> TypeGuard[Triggered]:
     """Return whether a response reports a triggered run that the overlap policy skipped."""
-    return isinstance(value, changes.Triggered) and value.state == "Skipped"
+    return isinstance(value, Triggered) and value.state == "Skipped"
 
 
-def skip_reason(run: changes.Triggered) -> str:
+def skip_reason(run: Triggered) -> str:
     """Explain in one line why a triggered run was not launched."""
     reason = cell(run.reason or None)
     hint = f"; see `fencepost show {run.blocked_by}` for the blocking run" if run.blocked_by else ""
     return f"run {run.run_id} was recorded as Skipped ({_SKIPPED.get(reason, reason)}){hint}"
 
 
-def apply_preview(preview: changes.PreviewForm) -> list[Part]:
+def apply_preview(preview: PreviewForm) -> list[Part]:
     """Format the result of `apply --dry-run`."""
     lines: list[Part] = [
         f"would {verb} {name}" + (f": {', '.join(keys)}" if (keys := preview.differences.get(name)) else "")
@@ -100,7 +103,7 @@ def apply_preview(preview: changes.PreviewForm) -> list[Part]:
     return [*lines, *(f"unchanged {name}" for name in preview.unchanged), *map(Bad, preview.warnings)]
 
 
-def backfill_preview(preview: changes.BackfillForm) -> Page:
+def backfill_preview(preview: BackfillForm) -> Page:
     """Format the result of `backfill --dry-run`."""
     lines = [
         *(f"would create {at}" for at in preview.creates),
@@ -111,7 +114,7 @@ def backfill_preview(preview: changes.BackfillForm) -> Page:
     return lines if preview.creates else [Bad("no run would be created"), *(lines or [NO_OCCURRENCES])]
 
 
-def _backfill_hints(omitted: Sequence[changes.LeftForm]) -> Iterator[str]:
+def _backfill_hints(omitted: Sequence[LeftForm]) -> Iterator[str]:
     """Name the options that would run the omitted occurrences."""
     for reasons, hint in (
         (REPLAYABLE, "skipped; add --include-skipped to run"),

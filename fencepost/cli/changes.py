@@ -23,18 +23,30 @@ from fencepost.cli.shell import (
 from fencepost.client import api
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Mistake
-from fencepost.models.params import ParamValue
-from fencepost.models.requests import (
-    BackfillBody,
-    CancelBody,
-    DisableBody,
+from fencepost.models.cluster import (
+    ACCEPT_CLOCK,
+    DRAIN,
+    FREEZE,
+    REPLACE_VOTER,
+    UNDRAIN,
+    UNFREEZE,
     EmptyBody,
+    ReplaceBody,
+    WorkerBody,
+)
+from fencepost.models.deliveries import DELETE_ENDPOINT, ENABLE_ENDPOINT, REDELIVER, RedeliverBody
+from fencepost.models.params import ParamValue
+from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody
+from fencepost.models.schedules import (
+    BACKFILL_SCHEDULE,
+    DELETE_SCHEDULE,
+    DISABLE_SCHEDULE,
+    ENABLE_SCHEDULE,
+    TRIGGER_SCHEDULE,
+    BackfillBody,
+    DisableBody,
     EnableBody,
     ManualBody,
-    RedeliverBody,
-    ReplaceBody,
-    RerunBody,
-    WorkerBody,
 )
 from fencepost.runner.calendar.duration import BadDuration, parse_duration_ms
 from fencepost.runner.calendar.moment import parse_utc_ms
@@ -130,14 +142,14 @@ def _test_rule(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.rule, "rule")
     body = ManualBody(name.namespace, name.name)
     sleep = _sleep_for_wait(arguments, shell)
-    done, result = shell.submit(arguments, api.trigger(body))
+    done, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body))
     return done if sleep is None or done is not Exit.DONE else wait_for_first_attempt(result.value.run_id, shell, sleep)
 
 
 def _endpoint(arguments: Namespace, shell: Shell) -> Exit:
     """Enable or delete an endpoint."""
-    mutation = api.enable_endpoint if arguments.action == "enable" else api.delete_endpoint
-    return shell.change(arguments, mutation(schedule_name(arguments.endpoint, "endpoint")))
+    mutation = ENABLE_ENDPOINT if arguments.action == "enable" else DELETE_ENDPOINT
+    return shell.change(arguments, mutation.call(schedule_name(arguments.endpoint, "endpoint")))
 
 
 def _add_schedule_command(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
@@ -152,7 +164,7 @@ def _trigger(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
     body = ManualBody(name.namespace, name.name, arguments.overlap, _parse_params(arguments.param or []))
     sleep = _sleep_for_wait(arguments, shell)
-    done, result = shell.submit(arguments, api.trigger(body), to_stderr=arguments.wait)
+    done, result = shell.submit(arguments, TRIGGER_SCHEDULE.call(body), to_stderr=arguments.wait)
     return done if sleep is None or done is not Exit.DONE else _wait(result.value.run_id, shell, sleep)
 
 
@@ -193,7 +205,7 @@ def _wait(run_id: str, shell: Shell, sleep: Callable[[float], None], shown: Coll
 def _enable(arguments: Namespace, shell: Shell) -> Exit:
     name = schedule_name(arguments.schedule)
     body = EnableBody(name.namespace, name.name, arguments.catch_up)
-    return shell.change(arguments, api.enable(body))
+    return shell.change(arguments, ENABLE_SCHEDULE.call(body))
 
 
 def _disable(arguments: Namespace, shell: Shell) -> Exit:
@@ -202,7 +214,7 @@ def _disable(arguments: Namespace, shell: Shell) -> Exit:
     key = shell.key(arguments)
     until = None if arguments.until is None else _resume_time(arguments.until, uuid7_ms(key) or shell.now_ms())
     keyed = Namespace(**{**vars(arguments), "key": key})
-    return shell.change(keyed, api.disable(DisableBody(name.namespace, name.name, until)))
+    return shell.change(keyed, DISABLE_SCHEDULE.call(DisableBody(name.namespace, name.name, until)))
 
 
 def _resume_time(text: str, key_ms: int) -> str:
@@ -219,7 +231,7 @@ def _resume_time(text: str, key_ms: int) -> str:
 def _delete(arguments: Namespace, shell: Shell) -> Exit:
     """Delete the named schedule and print the result."""
     body = schedule_name(arguments.schedule)
-    return shell.change(arguments, api.delete(body))
+    return shell.change(arguments, DELETE_SCHEDULE.call(body))
 
 
 def _add_backfill(commands: Commands) -> None:
@@ -254,13 +266,13 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
         force=arguments.force,
     )
     if not arguments.dry_run:
-        return shell.change(arguments, api.backfill(body))
+        return shell.change(arguments, BACKFILL_SCHEDULE.call(body))
     return shell.show(arguments, shell.client.read(api.preview_backfill(body)), change_text.backfill_preview)
 
 
 def _cancel(arguments: Namespace, shell: Shell) -> Exit:
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
-    return shell.change(arguments, api.cancel(CancelBody(run_id)))
+    return shell.change(arguments, CANCEL_RUN.call(CancelBody(run_id)))
 
 
 def _rerun(arguments: Namespace, shell: Shell) -> Exit:
@@ -269,7 +281,7 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
     body = RerunBody(run_id, arguments.succeeded, arguments.despite, arguments.force)
     sleep = _sleep_for_wait(arguments, shell)
     before = () if sleep is None else finished_attempts(run_id, shell)
-    done, _ = shell.submit(arguments, api.rerun(body), to_stderr=arguments.wait)
+    done, _ = shell.submit(arguments, RERUN.call(body), to_stderr=arguments.wait)
     return done if sleep is None else _wait(run_id, shell, sleep, before)
 
 
@@ -303,20 +315,20 @@ def _redeliver(arguments: Namespace, shell: Shell) -> Exit:
         after=arguments.after,
     )
     if not arguments.dry_run:
-        return shell.change(arguments, api.redeliver(body))
+        return shell.change(arguments, REDELIVER.call(body))
     return shell.show(arguments, shell.client.read(api.preview_redelivery(body)), change_text.redelivery_preview)
 
 
 def _freeze(arguments: Namespace, shell: Shell) -> Exit:
     """Freeze or unfreeze the cluster, depending on the command, and print the result."""
-    mutation = api.freeze if arguments.command == "freeze" else api.unfreeze
-    return shell.change(arguments, mutation(EmptyBody()))
+    mutation = FREEZE if arguments.command == "freeze" else UNFREEZE
+    return shell.change(arguments, mutation.call(EmptyBody()))
 
 
 def _drain(arguments: Namespace, shell: Shell) -> Exit:
     """Drain or undrain a worker."""
-    mutation = api.drain if arguments.command == "drain" else api.undrain
-    return shell.change(arguments, mutation(WorkerBody(arguments.worker)))
+    mutation = DRAIN if arguments.command == "drain" else UNDRAIN
+    return shell.change(arguments, mutation.call(WorkerBody(arguments.worker)))
 
 
 def add_clock(commands: Commands) -> None:
@@ -331,7 +343,7 @@ def add_clock(commands: Commands) -> None:
 
 
 def _accept_clock(arguments: Namespace, shell: Shell) -> Exit:
-    return shell.change(arguments, api.accept_clock(EmptyBody()))
+    return shell.change(arguments, ACCEPT_CLOCK.call(EmptyBody()))
 
 
 def add_replace(actions: Commands) -> None:
@@ -350,4 +362,4 @@ def add_replace(actions: Commands) -> None:
 def _replace(arguments: Namespace, shell: Shell) -> Exit:
     """Ask the cluster to accept a voter's replacement disk, and print the result."""
     body = ReplaceBody(arguments.name, arguments.disk)
-    return shell.change(arguments, api.replace_voter(body))
+    return shell.change(arguments, REPLACE_VOTER.call(body))

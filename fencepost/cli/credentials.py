@@ -10,15 +10,22 @@ from fencepost.cli.output import Bad, Page, Table
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
-from fencepost.client.calls import Change
 from fencepost.client.formatting import plural
 from fencepost.config.invitation import Invitation
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Failure, Mistake, Unwritten
-from fencepost.models.changes import Invited
-from fencepost.models.cluster import CredentialForm
-from fencepost.models.requests import AddCredentialBody, RevokeCredentialBody, RotateCredentialBody
+from fencepost.models.calls import Change
+from fencepost.models.credentials import (
+    ADD_CREDENTIAL,
+    REVOKE_CREDENTIAL,
+    ROTATE_CREDENTIAL,
+    AddCredentialBody,
+    CredentialForm,
+    Invited,
+    RevokeCredentialBody,
+    RotateCredentialBody,
+)
 from fencepost.models.scope import MAX_RATE_LIMIT, pattern_error
 from fencepost.runner.ids import NAME
 
@@ -126,7 +133,7 @@ def _add(arguments: Namespace, shell: Shell) -> Exit:
     def request(digest: str) -> Change[Invited]:
         """Build, without sending, the request that adds the credential with this digest."""
         pools = arguments.pools if arguments.role == "worker" else None
-        return api.add_credential(
+        return ADD_CREDENTIAL.call(
             AddCredentialBody(
                 arguments.name,
                 arguments.role,
@@ -143,7 +150,9 @@ def _add(arguments: Namespace, shell: Shell) -> Exit:
 
 def _rotate(arguments: Namespace, shell: Shell) -> Exit:
     """Request a new token for a credential and print the invitation that redeems it."""
-    return _invite(arguments, shell, lambda digest: api.rotate_credential(RotateCredentialBody(arguments.name, digest)))
+    return _invite(
+        arguments, shell, lambda digest: ROTATE_CREDENTIAL.call(RotateCredentialBody(arguments.name, digest))
+    )
 
 
 def _invite(arguments: Namespace, shell: Shell, request: Callable[[str], Change[Invited]]) -> Exit:
@@ -181,7 +190,9 @@ def _revoke(arguments: Namespace, shell: Shell) -> Exit:
     """Revoke a credential, or only its previous token, then offer to revoke the credentials that it invited."""
     if not arguments.older and not arguments.yes:
         _confirm_if_busy(arguments.name, shell)
-    code, result = shell.submit(arguments, api.revoke_credential(RevokeCredentialBody(arguments.name, arguments.older)))
+    code, result = shell.submit(
+        arguments, REVOKE_CREDENTIAL.call(RevokeCredentialBody(arguments.name, arguments.older))
+    )
     revoked = result.value_or_none
     for name in (revoked and revoked.let_in) or ():
         warning = f"{name} was invited by {arguments.name} and remains valid"

@@ -11,8 +11,7 @@ from fencepost.cli.output import Bad, Good, Part, cell
 from fencepost.client import api
 from fencepost.client.sync import Client
 from fencepost.errors import Failure
-from fencepost.models.changes import PreviewForm
-from fencepost.models.requests import ApplyBody, EndpointBody, ScheduleBody
+from fencepost.models.definitions import ApplyBody, EndpointBody, PreviewForm, ScheduleBody
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars
 from fencepost.runner.management.forms.schedules import body_of

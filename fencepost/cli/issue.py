@@ -11,14 +11,13 @@ from fencepost.admin import join
 from fencepost.admin.atomic_files import check_free
 from fencepost.cli.parser import Parser
 from fencepost.cli.shell import Shell
-from fencepost.client import api
 from fencepost.client.sync import http_client
 from fencepost.config.address import BadAddress, is_loopback, parse_base_url
 from fencepost.config.client_file import ClientConfig, client_context
 from fencepost.config.invitation import Invitation
 from fencepost.config.tls import read_pem
 from fencepost.errors import Exit, Failure, Mistake, Uncertain
-from fencepost.models.requests import AddCredentialBody, JoinBody
+from fencepost.models.credentials import ADD_CREDENTIAL, JOIN_CLUSTER, AddCredentialBody, JoinBody
 
 
 def add_issue_arguments(parser: Parser) -> None:
@@ -57,9 +56,9 @@ def issue(arguments: Namespace, shell: Shell) -> Exit:
 
     def register(digest: str) -> None:
         """Add the credential and activate its token. This runs only once the files are safely on disk."""
-        client.change(api.add_credential(body), key, arguments.because)
+        client.change(ADD_CREDENTIAL.call(body), key, arguments.because)
         try:
-            invited.change(api.join(JoinBody(digest, socket.gethostname())), shell.new_key())
+            invited.change(JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname())), shell.new_key())
         except (Failure, Uncertain) as error:
             raise Uncertain(key, f"{arguments.name} was added, but its token may not be active: {error}") from error
 

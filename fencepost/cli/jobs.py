@@ -11,7 +11,7 @@ from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Mistake
-from fencepost.models.jobs import SCHEDULED, JobForm, JobName
+from fencepost.models.jobs import CANCEL_JOB, SCHEDULED, JobForm, JobName
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.ids import NAME
 
@@ -47,7 +47,7 @@ def _show_job(arguments: Namespace, shell: Shell) -> Exit:
 
 def _cancel_job(arguments: Namespace, shell: Shell) -> Exit:
     """Cancel one job and print its new state."""
-    return shell.change(arguments, api.cancel_job(_parse_job_name(arguments.job)))
+    return shell.change(arguments, CANCEL_JOB.call(_parse_job_name(arguments.job)))
 
 
 def _parse_job_name(text: str) -> JobName:

@@ -8,12 +8,11 @@ from pathlib import Path
 from typing import Final
 
 from fencepost.admin import join
-from fencepost.client import api
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.invitation import Invitation
 from fencepost.errors import Failure, Mistake, Uncertain, Unrecognised
-from fencepost.models.requests import JoinBody
+from fencepost.models.credentials import JOIN_CLUSTER, JoinBody
 
 TRIES: Final = 3
 
@@ -55,7 +54,7 @@ def redeem_invitation(
 
     def register(digest: str) -> str | None:
         """Register the token's digest and return any certificate with its key. Idempotent, so it retries."""
-        call = api.join(JoinBody(digest, socket.gethostname(), request))
+        call = JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname(), request))
         for left in reversed(range(TRIES)):
             try:
                 sender = replace(client, is_retry=left < TRIES - 1)

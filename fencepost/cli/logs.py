@@ -17,7 +17,7 @@ from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.records import IN_PROGRESS, permitted_attempts
 from fencepost.errors import Exit, Failure, Forbidden, Mistake, NotYetKnown, Unanswered, Unrecognised
-from fencepost.models.requests import MAX_ATTEMPT
+from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import AttemptInFull, ShowForm
 
 SEARCHED_RUNS: Final = 100

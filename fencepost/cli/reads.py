@@ -11,8 +11,8 @@ from fencepost.cli.parser import Commands, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
-from fencepost.client.calls import UnexpectedResponse
 from fencepost.client.problems import RESTORE_WARNING
+from fencepost.client.results import UnexpectedResponse
 from fencepost.config.nearest import quoted
 from fencepost.errors import Exit, Failure, Forbidden, Mistake
 from fencepost.models.common import Fold, Gap

@@ -19,7 +19,7 @@ from fencepost.client.records import (
     last_attempt,
     schedule_of,
 )
-from fencepost.models.requests import RetryBody
+from fencepost.models.definitions import RetryBody
 from fencepost.models.runs import AttemptForm, AttemptInFull, EventForm, RangeForm, ShowForm, UnknownForm
 
 MAX_COMMANDS: Final = 20

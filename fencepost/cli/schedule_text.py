@@ -6,8 +6,8 @@ from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, state
 from fencepost.client.api import DeliveryOrRange
+from fencepost.models.definitions import TriggerBody
 from fencepost.models.deliveries import EndpointForm, NotifyForm
-from fencepost.models.requests import TriggerBody
 from fencepost.models.schedules import ExplainedForm, PlannedForm, ScheduleForm, WhyForm
 from fencepost.runner.calendar.duration import format_duration
 from fencepost.runner.management.forms.blocked import WAITING

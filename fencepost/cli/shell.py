@@ -13,12 +13,13 @@ from msgspec import Struct, to_builtins
 from fencepost.cli import change_text, output
 from fencepost.cli.next import parse_time_ms
 from fencepost.cli.parser import Commands, Parser, add_command, text_argument
-from fencepost.client.calls import Change, Read, Result
+from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Exit, Mistake, Unwritten
-from fencepost.models.requests import ScheduleName
+from fencepost.models.calls import Change, Read
+from fencepost.models.common import ScheduleName
 from fencepost.runner.ids import NAME, instant_text, uuid7, uuid7_ms
 
 T = TypeVar("T")

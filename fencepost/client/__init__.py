@@ -1,5 +1,5 @@
 """Internal typed client of the management API, the base of `fencepost.public`. It imports no server code.
 
-`api` describes each request and its response type. `sync.Client` and `aio.AsyncClient` send them, both by the rules in
-`failover`. `health` evaluates a status response.
+`api` and the mutations in `fencepost.models` build typed calls. `sync.Client` and `aio.AsyncClient` send them, both by
+the rules in `failover`. `health` evaluates a status response.
 """

@@ -8,8 +8,9 @@ from typing import Final, TypeVar
 
 import aiohttp
 
-from fencepost.client.calls import Change, Read, Result
 from fencepost.client.failover import READ_TIMEOUT_S, Request, Response, ResponseLost, Steps, change_steps, read_steps
+from fencepost.client.results import Result
+from fencepost.models.calls import Change, Read
 
 T = TypeVar("T")
 

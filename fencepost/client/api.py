@@ -1,26 +1,42 @@
-"""The operations of the management API. Each returns a call for a client to send.
+"""The management API's calls that take query parameters or change nothing. Each is returned for a client to send.
 
+For any other call, use its `Mutation` in `fencepost.models`.
 Schedules and endpoints are named `NAMESPACE/NAME`. `contracts/openapi/management.yaml` describes the parameters.
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
-from typing import Final, Generic, TypeAlias, TypeVar
+from typing import TypeAlias
 from urllib.parse import quote
 
 import msgspec
 from msgspec.structs import replace
 
-from fencepost.client.calls import Change, Read
-from fencepost.models import changes, requests
-from fencepost.models.cluster import CredentialForm, StatusForm, WorkersForm
-from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm, RedeliveryForm
-from fencepost.models.jobs import JobBody, JobChanged, JobForm, JobName
+from fencepost.models.calls import Change, Read
+from fencepost.models.cluster import StatusForm, WorkersForm
+from fencepost.models.credentials import CredentialForm
+from fencepost.models.definitions import APPLY, Applied, ApplyBody, PreviewForm
+from fencepost.models.deliveries import (
+    REDELIVER,
+    DeliveryForm,
+    EndpointForm,
+    MissedRangeForm,
+    NotifyForm,
+    RedeliverBody,
+    RedeliveryForm,
+)
+from fencepost.models.jobs import JobForm
 from fencepost.models.runs import EventForm, OutputForm, RangeForm, RunForm, ShowForm, SpanForm, UnknownForm
-from fencepost.models.schedules import CountForm, ExplainedForm, PlannedForm, ScheduleForm, UpcomingForm, WhyForm
-
-B = TypeVar("B")
-T = TypeVar("T")
+from fencepost.models.schedules import (
+    BACKFILL_SCHEDULE,
+    BackfillBody,
+    BackfillForm,
+    CountForm,
+    ExplainedForm,
+    PlannedForm,
+    ScheduleForm,
+    UpcomingForm,
+    WhyForm,
+)
 
 RunOrRange: TypeAlias = RunForm | RangeForm
 DeliveryOrRange: TypeAlias = DeliveryForm | MissedRangeForm
@@ -60,9 +76,9 @@ def schedule_counts(*, match: str | None = None) -> Read[CountForm]:
     return Read("/v1/schedules/count", CountForm, {"match": match})
 
 
-def definition(name: str) -> Read[requests.ApplyBody]:
+def definition(name: str) -> Read[ApplyBody]:
     """Get a schedule, notification rule or endpoint with its target, as an apply body."""
-    return Read(f"/v1/schedules/{quote(name)}", requests.ApplyBody)
+    return Read(f"/v1/schedules/{quote(name)}", ApplyBody)
 
 
 def endpoints() -> Read[list[EndpointForm]]:
@@ -180,68 +196,21 @@ def why(schedule: str, *, first: str | None, last: str) -> Read[list[WhyForm]]:
     return Read("/v1/why", list[WhyForm], {"namespace": namespace, "name": name, "from": first, "to": last})
 
 
-def apply(body: requests.ApplyBody | msgspec.Raw, *, force: bool = False) -> Change[changes.Applied]:
+def apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Change[Applied]:
     """Create or update definitions atomically. A raw body is left to the server to validate."""
-    return Change("/v1/apply", changes.Applied, {"force": force}, msgspec.json.encode(body))
+    return Change(APPLY.path, APPLY.model, {"force": force}, msgspec.json.encode(body))
 
 
-def preview_apply(body: requests.ApplyBody | msgspec.Raw, *, force: bool = False) -> Read[changes.PreviewForm]:
+def preview_apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Read[PreviewForm]:
     """Get the changes that `apply` would make."""
-    return Read("/v1/apply", changes.PreviewForm, {"force": force, "dry_run": True}, msgspec.json.encode(body))
+    return Read(APPLY.path, PreviewForm, {"force": force, "dry_run": True}, msgspec.json.encode(body))
 
 
-def preview_backfill(body: requests.BackfillBody) -> Read[changes.BackfillForm]:
+def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:
     """Get the runs that `backfill` would create."""
-    return Read(backfill.path, changes.BackfillForm, body=msgspec.json.encode(replace(body, dry_run=True)))
+    return Read(BACKFILL_SCHEDULE.path, BackfillForm, body=msgspec.json.encode(replace(body, dry_run=True)))
 
 
-def preview_redelivery(body: requests.RedeliverBody) -> Read[RedeliveryForm]:
+def preview_redelivery(body: RedeliverBody) -> Read[RedeliveryForm]:
     """Get the deliveries that `redeliver` would send."""
-    return Read(redeliver.path, RedeliveryForm, body=msgspec.json.encode(replace(body, dry_run=True)))
-
-
-@dataclass(frozen=True)
-class Mutation(Generic[B, T]):
-    """A mutating operation whose only input is its body."""
-
-    path: str
-    body: type[B]
-    model: type[T]
-
-    def __call__(self, body: B) -> Change[T]:
-        """Return the call that sends `body`."""
-        return Change(self.path, self.model, body=msgspec.json.encode(body))
-
-
-delete: Final = Mutation("/v1/delete", requests.ScheduleName, changes.ScheduleDeleted)
-enable: Final = Mutation("/v1/enable", requests.EnableBody, changes.ScheduleSwitched)
-disable: Final = Mutation("/v1/disable", requests.DisableBody, changes.ScheduleSwitched)
-trigger: Final = Mutation("/v1/trigger", requests.ManualBody, changes.Triggered)
-backfill: Final = Mutation("/v1/backfill", requests.BackfillBody, changes.Backfilled)
-
-submit_job: Final = Mutation("/v1/jobs", JobBody, JobChanged)
-cancel_job: Final = Mutation("/v1/jobs/cancel", JobName, JobChanged)
-
-cancel: Final = Mutation("/v1/cancel", requests.CancelBody, changes.RunMoved)
-rerun: Final = Mutation("/v1/rerun", requests.RerunBody, changes.RunMoved)
-attest: Final = Mutation("/v1/attest", requests.AttestBody, changes.Attested)
-attest_incarnation: Final = Mutation(
-    "/v1/attest/incarnation", requests.AttestIncarnationBody, changes.IncarnationAttested
-)
-
-redeliver: Final = Mutation("/v1/redeliver", requests.RedeliverBody, changes.Redelivered)
-enable_endpoint: Final = Mutation("/v1/endpoints/enable", requests.ScheduleName, changes.EndpointEnabled)
-delete_endpoint: Final = Mutation("/v1/endpoints/delete", requests.ScheduleName, changes.EndpointDeleted)
-
-freeze: Final = Mutation("/v1/freeze", requests.EmptyBody, changes.Frozen)
-unfreeze: Final = Mutation("/v1/unfreeze", requests.EmptyBody, changes.Frozen)
-drain: Final = Mutation("/v1/drain", requests.WorkerBody, changes.Drained)
-undrain: Final = Mutation("/v1/undrain", requests.WorkerBody, changes.Drained)
-accept_clock: Final = Mutation("/v1/clock/accept", requests.EmptyBody, changes.Decided)
-record_backup: Final = Mutation("/v1/backup", requests.BackupBody, changes.Decided)
-replace_voter: Final = Mutation("/v1/voters/replace", requests.ReplaceBody, changes.Replaced)
-
-add_credential: Final = Mutation("/v1/credentials/add", requests.AddCredentialBody, changes.Invited)
-rotate_credential: Final = Mutation("/v1/credentials/rotate", requests.RotateCredentialBody, changes.Invited)
-revoke_credential: Final = Mutation("/v1/credentials/revoke", requests.RevokeCredentialBody, changes.Revoked)
-join: Final = Mutation("/v1/join", requests.JoinBody, changes.Joined)
+    return Read(REDELIVER.path, RedeliveryForm, body=msgspec.json.encode(replace(body, dry_run=True)))

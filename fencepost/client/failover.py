@@ -14,8 +14,9 @@ from typing import Final, TypeAlias, TypeVar
 
 import msgspec
 
-from fencepost.client.calls import Call, Change, Read, Result
+from fencepost.client.results import Result
 from fencepost.errors import Failure, Forbidden, NotYetKnown, Unanswered, Uncertain, Unfitting, Unrecognised
+from fencepost.models.calls import Call, Change, Read
 
 T = TypeVar("T")
 

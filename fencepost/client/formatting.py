@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from fencepost.models.changes import SkippedMeanwhile
 from fencepost.models.cluster import PlacesForm
+from fencepost.models.recovery import SkippedMeanwhile
 
 
 def plural(count: int, singular: str, irregular: str = "") -> str:

@@ -14,7 +14,6 @@ from urllib.parse import urlsplit
 import msgspec
 
 from fencepost.client import api
-from fencepost.client.calls import Change, Read, Result
 from fencepost.client.failover import (
     READ_TIMEOUT_S,
     STEP_S,
@@ -26,7 +25,9 @@ from fencepost.client.failover import (
     change_steps,
     read_steps,
 )
+from fencepost.client.results import Result
 from fencepost.errors import Failure
+from fencepost.models.calls import Change, Read
 from fencepost.models.cluster import StatusForm
 
 T = TypeVar("T")

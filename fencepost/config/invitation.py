@@ -7,7 +7,7 @@ from typing import Final, Self
 import msgspec
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import Name
+from fencepost.models.common import Name
 
 BEGINS: Final = "fencepost-invitation-"
 MAX_CHARS: Final = 1 << 16

@@ -10,8 +10,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final, Generic, TypeVar
 
 from fencepost.client.aio import AsyncClient
-from fencepost.client.calls import Change, Read, Result
+from fencepost.client.results import Result
 from fencepost.errors import Failure, Forbidden, Unrecognised
+from fencepost.models.calls import Change, Read
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)

@@ -10,8 +10,34 @@ from fencepost.client.formatting import plural
 from fencepost.console.context import PageContext
 from fencepost.console.filters import CANCELLABLE, RERUNNABLE, run_filter, since_presets, to_utc
 from fencepost.console.param_form import param_input, submitted_values
-from fencepost.models import changes, requests
-from fencepost.models.runs import RunForm
+from fencepost.models.calls import Mutation
+from fencepost.models.cluster import (
+    ACCEPT_CLOCK,
+    DRAIN,
+    FREEZE,
+    UNDRAIN,
+    UNFREEZE,
+    Drained,
+    EmptyBody,
+    Frozen,
+    WorkerBody,
+)
+from fencepost.models.common import ScheduleName
+from fencepost.models.deliveries import ENABLE_ENDPOINT, REDELIVER, RedeliverBody, Redelivered
+from fencepost.models.recovery import ATTEST, AttestBody, Attested
+from fencepost.models.runs import CANCEL_RUN, RERUN, CancelBody, RerunBody, RunForm, RunMoved
+from fencepost.models.schedules import (
+    BACKFILL_SCHEDULE,
+    DISABLE_SCHEDULE,
+    ENABLE_SCHEDULE,
+    TRIGGER_SCHEDULE,
+    BackfillBody,
+    Backfilled,
+    DisableBody,
+    EnableBody,
+    ManualBody,
+    Triggered,
+)
 
 B = TypeVar("B")
 T = TypeVar("T")
@@ -45,7 +71,7 @@ class Action(Generic[B, T]):
     """
 
     name: str
-    mutation: api.Mutation[B, T]
+    mutation: Mutation[B, T]
     body: Callable[[Form], B]
     load: Callable[[PageContext], Awaitable[DialogData]] | None = None
     describe: Callable[[T], str] = lambda _: ""
@@ -167,8 +193,8 @@ def _split_name(full_name: str) -> tuple[str, str]:
     return namespace, name
 
 
-def _backfill_body(form: Form) -> requests.BackfillBody:
-    return requests.BackfillBody(
+def _backfill_body(form: Form) -> BackfillBody:
+    return BackfillBody(
         *_split_name(form["schedule"]),
         first=to_utc(form["from"], form.get("in")),
         last=to_utc(form["to"], form.get("in")),
@@ -177,33 +203,33 @@ def _backfill_body(form: Form) -> requests.BackfillBody:
     )
 
 
-def _trigger_body(form: Form) -> requests.ManualBody:
-    return requests.ManualBody(*_split_name(form["schedule"]), params=submitted_values(form))
+def _trigger_body(form: Form) -> ManualBody:
+    return ManualBody(*_split_name(form["schedule"]), params=submitted_values(form))
 
 
-def _enable_body(form: Form) -> requests.EnableBody:
-    return requests.EnableBody(*_split_name(form["schedule"]))
+def _enable_body(form: Form) -> EnableBody:
+    return EnableBody(*_split_name(form["schedule"]))
 
 
-def _disable_body(form: Form) -> requests.DisableBody:
+def _disable_body(form: Form) -> DisableBody:
     until = to_utc(form["until"], form.get("in")) if form.get("until") else None
-    return requests.DisableBody(*_split_name(form["schedule"]), until)
+    return DisableBody(*_split_name(form["schedule"]), until)
 
 
-def _cancel_body(form: Form) -> requests.CancelBody:
-    return requests.CancelBody(form["run_id"])
+def _cancel_body(form: Form) -> CancelBody:
+    return CancelBody(form["run_id"])
 
 
-def _rerun_body(form: Form) -> requests.RerunBody:
-    return requests.RerunBody(form["run_id"], force=form.get("force") == "true")
+def _rerun_body(form: Form) -> RerunBody:
+    return RerunBody(form["run_id"], force=form.get("force") == "true")
 
 
-def _redeliver_all_body(form: Form) -> requests.RedeliverBody:
-    return requests.RedeliverBody(endpoint=form["endpoint"], since=form["since"])
+def _redeliver_all_body(form: Form) -> RedeliverBody:
+    return RedeliverBody(endpoint=form["endpoint"], since=form["since"])
 
 
-def _attest_body(form: Form) -> requests.AttestBody:
-    return requests.AttestBody(
+def _attest_body(form: Form) -> AttestBody:
+    return AttestBody(
         run_id=form["run_id"],
         attempt=int(form["attempt"]),
         row_revision=int(form["row_revision"]),
@@ -216,50 +242,50 @@ def _attest_body(form: Form) -> requests.AttestBody:
 # ---- result messages
 
 
-def _describe_cancel(result: changes.RunMoved) -> str:
+def _describe_cancel(result: RunMoved) -> str:
     if result.state == "Cancelled":
         return "The run was cancelled before it started."
     return "The cancellation is recorded. The run’s page shows when its worker confirms the stop."
 
 
-def _describe_attest(result: changes.Attested) -> str:
+def _describe_attest(result: Attested) -> str:
     return f"Your attestation is recorded, and the run is {result.run_state}."
 
 
-def _describe_redelivery(result: changes.Redelivered) -> str:
+def _describe_redelivery(result: Redelivered) -> str:
     omitted = f" Omitted: {len(result.left)}." if result.left else ""
     return f"Queued for redelivery: {len(result.runs)}.{omitted}{' Repeat for the rest.' if result.more_from else ''}"
 
 
-def _describe_drain(result: changes.Drained) -> str:
+def _describe_drain(result: Drained) -> str:
     return f"The worker has {plural(result.open_attempts, 'unfinished attempt')}."
 
 
-def _describe_freeze(result: changes.Frozen) -> str:
+def _describe_freeze(result: Frozen) -> str:
     if result.unchanged:
         return "The cluster was already frozen." if result.frozen else "The cluster was not frozen."
     return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."
 
 
 ACTIONS: Final[Sequence[Action[Any, Any]]] = (
-    Action("cancel", api.cancel, _cancel_body, _load_run, _describe_cancel),
-    Action("cancel-all", api.cancel, _cancel_body, _load_cancellable, bulk_field="run_id"),
-    Action("attest", api.attest, _attest_body, _load_attest, _describe_attest),
-    Action("rerun", api.rerun, _rerun_body, _load_run),
-    Action("rerun-all", api.rerun, _rerun_body, _load_rerunnable, bulk_field="run_id"),
-    Action("redeliver", api.redeliver, lambda form: requests.RedeliverBody(form["run_id"]), _load_run),
-    Action("redeliver-all", api.redeliver, _redeliver_all_body, _load_redelivery, _describe_redelivery),
-    Action[requests.ManualBody, changes.Triggered](
+    Action("cancel", CANCEL_RUN, _cancel_body, _load_run, _describe_cancel),
+    Action("cancel-all", CANCEL_RUN, _cancel_body, _load_cancellable, bulk_field="run_id"),
+    Action("attest", ATTEST, _attest_body, _load_attest, _describe_attest),
+    Action("rerun", RERUN, _rerun_body, _load_run),
+    Action("rerun-all", RERUN, _rerun_body, _load_rerunnable, bulk_field="run_id"),
+    Action("redeliver", REDELIVER, lambda form: RedeliverBody(form["run_id"]), _load_run),
+    Action("redeliver-all", REDELIVER, _redeliver_all_body, _load_redelivery, _describe_redelivery),
+    Action[ManualBody, Triggered](
         "trigger",
-        api.trigger,
+        TRIGGER_SCHEDULE,
         _trigger_body,
         _load_trigger,
         describe=lambda _: "The run is queued and starts when a worker has a free slot.",
         not_run=lambda run: "Skipped, because an earlier run has not finished." if run.state == "Skipped" else "",
     ),
-    Action[requests.BackfillBody, changes.Backfilled](
+    Action[BackfillBody, Backfilled](
         "backfill",
-        api.backfill,
+        BACKFILL_SCHEDULE,
         _backfill_body,
         _load_backfill,
         describe=lambda result: f"{plural(len(result.runs), 'run is', 'runs are')} queued, oldest first.",
@@ -267,14 +293,14 @@ ACTIONS: Final[Sequence[Action[Any, Any]]] = (
             "" if result.runs else "No run was created: no occurrence in this period is left to run."
         ),
     ),
-    Action("disable", api.disable, _disable_body),
-    Action("disable-all", api.disable, _disable_body, _load_schedules, bulk_field="schedule"),
-    Action("enable", api.enable, _enable_body),
-    Action("enable-all", api.enable, _enable_body, _load_schedules, bulk_field="schedule"),
-    Action("endpoint-on", api.enable_endpoint, lambda form: requests.ScheduleName(*_split_name(form["endpoint"]))),
-    Action("drain", api.drain, lambda form: requests.WorkerBody(form["worker"]), describe=_describe_drain),
-    Action("undrain", api.undrain, lambda form: requests.WorkerBody(form["worker"])),
-    Action("accept-clock", api.accept_clock, lambda _: requests.EmptyBody()),
-    Action("freeze", api.freeze, lambda _: requests.EmptyBody(), _load_freeze, _describe_freeze),
-    Action("unfreeze", api.unfreeze, lambda _: requests.EmptyBody(), _load_unfreeze, _describe_freeze),
+    Action("disable", DISABLE_SCHEDULE, _disable_body),
+    Action("disable-all", DISABLE_SCHEDULE, _disable_body, _load_schedules, bulk_field="schedule"),
+    Action("enable", ENABLE_SCHEDULE, _enable_body),
+    Action("enable-all", ENABLE_SCHEDULE, _enable_body, _load_schedules, bulk_field="schedule"),
+    Action("endpoint-on", ENABLE_ENDPOINT, lambda form: ScheduleName(*_split_name(form["endpoint"]))),
+    Action("drain", DRAIN, lambda form: WorkerBody(form["worker"]), describe=_describe_drain),
+    Action("undrain", UNDRAIN, lambda form: WorkerBody(form["worker"])),
+    Action("accept-clock", ACCEPT_CLOCK, lambda _: EmptyBody()),
+    Action("freeze", FREEZE, lambda _: EmptyBody(), _load_freeze, _describe_freeze),
+    Action("unfreeze", UNFREEZE, lambda _: EmptyBody(), _load_unfreeze, _describe_freeze),
 )

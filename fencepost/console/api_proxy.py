@@ -18,7 +18,7 @@ from fencepost.client.failover import NEXT, STALE, Response, ResponseLost
 from fencepost.cluster.http.listener import body_of, headers_of
 from fencepost.cluster.http.problem import CONTENT_TYPE, Problem, unauthorized, unreadable
 from fencepost.cluster.http.routing import RouteTable
-from fencepost.models.requests import MAX_BODY_BYTES
+from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 
 CONNECT_TIMEOUT_S: Final = 3.0

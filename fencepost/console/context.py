@@ -7,11 +7,11 @@ from datetime import datetime
 from typing import Final, TypeVar
 
 from fencepost.client import api, health
-from fencepost.client.calls import Read
 from fencepost.cluster.http.access import Reach
 from fencepost.console.account import FRESH_S, Fetched
 from fencepost.console.sessions import Session
 from fencepost.console.times import Times
+from fencepost.models.calls import Read
 from fencepost.models.cluster import StatusForm
 from fencepost.runner.authorization import MANAGEMENT
 

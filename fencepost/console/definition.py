@@ -9,7 +9,7 @@ from typing import Final
 from fencepost.console.causes import run_time
 from fencepost.console.changes import changes
 from fencepost.console.times import duration
-from fencepost.models.requests import ScheduleBody
+from fencepost.models.definitions import ScheduleBody
 from fencepost.models.runs import EventForm
 from fencepost.models.schedules import ScheduleForm
 

@@ -10,7 +10,7 @@ from typing import Any, Final, Literal
 from fencepost.console.account import Account
 from fencepost.console.actions import Action
 from fencepost.errors import Failure, Uncertain, Unrecognised
-from fencepost.models.changes import Attested, SkippedMeanwhile
+from fencepost.models.recovery import Attested, SkippedMeanwhile
 
 CONCURRENCY: Final = 20
 MAX_REASONS: Final = 3
@@ -74,7 +74,7 @@ def combine(outcomes: Sequence[Outcome]) -> Outcome:
 async def _perform_one(action: Action[Any, Any], fields: Mapping[str, str], key: str, account: Account) -> Outcome:
     """Submit one change built from the form; return done, not done or unknown. `Unrecognised` propagates."""
     try:
-        call = action.mutation(action.body(fields))
+        call = action.mutation.call(action.body(fields))
     except (KeyError, ValueError) as error:
         return Outcome("not_done", "Not done.", f"Missing or invalid form field: {error}.")
     try:

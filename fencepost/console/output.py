@@ -8,12 +8,12 @@ from dataclasses import dataclass
 from typing import Final
 
 from fencepost.client import api
-from fencepost.client.calls import Read
 from fencepost.client.formatting import printable
 from fencepost.client.records import AnyRun
 from fencepost.console.causes import Cause
 from fencepost.console.context import PageContext
 from fencepost.errors import Failure
+from fencepost.models.calls import Read
 from fencepost.models.runs import OutputForm
 
 END: Final = 10**15 - 1

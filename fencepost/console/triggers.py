@@ -5,7 +5,7 @@ from itertools import pairwise
 from typing import Final
 
 from fencepost.console.times import duration
-from fencepost.models.requests import TriggerBody
+from fencepost.models.definitions import TriggerBody
 from fencepost.models.schedules import ScheduleForm
 
 _DAYS: Final = ("Sun", "Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun")

@@ -7,7 +7,7 @@ from typing import Any, Literal, TypeVar
 
 from msgspec import Struct
 
-from fencepost.client.calls import Result
+from fencepost.client.results import Result
 from fencepost.config.address import Address
 from fencepost.config.client_file import ClientConfig
 from fencepost.config.files import NodeConfig, WorkerConfig

@@ -10,9 +10,9 @@ import msgspec
 
 from fencepost.cli.parser import Parser
 from fencepost.cli.run_text import attest_command
-from fencepost.client.calls import Result as ApiResult
-from fencepost.client.calls import UnexpectedResponse
 from fencepost.client.records import is_attestable
+from fencepost.client.results import Result as ApiResult
+from fencepost.client.results import UnexpectedResponse
 from fencepost.config.nearest import quoted, suggestion
 from fencepost.mcp.paging import REST, Result, ResultPager
 from fencepost.mcp.tools import ATTESTING, PROPOSE, Tool

@@ -1,8 +1,11 @@
-"""Responses about voters, workers and credentials."""
+"""Requests and responses for the cluster, its voters and its workers."""
 
-from typing import Literal
+from typing import Annotated, Final, Literal
 
-from msgspec import Struct
+from msgspec import Meta, Struct
+
+from fencepost.models.calls import Mutation
+from fencepost.models.common import Decided, Name
 
 ALLOW_POOL_HINT = (
     "extend `pools` of the worker's [[principal]] on every voter and reload them, or invite a new worker with"
@@ -217,33 +220,84 @@ class StatusForm(Struct, frozen=True, kw_only=True):
     certificates: dict[str, int]
 
 
-class CredentialForm(Struct, frozen=True, kw_only=True):
-    """A credential, without its token.
+class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/freeze, /v1/unfreeze and /v1/clock/accept: an empty object."""
+
+
+class Frozen(Decided):
+    """Whether the cluster is frozen now.
 
     Attributes:
-        namespaces: namespaces that it may access; null for all.
-        pools: pools that a worker may serve; null for all.
-        targets: target patterns that it may schedule, such as `task:billing.*`; null for all.
-        rate_limit: changes per second; null for the default.
-        added: creation time; null if it is defined in the voters' configuration files.
-        by: principal that added it; null if it is defined in the configuration files.
-        joined: when the current token was activated; null before the first join or if defined in the files.
-        older_until: when the previous token expires; null if there is none.
-        invitation: `open` until `invited_until`, `ended` if it expired unused, `used`, or `contested` if a second host
-            presented it. Null if the credential is defined in the files.
-        open_attempts: the worker's unfinished attempts; null for other roles.
+        unchanged: it was already in this state.
+        open_attempts: unfinished attempts, which continue.
     """
 
-    name: str
-    role: str
-    namespaces: tuple[str, ...] | None
-    pools: tuple[str, ...] | None
-    targets: tuple[str, ...] | None = None
-    rate_limit: int | None = None
-    added: str | None = None
-    by: str | None = None
-    joined: str | None = None
-    older_until: str | None = None
-    invitation: Literal["open", "ended", "used", "contested"] | None = None
-    invited_until: str | None = None
-    open_attempts: int | None = None
+    frozen: bool
+    unchanged: bool
+    open_attempts: int
+
+
+class WorkerBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/drain and /v1/undrain: a worker by name."""
+
+    worker: str
+
+
+class Drained(Decided):
+    """Whether the worker is drained.
+
+    Attributes:
+        unchanged: it was already in this state.
+        open_attempts: its unfinished attempts.
+        unknown: how many of them are Unknown.
+    """
+
+    worker: str
+    drained: bool
+    unchanged: bool
+    open_attempts: int
+    unknown: int
+
+
+class BackupBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/backup.
+
+    Attributes:
+        voter: the voter that was backed up.
+        applied_index: last log entry included in the backup.
+    """
+
+    voter: Name
+    applied_index: Annotated[int, Meta(ge=1)]
+
+
+class ReplaceBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/voters/replace.
+
+    Attributes:
+        disk_id: the new disk ID printed by `voter prepare`; defaults to the disk connected to the owner.
+    """
+
+    voter: Annotated[str, Meta(min_length=1, max_length=64)]
+    disk_id: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")] | None = None
+
+
+class Replaced(Struct):
+    """The voter's new disk identity.
+
+    Attributes:
+        entry: log index of the replacement.
+    """
+
+    voter: str
+    disk_id: str
+    entry: int
+
+
+FREEZE: Final = Mutation("/v1/freeze", EmptyBody, Frozen)
+UNFREEZE: Final = Mutation("/v1/unfreeze", EmptyBody, Frozen)
+DRAIN: Final = Mutation("/v1/drain", WorkerBody, Drained)
+UNDRAIN: Final = Mutation("/v1/undrain", WorkerBody, Drained)
+ACCEPT_CLOCK: Final = Mutation("/v1/clock/accept", EmptyBody, Decided)
+RECORD_BACKUP: Final = Mutation("/v1/backup", BackupBody, Decided)
+REPLACE_VOTER: Final = Mutation("/v1/voters/replace", ReplaceBody, Replaced)

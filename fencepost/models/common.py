@@ -1,7 +1,11 @@
-"""Limits and enumerations that the API and the scheduler share."""
+"""Limits, enumerations and base types shared by the API's resources and the scheduler."""
 
 from enum import StrEnum
-from typing import Final, Literal, TypeAlias
+from typing import Annotated, Final, Literal, TypeAlias
+
+from msgspec import Meta, Struct
+
+from fencepost.worker.protocol.targets import NAME_PATTERN
 
 # Per request. The state machine enforces these too, so changing one needs a new cluster version.
 MAX_SCHEDULES: Final = 1_000
@@ -29,3 +33,27 @@ class Launch(StrEnum):
     NEVER = "never_launched"
     POSSIBLE = "may_have_run"
     DECLINED = "deliberately_skipped"
+
+
+MAX_BODY_BYTES: Final = 1 << 20
+MAX_ATTEMPT: Final = 2**31 - 1
+Name = Annotated[str, Meta(pattern=rf"^{NAME_PATTERN}\Z")]
+RunId = Annotated[str, Meta(min_length=1, max_length=64)]
+Words = Annotated[str, Meta(min_length=1, max_length=1024)]
+
+
+class ScheduleName(Struct, frozen=True, forbid_unknown_fields=True):
+    """Identifies a schedule or endpoint. Body of POST /v1/delete."""
+
+    namespace: Name
+    name: Name
+
+
+class Decided(Struct):
+    """The change is committed.
+
+    Attributes:
+        again: this is the stored response to an earlier request with the same Idempotency-Key.
+    """
+
+    again: bool

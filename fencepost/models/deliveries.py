@@ -1,9 +1,11 @@
-"""Responses about webhook endpoints, deliveries and notification rules."""
+"""Requests and responses for webhook endpoints, deliveries and notification rules."""
 
-from typing import Literal
+from typing import Annotated, Final, Literal
 
-from msgspec import Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
+from fencepost.models.calls import Mutation
+from fencepost.models.common import Decided, RunId, ScheduleName
 from fencepost.worker.protocol.targets import Value
 
 
@@ -137,3 +139,66 @@ class RedeliveryForm(Struct, frozen=True, kw_only=True):
     more_from: str | None
     cursor: str | None = None
     unclear: list[MissedRangeForm]
+
+
+class EndpointDeleted(Decided):
+    """The endpoint is deleted."""
+
+    endpoint: str
+
+
+class EndpointEnabled(Decided):
+    """Deliveries to the endpoint resume.
+
+    Attributes:
+        was_off: it had been disabled after 410 Gone.
+    """
+
+    endpoint: str
+    was_off: bool
+
+
+class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/redeliver: one run, or an endpoint's failed and missed deliveries since a given time.
+
+    Attributes:
+        endpoint: `NAMESPACE/NAME`; requires `since` (RFC 3339, UTC unless it has an offset).
+        delivered: include successful deliveries.
+        dry_run: report the deliveries without sending them; requires `endpoint`.
+        after: the `cursor` of the previous response, to continue exactly where it stopped.
+    """
+
+    run_id: RunId | None = None
+    endpoint: str | None = None
+    since: str | None = None
+    delivered: bool = False
+    dry_run: bool = False
+    after: Annotated[str, Meta(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z")] | None = None
+
+
+class NotSent(Struct):
+    """An omitted delivery, or a schedule whose missed occurrences were omitted."""
+
+    why: str
+    run_id: str | UnsetType = UNSET
+    state: str | UnsetType = UNSET
+    schedule_id: str | UnsetType = UNSET
+
+
+class Redelivered(Decided):
+    """The runs queued for redelivery.
+
+    Attributes:
+        cursor: if the request limit was reached, the `after` for the next request. Unlike `more_from`, it is exact.
+        more_from: if the request limit was reached, the `since` for the next request.
+    """
+
+    runs: list[str]
+    left: list[NotSent]
+    more_from: str | UnsetType = UNSET
+    cursor: str | UnsetType = UNSET
+
+
+REDELIVER: Final = Mutation("/v1/redeliver", RedeliverBody, Redelivered)
+ENABLE_ENDPOINT: Final = Mutation("/v1/endpoints/enable", ScheduleName, EndpointEnabled)
+DELETE_ENDPOINT: Final = Mutation("/v1/endpoints/delete", ScheduleName, EndpointDeleted)

@@ -4,7 +4,9 @@ from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 
-from fencepost.models.requests import Name, RetryBody
+from fencepost.models.calls import Mutation
+from fencepost.models.common import Name
+from fencepost.models.definitions import RetryBody
 from fencepost.worker.protocol.targets import TaskTarget, WebhookTarget
 
 MAX_JOB_ID_CHARS: Final = 200
@@ -90,3 +92,7 @@ class JobChanged(Struct, frozen=True, kw_only=True):
     at: str
     created: bool
     again: bool
+
+
+SUBMIT_JOB: Final = Mutation("/v1/jobs", JobBody, JobChanged)
+CANCEL_JOB: Final = Mutation("/v1/jobs/cancel", JobName, JobChanged)

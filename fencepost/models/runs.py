@@ -1,11 +1,16 @@
-"""Responses about runs, attempts and audit events. They omit arguments and environments, which may hold secrets."""
+"""Requests and responses for runs, attempts and audit events.
 
-from typing import Literal
+Responses omit arguments and environments, which may hold secrets.
+"""
+
+from typing import Final, Literal
 
 from msgspec import UNSET, Struct, UnsetType
 
+from fencepost.models.calls import Mutation
+from fencepost.models.common import Decided, RunId, Words
+from fencepost.models.definitions import RetryBody
 from fencepost.models.facts import Fact
-from fencepost.models.requests import RetryBody
 
 
 class AttemptForm(Struct, frozen=True, kw_only=True):
@@ -253,3 +258,35 @@ class OutputForm(Struct, frozen=True, kw_only=True):
     next: int
     data: str
     may_grow: bool
+
+
+class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
+    """Body of POST /v1/cancel."""
+
+    run_id: RunId
+
+
+class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/rerun.
+
+    Attributes:
+        succeeded: rerun it even if it succeeded.
+        despite_evidence: why the job has stopped although the last report shows it alive.
+        force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
+    """
+
+    run_id: RunId
+    succeeded: bool = False
+    despite_evidence: Words | None = None
+    force: bool = False
+
+
+class RunMoved(Decided):
+    """The run's new state."""
+
+    run_id: str
+    state: str
+
+
+CANCEL_RUN: Final = Mutation("/v1/cancel", CancelBody, RunMoved)
+RERUN: Final = Mutation("/v1/rerun", RerunBody, RunMoved)

@@ -1,11 +1,13 @@
-"""Responses about schedules and their occurrences."""
+"""Requests and responses for schedules and their occurrences."""
 
-from typing import Literal
+from typing import Final, Literal
 
-from msgspec import UNSET, Struct, UnsetType
+from msgspec import UNSET, Struct, UnsetType, field
 
-from fencepost.models.common import Launch, Overlap
-from fencepost.models.requests import CatchUpBody, Name, RetryBody, ScheduleSettings
+from fencepost.models.calls import Mutation
+from fencepost.models.common import Decided, Launch, Name, Overlap, ScheduleName
+from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleSettings
+from fencepost.models.params import ParamValues
 
 ScheduleProblem = Literal["failed", "unknown", "missed", "overdue"]
 
@@ -168,3 +170,154 @@ class ScheduleForm(ScheduleSettings, frozen=True, kw_only=True, forbid_unknown_f
     task: str | UnsetType = UNSET
     calendars: list[CalendarSize] | UnsetType = UNSET
     planned_runs: int | UnsetType = UNSET
+
+
+class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/trigger.
+
+    Attributes:
+        overlap: `allow` runs it concurrently with the schedule's unfinished runs, without blocking any.
+        params: values of the schedule's parameters; integers and booleans may be given as strings.
+    """
+
+    overlap: Literal["allow"] | None = None
+    params: ParamValues = field(default_factory=dict)
+
+
+class Triggered(Decided):
+    """A run was created. For a test notification, only `run_id` is returned.
+
+    Attributes:
+        state: Pending, or Skipped if the schedule's overlap policy did not let it run.
+        blocked_by: the unfinished run that blocked it.
+        cancelled: runs that are being cancelled in its favor.
+        displaced: queued runs that it replaced.
+    """
+
+    run_id: str
+    state: str | UnsetType = UNSET
+    reason: str | UnsetType | None = UNSET
+    blocked_by: str | UnsetType = UNSET
+    cancelled: list[str] | UnsetType = UNSET
+    displaced: list[str] | UnsetType = UNSET
+
+
+class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/enable.
+
+    Attributes:
+        catch_up: apply the catch-up policy to occurrences missed while disabled.
+    """
+
+    catch_up: bool = False
+
+
+class DisableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+    """Body of POST /v1/disable.
+
+    Attributes:
+        until: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
+    """
+
+    until: str | None = None
+
+
+class ScheduleSwitched(Decided):
+    """The schedule is enabled or disabled. Its unfinished runs continue.
+
+    Attributes:
+        unchanged: it was already in this state.
+    """
+
+    schedule_id: str
+    enabled: bool
+    open_runs: int
+    unchanged: bool
+    until: str | UnsetType = UNSET
+
+
+class ScheduleDeleted(Decided):
+    """The schedule is deleted. Its unfinished runs continue.
+
+    Attributes:
+        unchanged: it was already deleted.
+    """
+
+    schedule_id: str
+    open_runs: int
+    unchanged: bool
+
+
+class BackfillBody(
+    ScheduleName,
+    frozen=True,
+    forbid_unknown_fields=True,
+    omit_defaults=True,
+    kw_only=True,
+    rename={"first": "from", "last": "to"},
+):
+    """Body of POST /v1/backfill.
+
+    Attributes:
+        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
+        last: end of the range, inclusive.
+        dry_run: report the effect on each occurrence without changing anything.
+        include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
+        force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
+    """
+
+    first: str
+    last: str
+    dry_run: bool = False
+    include_skipped: bool = False
+    force: bool = False
+
+
+class LeftForm(Struct, frozen=True):
+    """An occurrence that the backfill does not run, with the reason."""
+
+    scheduled_for: str
+    why: str
+
+
+class UnresolvedForm(Struct, frozen=True, rename={"first": "from", "last": "to"}):
+    """Skipped occurrences between two times that cannot be replayed because their original times are unknown."""
+
+    first: str
+    last: str
+    count: int
+    why: str
+
+
+class BackfillForm(Struct, frozen=True, kw_only=True):
+    """The result of a backfill dry run, which changes nothing.
+
+    Attributes:
+        creates: the occurrences that would get a run, oldest first.
+        before_creation: how many of them predate the schedule.
+    """
+
+    dry_run: Literal[True] = True
+    creates: list[str]
+    left: list[LeftForm]
+    before_creation: int | UnsetType = UNSET
+    unresolved: list[UnresolvedForm] | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
+
+
+class Backfilled(Decided):
+    """The created runs and the omitted occurrences."""
+
+    schedule_id: str
+    runs: list[str]
+    left: list[LeftForm]
+    before_creation: int | UnsetType = UNSET
+    unresolved: list[UnresolvedForm] | UnsetType = UNSET
+    warnings: list[str] | UnsetType = UNSET
+
+
+TRIGGER_SCHEDULE: Final = Mutation("/v1/trigger", ManualBody, Triggered)
+ENABLE_SCHEDULE: Final = Mutation("/v1/enable", EnableBody, ScheduleSwitched)
+DISABLE_SCHEDULE: Final = Mutation("/v1/disable", DisableBody, ScheduleSwitched)
+DELETE_SCHEDULE: Final = Mutation("/v1/delete", ScheduleName, ScheduleDeleted)
+BACKFILL_SCHEDULE: Final = Mutation("/v1/backfill", BackfillBody, Backfilled)

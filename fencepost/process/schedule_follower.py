@@ -11,13 +11,15 @@ from typing import Final, TypeVar
 from fencepost.cli.output import cell
 from fencepost.cli.shell import schedule_name
 from fencepost.client import api
-from fencepost.client.calls import Change, Result
 from fencepost.client.formatting import format_duration
 from fencepost.client.records import IN_PROGRESS, AnyRun, duration_s, first_due, last_attempt
+from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.errors import Failure, Mistake, Uncertain, Unfitting
-from fencepost.models.requests import ApplyBody, DisableBody, EnableBody
+from fencepost.models.calls import Change
+from fencepost.models.definitions import ApplyBody
 from fencepost.models.runs import RangeForm, RunForm
+from fencepost.models.schedules import DISABLE_SCHEDULE, ENABLE_SCHEDULE, DisableBody, EnableBody
 from fencepost.runner.ids import instant_text, uuid7
 from fencepost.schedules.calendar_files import referenced_files
 from fencepost.schedules.schedule_file import load_schedules
@@ -109,9 +111,9 @@ class ScheduleFollower:
         enabled_by_name |= {f"{rule.namespace}/{rule.name}": rule.enabled for rule in rules.value}
         off, on = plan_toggles(names, before, pending, enabled_by_name)
         for name in map(schedule_name, off):
-            self._change(api.disable(DisableBody(name.namespace, name.name)))
+            self._change(DISABLE_SCHEDULE.call(DisableBody(name.namespace, name.name)))
         for name in map(schedule_name, on):
-            self._change(api.enable(EnableBody(name.namespace, name.name)))
+            self._change(ENABLE_SCHEDULE.call(EnableBody(name.namespace, name.name)))
         self._save_names(names)
         changed = [
             f"{row.namespace}/{row.name} {row.outcome}" for row in done.value.schedules if row.outcome != "unchanged"

@@ -9,11 +9,24 @@ from typing import Final, NotRequired, TypedDict, TypeVar, Unpack
 import msgspec
 
 from fencepost.client import api
-from fencepost.client.calls import Change, Read
 from fencepost.client.failover import Steps
-from fencepost.models import changes, requests
-from fencepost.models.jobs import JobChanged, JobForm, JobName
-from fencepost.models.runs import RunForm, ShowForm
+from fencepost.models.calls import Change, Read
+from fencepost.models.common import ScheduleName
+from fencepost.models.definitions import Applied
+from fencepost.models.jobs import CANCEL_JOB, SUBMIT_JOB, JobChanged, JobForm, JobName
+from fencepost.models.runs import CANCEL_RUN, CancelBody, RunForm, RunMoved, ShowForm
+from fencepost.models.schedules import (
+    DELETE_SCHEDULE,
+    DISABLE_SCHEDULE,
+    ENABLE_SCHEDULE,
+    TRIGGER_SCHEDULE,
+    DisableBody,
+    EnableBody,
+    ManualBody,
+    ScheduleDeleted,
+    ScheduleSwitched,
+    Triggered,
+)
 from fencepost.public.arguments import (
     Duration,
     split_name,
@@ -98,7 +111,7 @@ class Operations:
             "deadline_s": to_whole_units("deadline", options.get("deadline")),
             "retention_s": to_whole_units("retention", options.get("retention")),
         }
-        call = Change(api.submit_job.path, JobChanged, body=to_json(without_none(body)).encode())
+        call = Change(SUBMIT_JOB.path, JobChanged, body=to_json(without_none(body)).encode())
         return self.retrier.change(call, options.get("key"))
 
     def job_status(self, namespace: str, job_id: str) -> Steps[JobForm]:
@@ -107,7 +120,7 @@ class Operations:
 
     def cancel_job(self, namespace: str, job_id: str, *, key: str | None = None) -> Steps[JobChanged]:
         """Cancel a job. The result's state is Cancelling if it has launched; a finished job raises `Conflict`."""
-        return self.retrier.change(api.cancel_job(JobName(namespace, job_id)), key)
+        return self.retrier.change(CANCEL_JOB.call(JobName(namespace, job_id)), key)
 
     def wait_for_job(self, namespace: str, job_id: str, timeout: Duration | None = None) -> Steps[JobForm]:
         """Poll a job until it finishes; see `wait`."""
@@ -124,7 +137,7 @@ class Operations:
         every: Duration | None = None,
         key: str | None = None,
         **settings: object,
-    ) -> Steps[changes.Applied]:
+    ) -> Steps[Applied]:
         """Create the schedule `NAMESPACE/NAME`, or replace its whole definition.
 
         Args:
@@ -140,26 +153,22 @@ class Operations:
             raise TypeError(f"{min(repeated)} is already set by another argument; remove it")
         return self.apply({"schedules": [fields | settings]}, key=key)
 
-    def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> Steps[changes.Applied]:
+    def apply(self, definitions: Mapping[str, object], *, key: str | None = None) -> Steps[Applied]:
         """Create or update several schedules, endpoints and rules atomically, given the body of `POST /v1/apply`."""
         return self.retrier.change(api.apply(msgspec.Raw(to_json(dict(definitions)))), key)
 
-    def pause(
-        self, schedule: str, *, until: datetime | None = None, key: str | None = None
-    ) -> Steps[changes.ScheduleSwitched]:
+    def pause(self, schedule: str, *, until: datetime | None = None, key: str | None = None) -> Steps[ScheduleSwitched]:
         """Disable a schedule, indefinitely or until a given time. Unfinished runs continue."""
-        body = requests.DisableBody(*split_name(schedule), until=to_timestamp("until", until))
-        return self.retrier.change(api.disable(body), key)
+        body = DisableBody(*split_name(schedule), until=to_timestamp("until", until))
+        return self.retrier.change(DISABLE_SCHEDULE.call(body), key)
 
-    def resume(
-        self, schedule: str, *, catch_up: bool = False, key: str | None = None
-    ) -> Steps[changes.ScheduleSwitched]:
+    def resume(self, schedule: str, *, catch_up: bool = False, key: str | None = None) -> Steps[ScheduleSwitched]:
         """Enable a schedule. With `catch_up`, its catch-up policy applies to the occurrences missed while paused."""
-        return self.retrier.change(api.enable(requests.EnableBody(*split_name(schedule), catch_up=catch_up)), key)
+        return self.retrier.change(ENABLE_SCHEDULE.call(EnableBody(*split_name(schedule), catch_up=catch_up)), key)
 
-    def delete(self, schedule: str, *, key: str | None = None) -> Steps[changes.ScheduleDeleted]:
+    def delete(self, schedule: str, *, key: str | None = None) -> Steps[ScheduleDeleted]:
         """Delete a schedule. Unfinished runs continue."""
-        return self.retrier.change(api.delete(requests.ScheduleName(*split_name(schedule))), key)
+        return self.retrier.change(DELETE_SCHEDULE.call(ScheduleName(*split_name(schedule))), key)
 
     def trigger(
         self,
@@ -168,15 +177,15 @@ class Operations:
         params: Mapping[str, str | int | bool] | None = None,
         allow_overlap: bool = False,
         key: str | None = None,
-    ) -> Steps[changes.Triggered]:
+    ) -> Steps[Triggered]:
         """Run a schedule now. The result's state is Skipped if the schedule's overlap policy prevents the run."""
         values = dict(sorted((params or {}).items()))
-        body = requests.ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
-        return self.retrier.change(api.trigger(body), key)
+        body = ManualBody(*split_name(schedule), "allow" if allow_overlap else None, values)
+        return self.retrier.change(TRIGGER_SCHEDULE.call(body), key)
 
-    def cancel(self, run_id: str, *, key: str | None = None) -> Steps[changes.RunMoved]:
+    def cancel(self, run_id: str, *, key: str | None = None) -> Steps[RunMoved]:
         """Cancel a run. A launched one is Cancelling until its worker confirms the stop."""
-        return self.retrier.change(api.cancel(requests.CancelBody(run_id)), key)
+        return self.retrier.change(CANCEL_RUN.call(CancelBody(run_id)), key)
 
     def get_run(self, run_id: str) -> Steps[ShowForm]:
         """Fetch a run with its attempts and audit events."""

@@ -13,8 +13,9 @@ from http import HTTPStatus
 from typing import Final, Generic, TypeVar
 
 from fencepost.client import failover
-from fencepost.client.calls import Call, Change, Result, UnexpectedResponse
 from fencepost.client.failover import RELAYED, STALE, Request, Response, ResponseLost, Steps
+from fencepost.client.results import Result, UnexpectedResponse
+from fencepost.models.calls import Call, Change
 from fencepost.models.uuid7 import uuid7_ms
 from fencepost.public.errors import ClientError, Conflict, NotDone, NotFound, OutcomeUnknown, Refused, Unavailable
 from fencepost.public.keys import new_key

@@ -13,7 +13,7 @@ from fencepost.config.toml_lines import Keys
 from fencepost.config.toml_types import TypeContext
 from fencepost.errors import Mistake
 from fencepost.models.common import MAX_CALENDARS
-from fencepost.models.requests import CalendarBody
+from fencepost.models.definitions import CalendarBody
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.spelling import Normalizer
 from fencepost.runner.management.definitions.triggers import BadCalendar, Calendars

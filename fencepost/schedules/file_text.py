@@ -7,7 +7,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.models.requests import ApplyBody
+from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar.duration import MS_PER, format_duration
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS
 

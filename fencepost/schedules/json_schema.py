@@ -9,7 +9,7 @@ from typing import Any, Final
 
 import msgspec
 
-from fencepost.models import requests
+from fencepost.models.definitions import EndpointBody, NotifyBody, PoolBody, ScheduleBody, ScheduleSettings
 from fencepost.runner.calendar import zones
 from fencepost.runner.calendar.duration import MS_PER, format_duration
 from fencepost.runner.management.definitions.spelling import DURATION_KEYS, FILE_KEYS, STRING_MAPS
@@ -19,10 +19,10 @@ from fencepost.schedules.schedule_file import TRIGGER_KEYS
 Schema = dict[str, Any]
 
 _SECTIONS: Final = {
-    "schedule": requests.ScheduleBody,
-    "endpoint": requests.EndpointBody,
-    "notify": requests.NotifyBody,
-    "pool": requests.PoolBody,
+    "schedule": ScheduleBody,
+    "endpoint": EndpointBody,
+    "notify": NotifyBody,
+    "pool": PoolBody,
     "calendar": CalendarForm,
 }
 _EXACTLY_ONE: Final[dict[str, list[tuple[str, ...]]]] = {
@@ -40,7 +40,7 @@ def schedule_file_schema() -> Schema:
     """Return the schema in draft 7, which TOML editors support most widely."""
     references, definitions = msgspec.json.schema_components(_SECTIONS.values(), ref_template="#/definitions/{name}")
     # ScheduleBody inherits its documented fields.
-    definitions["ScheduleBody"]["description"] = inspect.getdoc(requests.ScheduleSettings)
+    definitions["ScheduleBody"]["description"] = inspect.getdoc(ScheduleSettings)
     tables = {name: _table(name, _without_null(each)) for name, each in definitions.items()}
     tables["ScheduleBody"]["description"] = "A schedule: one trigger and one target."
     tables["ScheduleBody"]["properties"]["timezone"]["examples"] = sorted(zones.names())

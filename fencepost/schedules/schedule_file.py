@@ -15,7 +15,7 @@ from fencepost.config.toml_lines import Keys
 from fencepost.config.toml_types import TypeContext
 from fencepost.errors import Mistakes
 from fencepost.models.common import MAX_ENDPOINTS, MAX_POOLS, MAX_RULES, MAX_SCHEDULES
-from fencepost.models.requests import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
+from fencepost.models.definitions import ApplyBody, EndpointBody, NotifyBody, PoolBody, ScheduleBody
 from fencepost.runner.ids import NAME
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.notify import rule_of

@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from fencepost.errors import Mistake, Mistakes
-from fencepost.models.requests import ApplyBody
+from fencepost.models.definitions import ApplyBody
 from fencepost.schedules.importing.files import STDIN
 from fencepost.schedules.schedule_file import load_schedules
 

@@ -6,7 +6,7 @@ from graphlib import CycleError, TopologicalSorter
 from msgspec import UNSET, Struct, UnsetType
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import ApplyBody
+from fencepost.models.definitions import ApplyBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.calendar.local_clock import local_text
 from fencepost.runner.ids import instant_text

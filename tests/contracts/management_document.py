@@ -8,8 +8,8 @@ import msgspec
 from msgspec import UNSET
 
 from fencepost.cluster.http.access import Reach
-from fencepost.models import changes, cluster, deliveries, jobs, requests, runs, schedules
-from fencepost.models.requests import MAX_BODY_BYTES
+from fencepost.models import cluster, common, credentials, definitions, deliveries, jobs, recovery, runs, schedules
+from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.worker.protocol import targets
 from tests.contracts.management_operations import OPERATIONS, Operation
@@ -114,7 +114,8 @@ REFUSED: Final = {
     },
 }
 
-_MODULES: Final = (changes, cluster, deliveries, jobs, requests, runs, schedules, targets)
+_MODULES: Final = (cluster, common, credentials, definitions, deliveries, jobs, recovery, runs, schedules, targets)
+_REQUEST_SCHEMAS: Final = msgspec.json.schema_components([each.body for each in OPERATIONS.values() if each.body])[1]
 
 
 def document() -> dict[str, Any]:
@@ -219,7 +220,7 @@ def _schemas() -> dict[str, Any]:
 
 def _schema(form: dict[str, Any], struct: type) -> dict[str, Any]:
     """Return the schema of what is sent, or of what is answered: there every member stands that has a value."""
-    if struct.__module__ in {requests.__name__, targets.__name__}:
+    if struct.__name__ in _REQUEST_SCHEMAS:
         tag = struct.__struct_config__.tag_field  # type: ignore[attr-defined] -- every struct has one
         return {
             key: [each for each in said if each != tag] if key == "required" else said for key, said in form.items()

@@ -2,7 +2,7 @@
 
 from typing import Any, Final
 
-from fencepost.models.requests import MAX_ATTEMPT
+from fencepost.models.common import MAX_ATTEMPT
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.schedule_lists import ONLY
 from fencepost.runner.management.api.idempotency_key import MOST_CHARS

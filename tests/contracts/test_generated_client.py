@@ -11,7 +11,6 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from fencepost.client import api
 from fencepost.client.decoding import decode
 from tests.contracts import test_management_answers as scenario
 from tests.contracts.management_operations import OPERATIONS
@@ -38,12 +37,6 @@ async def successes(monkeypatch):
     await scenario.replays(whole_incarnation=True)
     assert {operation.name for operation, _ in found} == {operation.name for operation in OPERATIONS.values()}
     return found
-
-
-def test_mutations_match_the_documented_operations():
-    for mutation in (each for each in vars(api).values() if isinstance(each, api.Mutation)):
-        operation = OPERATIONS["POST", mutation.path]
-        assert (mutation.body, mutation.model) == (operation.body, operation.answer[0])
 
 
 @pytest.mark.slow

@@ -1,7 +1,6 @@
 """`contracts/openapi/management.yaml` is what management answers: every status of every path, and every member of it."""
 
 import asyncio
-import inspect
 import json
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
@@ -17,8 +16,7 @@ from fencepost.cluster.http import listener as request_parts
 from fencepost.cluster.http.auth import Bearers, Principal
 from fencepost.cluster.http.listener import Listener, Reply, Request, Route, bound
 from fencepost.cluster.http.load_limits import Limits
-from fencepost.models import changes as change_models
-from fencepost.models.requests import MAX_BODY_BYTES
+from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import JOIN, MANAGEMENT
 from fencepost.runner.checkpoint.ops import Op
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
@@ -32,6 +30,7 @@ from fencepost.runner.workers.task_fit import CallTrouble
 from fencepost.worker.protocol import CannotTell, OutputPiece, TaskTarget
 from tests.contracts.management_document import document
 from tests.contracts.management_examples import BODIES, CDN, INVITATION, INVITED, PING, STATEMENT
+from tests.contracts.management_operations import OPERATIONS
 from tests.contracts.schema_check import faults, resolved
 from tests.rigs import occurrences
 from tests.rigs.management import TOKENS, Voter, put_run
@@ -518,11 +517,7 @@ async def test_every_status_of_every_path_is_answered_as_it_is_stated(monkeypatc
         for status in operation["responses"]
     }
     assert (sorted(stated - seen), sorted(seen - stated)) == ([], [])
-    forms = {
-        name: each
-        for name, each in vars(change_models).items()
-        if inspect.isclass(each) and not hasattr(each, "dry_run")
-    }
+    _, forms = msgspec.json.schema_components([each.answer[0] for each in OPERATIONS.values() if each.body])
     told = {
         f"{name}.{member}"
         for name, form in DOCUMENT["components"]["schemas"].items()

@@ -20,7 +20,7 @@ from fencepost.cluster.snapshot import image, unpacking
 from fencepost.cluster.snapshot.copy import InvalidCopy
 from fencepost.config.toml_file import TomlFile
 from fencepost.errors import Mistake
-from fencepost.models.requests import ScheduleBody
+from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression, parse_timestamp_ms
 from fencepost.runner.calendar.duration import BadDuration, format_duration, parse_duration_ms
 from fencepost.runner.calendar.expression import parse

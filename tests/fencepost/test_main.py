@@ -12,8 +12,9 @@ from urllib.parse import unquote
 import pytest
 
 from fencepost.main import main
-from fencepost.models.changes import PreviewForm, Triggered
+from fencepost.models.definitions import PreviewForm
 from fencepost.models.runs import EventForm, ShowForm, UnknownForm
+from fencepost.models.schedules import Triggered
 from tests.rigs.responses import complete
 from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, closed_url, hangs_up, operator, problem, responds
 

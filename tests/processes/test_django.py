@@ -13,10 +13,9 @@ from tempfile import TemporaryDirectory
 import pytest
 
 from bench.peers.postgres import Postgres
-from fencepost.client import api
 from fencepost.client.sync import RetryPolicy, http_client
 from fencepost.config.client_file import load_client
-from fencepost.models.requests import ManualBody
+from fencepost.models.schedules import TRIGGER_SCHEDULE, ManualBody
 from tests.rigs.processes import ENVIRON, HANG_S, ROOT, fresh_key, running_cluster, wait_for
 
 pytestmark = [pytest.mark.host, pytest.mark.processes, pytest.mark.timeout(300)]
@@ -142,7 +141,7 @@ def project(cluster, database, *argv):
 def run_tasks(cluster, names):
     client = http_client(load_client(cluster.dir / "operator.toml"), RetryPolicy(time.monotonic, time.sleep))
     for name in names:
-        client.change(api.trigger(ManualBody("shop", name, "allow")), fresh_key())
+        client.change(TRIGGER_SCHEDULE.call(ManualBody("shop", name, "allow")), fresh_key())
     wait_for(
         "the runs to finish", lambda: not any(cluster.json("runs", "--state", each) for each in ("Pending", "Active"))
     )

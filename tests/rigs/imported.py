@@ -7,7 +7,7 @@ from itertools import islice
 from pathlib import Path
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import ScheduleBody
+from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import occurrences, timing_of
 from fencepost.runner.management.definitions.schedule import spec_of
 from fencepost.runner.management.definitions.triggers import Calendars

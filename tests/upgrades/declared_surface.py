@@ -84,8 +84,11 @@ def routes():
     else:
         found = [route for paths in load("runner.authorization").LISTENERS.values() for route in paths]
     yield from (f"route {method} {path}" for method, path in found)
-    requests = "models.requests" if HAS_MODELS else "runner.management.forms.requests"
-    for name, form in vars(load(requests, "runner.management.bodies")).items():
+    if HAS_MODELS:
+        bodies = {each.body.__name__: each.body for each in load("runner.management.api.routes").ENDPOINTS if each.body}
+    else:
+        bodies = vars(load("runner.management.forms.requests", "runner.management.bodies"))
+    for name, form in bodies.items():
         if name in {"ApplyBody", "AttestBody", "AttestIncarnationBody", "BackfillBody", "EnableBody", "ManualBody"}:
             yield from keys(form, f"request {name}")
 

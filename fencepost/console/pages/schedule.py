@@ -11,7 +11,7 @@ from fencepost.console.duration_trend import duration_trend
 from fencepost.console.output import failure_lines
 from fencepost.console.run_rows import merge_skips, run_rows, upcoming_rows
 from fencepost.console.triggers import describe_trigger
-from fencepost.models.requests import ScheduleBody
+from fencepost.models.definitions import ScheduleBody
 from fencepost.models.schedules import ExplainedForm
 
 ROWS: Final = 60

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from typing import Any, Final
 from zlib import crc32
 
-from fencepost.models.requests import CatchUpBody
+from fencepost.models.definitions import CatchUpBody
 from fencepost.schedules.importing.go_time import explicit_steps
 from fencepost.schedules.importing.job import DAY_S, MAX_CATCH_UP_S, PLACEHOLDER, Review
 

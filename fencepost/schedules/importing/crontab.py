@@ -7,7 +7,7 @@ from dataclasses import replace
 from typing import Any, Final, Literal
 
 from fencepost.config.nearest import quoted
-from fencepost.models.requests import CatchUpBody, ScheduleBody
+from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.schedules.importing import cron_time, cron_users
 from fencepost.schedules.importing.background import in_foreground
 from fencepost.schedules.importing.cron_time import Entry

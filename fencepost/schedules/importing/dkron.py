@@ -7,7 +7,7 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody
+from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
 from fencepost.schedules.importing.background import in_foreground
 from fencepost.schedules.importing.job import PLACEHOLDER, Defaults, Job, Rejected, Review, Untranslatable

@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import Final, Literal, get_args
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import PoolBody
+from fencepost.models.definitions import PoolBody
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL, DEFAULT_POOL_LIMIT
 from fencepost.schedules.file_text import entry_text
 from fencepost.schedules.importing import crontab, dkron, kubernetes, pod_template, systemd

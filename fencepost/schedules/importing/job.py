@@ -7,7 +7,7 @@ from typing import Final
 from fencepost.config.nearest import quoted
 from fencepost.config.toml_file import NAME_FORM
 from fencepost.errors import Mistake
-from fencepost.models.requests import CatchUpBody, ScheduleBody
+from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.zones import canonical_name, zone
 from fencepost.runner.checkpoint.apply.schedules import DEFAULT_POOL

@@ -8,7 +8,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from fencepost.models.common import Overlap
-from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody
+from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody
 from fencepost.schedules.importing import go_time
 from fencepost.schedules.importing.job import (
     MAX_CATCH_UP_S,

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from typing import Any, Final
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import CatchUpBody, ScheduleBody, TriggerBody
+from fencepost.models.definitions import CatchUpBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.expression import parse
 from fencepost.schedules.importing import unit_names

@@ -6,7 +6,7 @@ from itertools import product
 from math import prod
 from typing import Final
 
-from fencepost.models.requests import TriggerBody
+from fencepost.models.definitions import TriggerBody
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.calendar.fields import DAY, WEEKDAY, values
 from fencepost.runner.ids import instant_text

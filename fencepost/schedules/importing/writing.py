@@ -13,7 +13,7 @@ import msgspec
 from fencepost.config.toml_file import MAX_BYTES
 from fencepost.errors import Mistake
 from fencepost.models.common import MAX_SCHEDULES
-from fencepost.models.requests import ScheduleBody
+from fencepost.models.definitions import ScheduleBody
 from fencepost.runner.calendar import BadExpression, check_timing, next_run, timing_of
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import spec_of

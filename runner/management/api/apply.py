@@ -11,8 +11,7 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.changes import PreviewForm
-from fencepost.models.requests import ApplyBody, EndpointBody, NotifyBody
+from fencepost.models.definitions import ApplyBody, EndpointBody, NotifyBody, PreviewForm
 from fencepost.runner.calendar import BadExpression, check_timing, timing_of
 from fencepost.runner.checkpoint.apply import after, quota
 from fencepost.runner.checkpoint.apply.new_runs import first_watermark

@@ -10,8 +10,7 @@ from msgspec import UNSET, convert
 from msgspec.structs import replace
 
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.changes import BackfillForm
-from fencepost.models.requests import BackfillBody
+from fencepost.models.schedules import BackfillBody, BackfillForm
 from fencepost.runner.calendar import BadExpression, occurrences, timing_of
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.checkpoint.apply.new_runs.backfill import (

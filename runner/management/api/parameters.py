@@ -8,21 +8,16 @@ import msgspec
 
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.requests import (
-    AttestBody,
-    AttestIncarnationBody,
-    RerunBody,
-    ScheduleName,
-)
+from fencepost.models.common import ScheduleName
+from fencepost.models.recovery import AttestBody, AttestIncarnationBody
+from fencepost.models.runs import RerunBody
 from fencepost.runner.calendar.moment import parse_relative_ms, parse_utc_ms
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.tables.cursors import EventCursor, InvalidCursor, RunCursor
 from fencepost.runner.ids import instant_text
 from fencepost.runner.management.api.permissions import require_access
 from fencepost.runner.management.api.plain_line import is_one_plain_line
-from fencepost.runner.management.api.request_kinds import (
-    MOST_ROWS,
-)
+from fencepost.runner.management.api.request_kinds import MOST_ROWS
 
 BECAUSE: Final = "because"
 """The parameter with the caller's reason, which every change accepts."""

@@ -7,8 +7,7 @@ import structlog
 from fencepost.cluster.errors import NotApplied, OutcomeUnknown, Why
 from fencepost.cluster.http.listener import Reply
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.changes import Replaced
-from fencepost.models.requests import ReplaceBody
+from fencepost.models.cluster import ReplaceBody, Replaced
 from fencepost.runner.checkpoint.ops.management_ops import Line, LineFields, Note
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api.ports import Member, Owner

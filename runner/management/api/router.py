@@ -7,6 +7,7 @@ from typing import Any
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
+from fencepost.models.calls import Mutation
 from fencepost.runner.checkpoint.ops.results import OpResult
 from fencepost.runner.management.api.ports import Voter
 from fencepost.runner.management.api.request_kinds import ParsedRequest
@@ -48,13 +49,15 @@ class Router:
 
     def post(
         self,
-        path: str,
-        body: type,
-        *responses: type,
+        mutation: Mutation[Any, Any],
+        *,
+        preview: type | None = None,
         precondition: Precondition | None = None,
         known_refusal: KnownRefusal | None = None,
     ) -> Callable[[Parse], Parse]:
-        """Return a decorator that registers a request parser as the POST endpoint at `path`."""
+        """Return a decorator that registers a request parser for a mutation; `preview` is its dry-run response."""
+        path, body = mutation.path, mutation.body
+        responses = (mutation.model,) if preview is None else (mutation.model, preview)
         return lambda parse: self._add(Endpoint("POST", path, parse, responses, body, precondition, known_refusal))
 
     def _add(self, endpoint: Endpoint) -> Parse:

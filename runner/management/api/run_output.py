@@ -9,7 +9,7 @@ from typing import Final, get_args
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.requests import MAX_ATTEMPT
+from fencepost.models.common import MAX_ATTEMPT
 from fencepost.models.runs import OutputForm
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE
 from fencepost.runner.checkpoint.records import Attempt

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from fencepost.models.requests import EndpointBody
+from fencepost.models.definitions import EndpointBody
 from fencepost.runner.checkpoint.apply.limits import MAX_WAITING
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.schedule_spec import EndpointSpec

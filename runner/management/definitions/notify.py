@@ -2,7 +2,7 @@
 
 from msgspec import UNSET
 
-from fencepost.models.requests import NotifyBody
+from fencepost.models.definitions import NotifyBody
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.definitions.schedule import check_command
 from fencepost.runner.schedule_spec import CLUSTER_NEWS, OnNews, Retry, ScheduleSpec

@@ -7,8 +7,8 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from fencepost.models.definitions import ScheduleBody
 from fencepost.models.params import MAX_PARAMS, Param
-from fencepost.models.requests import ScheduleBody
 from fencepost.runner.management.definitions.policies import BadPolicy
 from fencepost.runner.management.forms.param_text import describe_param_error
 from fencepost.runner.params import ParamError, convert_value, resolve_values, type_of, variable_name

@@ -5,7 +5,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.models.requests import CatchUpBody, ScheduleBody
+from fencepost.models.definitions import CatchUpBody, ScheduleBody
 from fencepost.runner.calendar.zones import canonical_name
 from fencepost.runner.checkpoint.tables.payloads import MAX_TARGET_BYTES
 from fencepost.runner.management.definitions.params import params_of

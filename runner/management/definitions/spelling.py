@@ -14,8 +14,8 @@ import msgspec
 from msgspec import Struct, inspect
 
 from fencepost.models.common import MAX_SCHEDULES
+from fencepost.models.definitions import ApplyBody
 from fencepost.models.params import ParamType
-from fencepost.models.requests import ApplyBody
 from fencepost.runner.calendar.duration import MS_PER, BadDuration, parse_duration_ms
 from fencepost.runner.calendar.errors import abbreviate
 from fencepost.runner.calendar.trigger import MAX_TRIGGERS

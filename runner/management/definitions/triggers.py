@@ -5,7 +5,7 @@ from difflib import get_close_matches
 from functools import partial
 from typing import Final, Self, TypeVar
 
-from fencepost.models.requests import CalendarBody, ScheduleBody, TriggerBody
+from fencepost.models.definitions import CalendarBody, ScheduleBody, TriggerBody
 from fencepost.runner.calendar import BadExpression, check_trigger, parse_timestamp_ms
 from fencepost.runner.calendar.errors import Key
 from fencepost.runner.calendar.exclusions import MAX_DATES, MAX_ENTRIES, Dates, Named, entry, exclusions

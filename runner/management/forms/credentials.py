@@ -4,7 +4,7 @@ import sqlite3
 from collections.abc import Iterable
 
 from fencepost.cluster.http.auth import Principal
-from fencepost.models.cluster import CredentialForm
+from fencepost.models.credentials import CredentialForm
 from fencepost.runner.checkpoint.records import Credential, Invited
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.ids import instant_text

@@ -5,8 +5,8 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import asdict
 
+from fencepost.models.definitions import EndpointBody
 from fencepost.models.deliveries import EndpointForm
-from fencepost.models.requests import EndpointBody
 from fencepost.models.runs import WaitingForm
 from fencepost.runner.checkpoint.records import Endpoint
 from fencepost.runner.checkpoint.states.attempt_commands import Reason

@@ -2,8 +2,8 @@
 
 from msgspec import UNSET
 
+from fencepost.models.definitions import NotifyBody
 from fencepost.models.deliveries import NotifyForm
-from fencepost.models.requests import NotifyBody
 from fencepost.runner.checkpoint.records import Endpoint, Schedule
 from fencepost.runner.checkpoint.states.endpoint import state_of
 from fencepost.runner.schedule_spec import OnNews, ScheduleSpec

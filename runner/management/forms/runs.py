@@ -9,7 +9,7 @@ from typing import TypedDict
 from msgspec import UNSET, UnsetType
 
 from fencepost import deprecated
-from fencepost.models.requests import RetryBody
+from fencepost.models.definitions import RetryBody
 from fencepost.models.runs import (
     AttemptForm,
     AttemptInFull,

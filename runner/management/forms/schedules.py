@@ -9,7 +9,7 @@ import msgspec
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from fencepost.models.requests import CatchUpBody, RetryBody, ScheduleBody, ScheduleSettings, TriggerBody
+from fencepost.models.definitions import CatchUpBody, RetryBody, ScheduleBody, ScheduleSettings, TriggerBody
 from fencepost.models.schedules import BlockedForm, CalendarSize, PlannedForm, RunEndForm, ScheduleForm, ScheduleProblem
 from fencepost.runner.calendar import BadExpression
 from fencepost.runner.checkpoint.records import RunEnd, RunState, Schedule

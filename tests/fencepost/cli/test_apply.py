@@ -9,7 +9,7 @@ import pytest
 
 from fencepost.commands import remote
 from fencepost.main import main
-from fencepost.models.changes import PreviewForm
+from fencepost.models.definitions import PreviewForm
 from fencepost.models.schedules import ScheduleForm
 from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, hangs_up, operator, problem, responds
 

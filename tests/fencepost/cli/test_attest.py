@@ -11,8 +11,8 @@ import pytest
 from fencepost.cli import run_text
 from fencepost.cli.output import plain
 from fencepost.main import main
-from fencepost.models.changes import IncarnationAttested
 from fencepost.models.cluster import StatusForm
+from fencepost.models.recovery import IncarnationAttested
 from fencepost.models.runs import ShowForm, UnknownForm
 from tests.rigs.responses import build, complete
 from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, responds

@@ -10,8 +10,8 @@ from fencepost.cli import change_text, schedule_text
 from fencepost.cli.next import is_schedule
 from fencepost.cli.output import plain
 from fencepost.main import main
-from fencepost.models.changes import Backfilled, BackfillForm, PreviewForm
-from fencepost.models.schedules import ScheduleForm
+from fencepost.models.definitions import PreviewForm
+from fencepost.models.schedules import Backfilled, BackfillForm, ScheduleForm
 from tests.rigs.responses import build
 from tests.rigs.scripted_voter import KEY, ScriptedVoter, answers, hangs_up, operator, responds
 

@@ -6,7 +6,7 @@ from secrets import token_hex
 from fencepost.cli.join import redeem_invitation
 from fencepost.client.sync import RetryPolicy
 from fencepost.config.invitation import Invitation
-from fencepost.models.changes import Joined
+from fencepost.models.credentials import Joined
 from tests.rigs.scripted_voter import KEY, ScriptedVoter, hangs_up, responds
 
 

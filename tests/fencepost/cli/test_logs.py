@@ -11,8 +11,8 @@ import pytest
 from fencepost.client.api import RunOrRange
 from fencepost.commands import remote
 from fencepost.main import main
-from fencepost.models.changes import Triggered
 from fencepost.models.runs import ShowForm
+from fencepost.models.schedules import Triggered
 from tests.rigs.scripted_voter import ScriptedVoter, answers, hangs_up, operator, problem, responds
 
 

@@ -7,10 +7,10 @@ import pytest
 
 from fencepost.cli.output import Table, as_json
 from fencepost.cli.shell import Shell
-from fencepost.client.calls import Read
 from fencepost.client.failover import Response, ResponseLost
 from fencepost.client.sync import Client, RetryPolicy
 from fencepost.errors import Unanswered
+from fencepost.models.calls import Read
 
 
 def show(pages, log, *, streams=True, as_document=False, headers=()):

@@ -7,11 +7,13 @@ import pytest
 from fencepost.cli import change_text, run_text, status_text
 from fencepost.cli.output import Bad, Page, Table, plain
 from fencepost.client.api import RunOrRange
-from fencepost.client.calls import Result
 from fencepost.client.formatting import format_duration
-from fencepost.models.changes import Applied, Decided, PreviewForm, Triggered
+from fencepost.client.results import Result
 from fencepost.models.cluster import StatusForm
+from fencepost.models.common import Decided
+from fencepost.models.definitions import Applied, PreviewForm
 from fencepost.models.runs import EventForm, ShowForm
+from fencepost.models.schedules import Triggered
 from tests.rigs.night import drawn
 from tests.rigs.responses import build
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.main import main
-from fencepost.models.changes import Revoked
+from fencepost.models.credentials import Revoked
 from tests.rigs.scripted_voter import ScriptedVoter, answers, operator, responds
 
 NOTHING_OPEN = answers(200, [])

@@ -10,7 +10,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from fencepost.models.requests import ApplyBody, CalendarBody, ScheduleBody
+from fencepost.models.definitions import ApplyBody, CalendarBody, ScheduleBody
 from fencepost.process.line_commands import LineCommands, LineResponse
 from fencepost.process.line_splitter import Line
 from fencepost.process.local_transport import LocalTransport

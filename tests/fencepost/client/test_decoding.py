@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from fencepost.client import api
-from fencepost.client.calls import Result, UnexpectedResponse
 from fencepost.client.decoding import decode
-from fencepost.models import changes, cluster, deliveries, runs, schedules
+from fencepost.client.results import Result, UnexpectedResponse
+from fencepost.models import cluster, common, credentials, definitions, deliveries, recovery, runs, schedules
 from fencepost.models.cluster import StatusForm
 from fencepost.models.deliveries import DeliveryForm, MissedRangeForm
 from fencepost.models.runs import RangeForm, RunForm
@@ -19,7 +19,9 @@ from tests.rigs.responses import build, complete
 # The required fields of each response schema in that release's contracts/openapi/management.yaml.
 RELEASED_FIELDS = json.loads(Path(__file__).with_name("fields_3f39708.json").read_text())
 MODELS = {
-    name: model for module in (changes, cluster, deliveries, runs, schedules) for name, model in vars(module).items()
+    name: model
+    for module in (cluster, common, credentials, definitions, deliveries, recovery, runs, schedules)
+    for name, model in vars(module).items()
 }
 
 

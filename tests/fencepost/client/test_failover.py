@@ -9,22 +9,12 @@ from fencepost.client import api
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import ClientConfig
 from fencepost.errors import Failure, Uncertain, Unrecognised
-from fencepost.models.requests import CancelBody
-from tests.rigs.scripted_voter import (
-    Act,
-    ScriptedVoter,
-    answers,
-    closed_url,
-    hangs_up,
-    problem,
-    raw,
-    resets,
-    sends,
-)
+from fencepost.models.runs import CANCEL_RUN, CancelBody
+from tests.rigs.scripted_voter import Act, ScriptedVoter, answers, closed_url, hangs_up, problem, raw, resets, sends
 
 KEY = "01890a5d-ac96-774b-bcce-b302099a8057"
 TOKEN = b"a-token-that-must-stay-unseen"
-CANCEL = api.cancel(CancelBody("r1"))
+CANCEL = CANCEL_RUN.call(CancelBody("r1"))
 BODY = b'{"run_id":"r1"}'
 
 HALF_AN_ANSWER = sends(b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\n{")

@@ -9,8 +9,7 @@ import pytest
 from fencepost.client.decoding import decode
 from fencepost.console.actions import ACTIONS
 from fencepost.console.timeline import timeline, typical_duration
-from fencepost.models.changes import RunMoved
-from fencepost.models.runs import RunForm, ShowForm
+from fencepost.models.runs import RunForm, RunMoved, ShowForm
 from fencepost.runner.checkpoint.ops.management_ops import Rerun
 from tests.rigs import night
 from tests.rigs.console import console

@@ -10,8 +10,8 @@ import pytest
 from fencepost.client.failover import Response
 from fencepost.client.sync import Client, RetryPolicy, http_client
 from fencepost.config.client_file import load_client
-from fencepost.models.changes import Applied
 from fencepost.models.cluster import StatusForm
+from fencepost.models.definitions import Applied
 from fencepost.models.runs import EventForm, RunForm, ShowForm
 from fencepost.models.schedules import ScheduleForm
 from fencepost.process.schedule_follower import ScheduleFollower, format_run, plan_toggles

@@ -9,7 +9,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import ApplyBody, CalendarBody, CatchUpBody, ScheduleBody, TriggerBody
+from fencepost.models.definitions import ApplyBody, CalendarBody, CatchUpBody, ScheduleBody, TriggerBody
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.protocol import CommandTarget
 

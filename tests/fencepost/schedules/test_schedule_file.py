@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import ApplyBody, PoolBody, RetryBody, ScheduleBody
+from fencepost.models.definitions import ApplyBody, PoolBody, RetryBody, ScheduleBody
 from fencepost.schedules.schedule_file import load_schedules
 from fencepost.worker.protocol import CommandTarget, SecretName
 

@@ -8,7 +8,7 @@ import pytest
 
 from fencepost.config import toml_file
 from fencepost.models.common import MAX_CALENDARS, MAX_SCHEDULES
-from fencepost.models.requests import (
+from fencepost.models.definitions import (
     CatchUpBody,
     EndpointBody,
     NotifyBody,

@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.requests import ApplyBody, NotifyBody
+from fencepost.models.definitions import ApplyBody, NotifyBody
 from fencepost.runner.checkpoint import ops
 from fencepost.runner.checkpoint.ops.results import News
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply, ClusterTrouble, Delete, SetEnabled

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.requests import BackfillBody
+from fencepost.models.schedules import BackfillBody
 from fencepost.runner.checkpoint.ops.schedule_ops import Materialise
 from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.management.api import backfill

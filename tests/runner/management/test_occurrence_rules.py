@@ -6,8 +6,8 @@ import pytest
 
 from fencepost.cli import change_text
 from fencepost.cli.output import plain
-from fencepost.client.calls import Result
-from fencepost.models.changes import Backfilled
+from fencepost.client.results import Result
+from fencepost.models.schedules import Backfilled
 from fencepost.runner.checkpoint.ops.attempt_ops import LoseOp
 from fencepost.runner.checkpoint.ops.management_ops import Note
 from fencepost.runner.checkpoint.ops.versions import version_of

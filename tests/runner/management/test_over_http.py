@@ -7,7 +7,7 @@ import aiohttp
 import pytest
 
 from fencepost.cluster.http.listener import Listener, bound
-from fencepost.models.requests import MAX_BODY_BYTES
+from fencepost.models.common import MAX_BODY_BYTES
 from fencepost.runner.authorization import MANAGEMENT
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp
 from fencepost.runner.management.api.routes import management_routes

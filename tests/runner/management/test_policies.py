@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from fencepost.models.requests import RetryBody
+from fencepost.models.definitions import RetryBody
 from fencepost.runner.checkpoint.ops.schedule_ops import Apply
 from fencepost.runner.management.definitions.policies import BadPolicy, retention_of, retry_of
 from fencepost.runner.schedule_spec import Retry

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import EndpointBody
+from fencepost.models.definitions import EndpointBody
 from fencepost.runner.checkpoint.ops.versions import version_of
 from fencepost.runner.management.definitions.endpoint import endpoint_of
 from fencepost.runner.management.definitions.policies import BadPolicy

@@ -7,9 +7,20 @@ from typing import Final
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models import changes
-from fencepost.models.cluster import WorkersForm
-from fencepost.models.requests import BackupBody, EmptyBody, ReplaceBody, WorkerBody
+from fencepost.models.cluster import (
+    ACCEPT_CLOCK,
+    DRAIN,
+    FREEZE,
+    RECORD_BACKUP,
+    REPLACE_VOTER,
+    UNDRAIN,
+    UNFREEZE,
+    BackupBody,
+    EmptyBody,
+    ReplaceBody,
+    WorkerBody,
+    WorkersForm,
+)
 from fencepost.runner.checkpoint.ops.management_ops import AcceptClock, NoteBackup, SetDrained, SetFrozen
 from fencepost.runner.checkpoint.tables import credentials, queries
 from fencepost.runner.management.api.parameters import allow_only, plain_body
@@ -55,47 +66,47 @@ def get_workers(request: Request) -> ParsedRequest:
     return OwnerRequest(answer)
 
 
-@router.post("/v1/freeze", EmptyBody, changes.Frozen)
+@router.post(FREEZE)
 def post_freeze(request: Request) -> ParsedRequest:
     """Parse a request to freeze the cluster, which stops new launches except notifications."""
     plain_body(request, EmptyBody)
     return Change(lambda operation, _: SetFrozen(operation, frozen=True))
 
 
-@router.post("/v1/unfreeze", EmptyBody, changes.Frozen)
+@router.post(UNFREEZE)
 def post_unfreeze(request: Request) -> ParsedRequest:
     plain_body(request, EmptyBody)
     return Change(lambda operation, _: SetFrozen(operation, frozen=False))
 
 
-@router.post("/v1/drain", WorkerBody, changes.Drained, precondition=_require_known_worker)
+@router.post(DRAIN, precondition=_require_known_worker)
 def post_drain(request: Request) -> ParsedRequest:
     """Parse a request to stop assigning new runs to a worker."""
     body = plain_body(request, WorkerBody)
     return Change(lambda operation, _: SetDrained(operation, body.worker, drained=True))
 
 
-@router.post("/v1/undrain", WorkerBody, changes.Drained, precondition=_require_known_worker)
+@router.post(UNDRAIN, precondition=_require_known_worker)
 def post_undrain(request: Request) -> ParsedRequest:
     body = plain_body(request, WorkerBody)
     return Change(lambda operation, _: SetDrained(operation, body.worker, drained=False))
 
 
-@router.post("/v1/clock/accept", EmptyBody, changes.Decided)
+@router.post(ACCEPT_CLOCK)
 def post_accept_clock(request: Request) -> ParsedRequest:
     """Parse a request to accept a clock step, so that planning resumes."""
     plain_body(request, EmptyBody)
     return Change(lambda operation, _: AcceptClock(operation))
 
 
-@router.post("/v1/backup", BackupBody, changes.Decided)
+@router.post(RECORD_BACKUP)
 def post_backup(request: Request) -> ParsedRequest:
     """Parse a request to record that a backup was taken. It does not create a backup."""
     body = plain_body(request, BackupBody)
     return Change(lambda operation, _: NoteBackup(operation, body.voter, body.applied_index))
 
 
-@router.post("/v1/voters/replace", ReplaceBody, changes.Replaced)
+@router.post(REPLACE_VOTER)
 def post_replace_voter(request: Request) -> ParsedRequest:
     """Parse a request to accept a voter's replacement disk. The set of voters does not change."""
     body = plain_body(request, ReplaceBody)

@@ -9,11 +9,19 @@ from msgspec import UNSET
 from fencepost.cluster.http.auth import Principal, digest_of
 from fencepost.cluster.http.listener import Reply, Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models import changes
-from fencepost.models.cluster import CredentialForm
-from fencepost.models.requests import AddCredentialBody, JoinBody, RevokeCredentialBody, RotateCredentialBody
+from fencepost.models.credentials import (
+    ADD_CREDENTIAL,
+    JOIN_CLUSTER,
+    REVOKE_CREDENTIAL,
+    ROTATE_CREDENTIAL,
+    AddCredentialBody,
+    CredentialForm,
+    JoinBody,
+    RevokeCredentialBody,
+    RotateCredentialBody,
+)
 from fencepost.models.scope import pattern_error
-from fencepost.runner.authorization import HANDS_OUT, JOIN
+from fencepost.runner.authorization import HANDS_OUT
 from fencepost.runner.checkpoint.apply.credentials import join_refusal
 from fencepost.runner.checkpoint.ops.credential_ops import (
     AddCredential,
@@ -59,7 +67,7 @@ def get_credentials(request: Request) -> ParsedRequest:
     return OwnerRequest(answer)
 
 
-@router.post("/v1/credentials/add", AddCredentialBody, changes.Invited, precondition=_require_unused_name)
+@router.post(ADD_CREDENTIAL, precondition=_require_unused_name)
 def post_add_credential(request: Request) -> ParsedRequest:
     """Parse a request to add a credential by invitation; reject invalid scopes and roles the caller cannot grant."""
     body, who = plain_body(request, AddCredentialBody), request.principal
@@ -83,7 +91,7 @@ def post_add_credential(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/credentials/rotate", RotateCredentialBody, changes.Invited)
+@router.post(ROTATE_CREDENTIAL)
 def post_rotate_credential(request: Request) -> ParsedRequest:
     """Parse a request to open a new invitation for an existing credential."""
     body, who = plain_body(request, RotateCredentialBody), request.principal
@@ -93,14 +101,14 @@ def post_rotate_credential(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/credentials/revoke", RevokeCredentialBody, changes.Revoked)
+@router.post(REVOKE_CREDENTIAL)
 def post_revoke_credential(request: Request) -> ParsedRequest:
     """Parse a request to revoke a credential or, with `older`, only its previous token."""
     body, who = plain_body(request, RevokeCredentialBody), request.principal
     return Change(lambda operation, _: RevokeCredential(operation, body.name, body.older, HANDS_OUT[who.role]))
 
 
-@router.post(JOIN, JoinBody, changes.Joined, known_refusal=_known_join_refusal)
+@router.post(JOIN_CLUSTER, known_refusal=_known_join_refusal)
 def post_join(request: Request) -> ParsedRequest:
     """Parse a request to redeem the invitation sent as bearer token, registering the digest of a new token."""
     body = plain_body(request, JoinBody)

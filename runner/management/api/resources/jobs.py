@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models.jobs import SCHEDULED, JobBody, JobChanged, JobForm, JobName
+from fencepost.models.jobs import CANCEL_JOB, SCHEDULED, SUBMIT_JOB, JobBody, JobForm, JobName
 from fencepost.runner.checkpoint.ops.job_ops import CancelJob, SubmitJob
 from fencepost.runner.checkpoint.records import RunState
 from fencepost.runner.checkpoint.states.run import TERMINAL
@@ -31,7 +31,7 @@ STATES: Final = (SCHEDULED, *(state.value for state in RunState))
 router: Final = Router()
 
 
-@router.post("/v1/jobs", JobBody, JobChanged)
+@router.post(SUBMIT_JOB)
 def post_job(request: Request) -> ParsedRequest:
     """Validate a submission and return the change that creates or finds its job."""
     parameters.allow_only(request, set())
@@ -47,7 +47,7 @@ def post_job(request: Request) -> ParsedRequest:
     return Change(lambda operation, draw: SubmitJob(operation, replace(spec, schedule_id=draw()), delay_ms, bounded))
 
 
-@router.post("/v1/jobs/cancel", JobName, JobChanged)
+@router.post(CANCEL_JOB)
 def post_cancel_job(request: Request) -> ParsedRequest:
     """Return the change that cancels the named job."""
     body = parameters.plain_body(request, JobName)

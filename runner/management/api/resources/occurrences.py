@@ -12,12 +12,10 @@ from msgspec import UNSET
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
 from fencepost.cluster.http.problem import Problem
-from fencepost.models import changes
-from fencepost.models.changes import BackfillForm
-from fencepost.models.requests import (
-    BackfillBody,
-)
 from fencepost.models.schedules import (
+    BACKFILL_SCHEDULE,
+    BackfillBody,
+    BackfillForm,
     BlockedForm,
     ExplainedForm,
     PlannedForm,
@@ -30,23 +28,10 @@ from fencepost.runner.checkpoint.tables import queries
 from fencepost.runner.ids import LATEST_INSTANT_MS
 from fencepost.runner.management.api import backfill, parameters, why
 from fencepost.runner.management.api.dependency_chains import Chains, describe_slot_holder
-from fencepost.runner.management.api.parameters import (
-    allow_only,
-    namespaced_body,
-    number,
-)
-from fencepost.runner.management.api.permissions import (
-    live_schedule,
-    may_access,
-)
+from fencepost.runner.management.api.parameters import allow_only, namespaced_body, number
+from fencepost.runner.management.api.permissions import live_schedule, may_access
 from fencepost.runner.management.api.ports import Voter
-from fencepost.runner.management.api.request_kinds import (
-    Calls,
-    OwnerRequest,
-    Page,
-    ParsedRequest,
-    Read,
-)
+from fencepost.runner.management.api.request_kinds import Calls, OwnerRequest, Page, ParsedRequest, Read
 from fencepost.runner.management.api.router import Router
 from fencepost.runner.management.forms.next_instants import (
     awaited_form,
@@ -105,7 +90,7 @@ def get_why(request: Request) -> ParsedRequest:
     return why.explain_range(backfill.span_of(*named, request.query["from"], last), request.principal)
 
 
-@router.post("/v1/backfill", BackfillBody, changes.Backfilled, BackfillForm)
+@router.post(BACKFILL_SCHEDULE, preview=BackfillForm)
 def post_backfill(request: Request) -> ParsedRequest:
     return backfill.parse(namespaced_body(request, BackfillBody))
 

@@ -8,8 +8,7 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models import changes
-from fencepost.models.requests import AttestBody, AttestIncarnationBody
+from fencepost.models.recovery import ATTEST, ATTEST_INCARNATION, AttestBody, AttestIncarnationBody
 from fencepost.models.runs import UnknownForm
 from fencepost.runner.checkpoint.ops.management_ops import AttestedRow, AttestIncarnationOp, AttestOp, Operation
 from fencepost.runner.checkpoint.records import Attempt
@@ -50,7 +49,7 @@ def get_unknown(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/attest", AttestBody, changes.Attested, precondition=require_visible_runs)
+@router.post(ATTEST, precondition=require_visible_runs)
 def post_attest(request: Request) -> ParsedRequest:
     """Parse an attestation that one attempt has stopped."""
     body = plain_body(request, AttestBody)
@@ -58,7 +57,7 @@ def post_attest(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: attest_op(body, operation), ATTESTING)
 
 
-@router.post("/v1/attest/incarnation", AttestIncarnationBody, changes.IncarnationAttested)
+@router.post(ATTEST_INCARNATION)
 def post_attest_incarnation(request: Request) -> ParsedRequest:
     """Parse an attestation that the listed attempts of one worker incarnation have stopped."""
     body = plain_body(request, AttestIncarnationBody)

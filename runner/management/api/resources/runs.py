@@ -10,10 +10,19 @@ from msgspec.structs import replace
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models import changes
 from fencepost.models.jobs import ALL_JOBS
-from fencepost.models.requests import CancelBody, RerunBody
-from fencepost.models.runs import OutputForm, RangeForm, RunForm, ShowForm, SpanForm, WaitingForm
+from fencepost.models.runs import (
+    CANCEL_RUN,
+    RERUN,
+    CancelBody,
+    OutputForm,
+    RangeForm,
+    RerunBody,
+    RunForm,
+    ShowForm,
+    SpanForm,
+    WaitingForm,
+)
 from fencepost.runner.checkpoint.apply.freeze import freeze_of
 from fencepost.runner.checkpoint.apply.overlap import concurrency_limit
 from fencepost.runner.checkpoint.ops.management_ops import CancelOp, Rerun
@@ -110,13 +119,13 @@ def get_history(request: Request) -> ParsedRequest:
     return Read(partial(history, principal=request.principal, until_ms=until_ms, span_s=span_s, spans=spans))
 
 
-@router.post("/v1/cancel", CancelBody, changes.RunMoved, precondition=require_visible_runs)
+@router.post(CANCEL_RUN, precondition=require_visible_runs)
 def post_cancel(request: Request) -> ParsedRequest:
     body = plain_body(request, CancelBody)
     return Change(lambda operation, _: CancelOp(operation, body.run_id))
 
 
-@router.post("/v1/rerun", RerunBody, changes.RunMoved, precondition=require_visible_runs)
+@router.post(RERUN, precondition=require_visible_runs)
 def post_rerun(request: Request) -> ParsedRequest:
     body = plain_body(request, RerunBody)
     check_statement(body)

@@ -9,10 +9,19 @@ from msgspec import UNSET, UnsetType
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models import changes
-from fencepost.models.changes import PreviewForm
-from fencepost.models.requests import ApplyBody, CalendarBody, DisableBody, EnableBody, ManualBody, ScheduleName
-from fencepost.models.schedules import CountForm, ScheduleForm
+from fencepost.models.common import ScheduleName
+from fencepost.models.definitions import APPLY, ApplyBody, CalendarBody, PreviewForm
+from fencepost.models.schedules import (
+    DELETE_SCHEDULE,
+    DISABLE_SCHEDULE,
+    ENABLE_SCHEDULE,
+    TRIGGER_SCHEDULE,
+    CountForm,
+    DisableBody,
+    EnableBody,
+    ManualBody,
+    ScheduleForm,
+)
 from fencepost.runner.checkpoint.apply.target_scope import OUT_OF_SCOPE, allows_spec
 from fencepost.runner.checkpoint.ops.schedule_ops import Delete, SetEnabled, Trigger
 from fencepost.runner.checkpoint.records import Schedule
@@ -73,7 +82,7 @@ def get_definition(request: Request) -> ParsedRequest:
     return Read(partial(definition, principal=request.principal, named=name))
 
 
-@router.post("/v1/apply", ApplyBody, changes.Applied, PreviewForm, precondition=protect_global_rules)
+@router.post(APPLY, preview=PreviewForm, precondition=protect_global_rules)
 def post_apply(request: Request) -> ParsedRequest:
     """Parse and validate a request to apply definitions, or with `dry_run` to preview the changes."""
     allow_only(request, {"dry_run", "force"})
@@ -86,7 +95,7 @@ def post_apply(request: Request) -> ParsedRequest:
     return DeferredChange(partial(prepare, body=body, bounded=bounded, force=force), again=Change(empty_op))
 
 
-@router.post("/v1/trigger", ManualBody, changes.Triggered)
+@router.post(TRIGGER_SCHEDULE)
 def post_trigger(request: Request) -> ParsedRequest:
     """Parse a request to start a manual run of a schedule."""
     body = namespaced_body(request, ManualBody)
@@ -94,7 +103,7 @@ def post_trigger(request: Request) -> ParsedRequest:
     return Change(lambda operation, _: Trigger(operation, body.namespace, body.name, beside, body.params or UNSET))
 
 
-@router.post("/v1/enable", EnableBody, changes.ScheduleSwitched, precondition=protect_global_rules)
+@router.post(ENABLE_SCHEDULE, precondition=protect_global_rules)
 def post_enable(request: Request) -> ParsedRequest:
     body = namespaced_body(request, EnableBody)
     return Change(
@@ -102,7 +111,7 @@ def post_enable(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/disable", DisableBody, changes.ScheduleSwitched, precondition=protect_global_rules)
+@router.post(DISABLE_SCHEDULE, precondition=protect_global_rules)
 def post_disable(request: Request) -> ParsedRequest:
     """Parse a request to pause a schedule, indefinitely or until a given time."""
     body = namespaced_body(request, DisableBody)
@@ -112,7 +121,7 @@ def post_disable(request: Request) -> ParsedRequest:
     )
 
 
-@router.post("/v1/delete", ScheduleName, changes.ScheduleDeleted, precondition=protect_global_rules)
+@router.post(DELETE_SCHEDULE, precondition=protect_global_rules)
 def post_delete(request: Request) -> ParsedRequest:
     name = namespaced_body(request, ScheduleName)
     return Change(lambda operation, _: Delete(operation, name.namespace, name.name))

@@ -7,9 +7,18 @@ from typing import Final
 
 from fencepost.cluster.http.auth import Principal
 from fencepost.cluster.http.listener import Request
-from fencepost.models import changes
-from fencepost.models.deliveries import DeliveryForm, EndpointForm, MissedRangeForm, NotifyForm, RedeliveryForm
-from fencepost.models.requests import RedeliverBody, ScheduleName
+from fencepost.models.common import ScheduleName
+from fencepost.models.deliveries import (
+    DELETE_ENDPOINT,
+    ENABLE_ENDPOINT,
+    REDELIVER,
+    DeliveryForm,
+    EndpointForm,
+    MissedRangeForm,
+    NotifyForm,
+    RedeliverBody,
+    RedeliveryForm,
+)
 from fencepost.runner.checkpoint.ops.management_ops import Redeliver
 from fencepost.runner.checkpoint.ops.schedule_ops import DeleteEndpoint, EnableEndpoint
 from fencepost.runner.checkpoint.records import Schedule
@@ -39,13 +48,13 @@ def get_endpoints(request: Request) -> ParsedRequest:
     return _by_name(request, endpoints)
 
 
-@router.post("/v1/endpoints/delete", ScheduleName, changes.EndpointDeleted)
+@router.post(DELETE_ENDPOINT)
 def post_delete_endpoint(request: Request) -> ParsedRequest:
     name = namespaced_body(request, ScheduleName)
     return Change(lambda operation, _: DeleteEndpoint(operation, name.namespace, name.name))
 
 
-@router.post("/v1/endpoints/enable", ScheduleName, changes.EndpointEnabled)
+@router.post(ENABLE_ENDPOINT)
 def post_enable_endpoint(request: Request) -> ParsedRequest:
     name = namespaced_body(request, ScheduleName)
     return Change(lambda operation, _: EnableEndpoint(operation, name.namespace, name.name))
@@ -66,9 +75,7 @@ def get_deliveries(request: Request) -> ParsedRequest:
     )
 
 
-@router.post(
-    "/v1/redeliver", RedeliverBody, changes.Redelivered, RedeliveryForm, precondition=deliveries.check_redelivery
-)
+@router.post(REDELIVER, preview=RedeliveryForm, precondition=deliveries.check_redelivery)
 def post_redeliver(request: Request) -> ParsedRequest:
     """Parse a request to resend one webhook, or an endpoint's since a given time; only the latter has a dry run."""
     body = plain_body(request, RedeliverBody)

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from fencepost.models.common import Overlap
-from fencepost.models.requests import CatchUpBody, RetryBody
+from fencepost.models.definitions import CatchUpBody, RetryBody
 from tests.rigs.imported import Imported, imported, runs
 from tests.rigs.scripted_voter import ScriptedVoter, answers
 

@@ -10,7 +10,7 @@ import pytest
 
 from fencepost.errors import Mistake
 from fencepost.main import main
-from fencepost.models.requests import CatchUpBody
+from fencepost.models.definitions import CatchUpBody
 from fencepost.schedules.importing import host
 from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import CatchUpBody, RetryBody
+from fencepost.models.definitions import CatchUpBody, RetryBody
 from fencepost.worker.protocol import SecretName
 from tests.rigs.imported import Imported, imported, runs
 

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from fencepost.errors import Mistake
-from fencepost.models.requests import CatchUpBody
+from fencepost.models.definitions import CatchUpBody
 from fencepost.schedules.importing.files import read_source
 from fencepost.schedules.importing.job import Defaults
 from tests.rigs.imported import Imported, imported, runs

@@ -1,4 +1,4 @@
-"""The request bodies of the management listener, as JSON (docs/reference/http-api.md).
+"""Requests and responses for applying definitions (docs/reference/http-api.md).
 
 A schedule is written as in its file, with durations as numbers: `every_s`, `retention_s`, `jitter_ms`, `timeout_ms`
 in the command, `backoff_ms` and `max_ms` in `retry`, `window_s` in `catch_up`.
@@ -10,21 +10,22 @@ from typing import Annotated, Final, Literal, TypeAlias
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from fencepost.models.calls import Mutation
 from fencepost.models.common import (
     DEFAULT_RETENTION_S,
-    MAX_ATTESTED,
     MAX_CALENDARS,
     MAX_ENDPOINTS,
     MAX_POOLS,
     MAX_RULES,
     MAX_SCHEDULES,
+    Decided,
     Fold,
     Gap,
+    Name,
     NewsKind,
     Overlap,
 )
-from fencepost.models.params import Param, ParamValues
-from fencepost.models.scope import MAX_PATTERNS, RateLimit
+from fencepost.models.params import Param
 from fencepost.worker.protocol.targets import (
     MAX_SECRETS,
     NAME_PATTERN,
@@ -38,12 +39,6 @@ from fencepost.worker.protocol.targets import (
 )
 from fencepost.worker.protocol.targets import Name as SecretId
 
-MAX_BODY_BYTES: Final = 1 << 20
-MAX_ATTEMPT: Final = 2**31 - 1
-
-Name = Annotated[str, Meta(pattern=rf"^{NAME_PATTERN}\Z")]
-RunId = Annotated[str, Meta(min_length=1, max_length=64)]
-Words = Annotated[str, Meta(min_length=1, max_length=1024)]
 CatchUpPolicy: TypeAlias = Literal["latest", "all", "none"]
 
 
@@ -240,230 +235,52 @@ class ApplyBody(Struct, frozen=True, forbid_unknown_fields=True):
     calendars: Annotated[tuple[CalendarBody, ...], Meta(max_length=MAX_CALENDARS)] = ()
 
 
-class ScheduleName(Struct, frozen=True, forbid_unknown_fields=True):
-    """Identifies a schedule or endpoint. Body of POST /v1/delete."""
-
-    namespace: Name
-    name: Name
-
-
-class ManualBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/trigger.
+class PreviewForm(Struct, frozen=True, kw_only=True):
+    """The result of `apply?dry_run=true`, as `namespace/name` and pool names. Nothing is written.
 
     Attributes:
-        overlap: `allow` runs it concurrently with the schedule's unfinished runs, without blocking any.
-        params: values of the schedule's parameters; integers and booleans may be given as strings.
+        differences: the keys that would change, per object.
+        revives: deleted schedules that would be restored, enabled and with their previous ID.
+        pools: pools that would be created or get a different limit.
+        new_pools: pools that would be created.
+        endpoints: endpoints that would be created or changed.
+        new_endpoints: endpoints that would be created.
+        warnings: task calls that some or all workers cannot currently run.
     """
 
-    overlap: Literal["allow"] | None = None
-    params: ParamValues = {}
+    dry_run: Literal[True] = True
+    creates: list[str]
+    changes: list[str]
+    differences: dict[str, list[str]]
+    revives: list[str]
+    unchanged: list[str]
+    pools: list[str]
+    new_pools: list[str]
+    endpoints: list[str] = []
+    new_endpoints: list[str] = []
+    warnings: list[str] = []
 
 
-class EnableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/enable.
+class AppliedSchedule(Struct):
+    """The effect of an apply on one schedule or notification rule."""
 
-    Attributes:
-        catch_up: apply the catch-up policy to occurrences missed while disabled.
-    """
-
-    catch_up: bool = False
-
-
-class DisableBody(ScheduleName, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/disable.
-
-    Attributes:
-        until: when to enable the schedule again, without catch-up; RFC 3339, UTC by default.
-    """
-
-    until: str | None = None
-
-
-class BackfillBody(
-    ScheduleName,
-    frozen=True,
-    forbid_unknown_fields=True,
-    omit_defaults=True,
-    kw_only=True,
-    rename={"first": "from", "last": "to"},
-):
-    """Body of POST /v1/backfill.
-
-    Attributes:
-        first: start of the range, inclusive; RFC 3339, UTC unless it has an offset.
-        last: end of the range, inclusive.
-        dry_run: report the effect on each occurrence without changing anything.
-        include_skipped: also run skipped occurrences that never launched; deliberate skips are left alone.
-        force: also run occurrences that may already have run (pruned, restored, or served by an earlier definition).
-    """
-
-    first: str
-    last: str
-    dry_run: bool = False
-    include_skipped: bool = False
-    force: bool = False
-
-
-class CancelBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/cancel."""
-
-    run_id: RunId
-
-
-class RerunBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/rerun.
-
-    Attributes:
-        succeeded: rerun it even if it succeeded.
-        despite_evidence: why the job has stopped although the last report shows it alive.
-        force: rerun it even if its result was restored from a backup, so that it may have been rerun since.
-    """
-
-    run_id: RunId
-    succeeded: bool = False
-    despite_evidence: Words | None = None
-    force: bool = False
-
-
-class RedeliverBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/redeliver: one run, or an endpoint's failed and missed deliveries since a given time.
-
-    Attributes:
-        endpoint: `NAMESPACE/NAME`; requires `since` (RFC 3339, UTC unless it has an offset).
-        delivered: include successful deliveries.
-        dry_run: report the deliveries without sending them; requires `endpoint`.
-        after: the `cursor` of the previous response, to continue exactly where it stopped.
-    """
-
-    run_id: RunId | None = None
-    endpoint: str | None = None
-    since: str | None = None
-    delivered: bool = False
-    dry_run: bool = False
-    after: Annotated[str, Meta(pattern=r"^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}\Z")] | None = None
-
-
-class EmptyBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/freeze, /v1/unfreeze and /v1/clock/accept: an empty object."""
-
-
-class BackupBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/backup.
-
-    Attributes:
-        voter: the voter that was backed up.
-        applied_index: last log entry included in the backup.
-    """
-
-    voter: Name
-    applied_index: Annotated[int, Meta(ge=1)]
-
-
-class WorkerBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/drain and /v1/undrain: a worker by name."""
-
-    worker: str
-
-
-Digest = Annotated[str, Meta(pattern=r"^[0-9a-f]{64}\Z")]
-"""Hex sha256 of a random 256-bit value, which itself never leaves the host that drew it."""
-
-
-class AddCredentialBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/credentials/add.
-
-    Attributes:
-        invitation: hex SHA-256 of the single-use invitation secret.
-        targets: target patterns that it may schedule, such as `task:billing.*`; null for all.
-        rate_limit: changes per second; null for the default.
-    """
-
+    namespace: str
     name: str
-    role: str
-    invitation: Digest
-    namespaces: list[str] | None = None
-    pools: list[str] | None = None
-    targets: Annotated[list[str], Meta(min_length=1, max_length=MAX_PATTERNS)] | None = None
-    rate_limit: RateLimit | None = None
+    schedule_id: str
+    outcome: Literal["created", "changed", "revived", "unchanged"]
 
 
-class RotateCredentialBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/credentials/rotate; `invitation` as in `AddCredentialBody`."""
-
-    name: str
-    invitation: Digest
-
-
-class RevokeCredentialBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/credentials/revoke; `older` revokes only the token from before the last rotation."""
-
-    name: str
-    older: bool = False
-
-
-class JoinBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/join, sent with the invitation secret as the bearer token.
+class Applied(Decided):
+    """The result of an apply. Pools and endpoints are listed only if they changed.
 
     Attributes:
-        digest: hex SHA-256 of the bearer token that the host will use.
-        host: the host's self-reported name.
-        certificate_request: certificate signing request in PEM, if the cluster uses TLS.
+        warnings: task calls that some or all workers cannot currently run.
     """
 
-    digest: Digest
-    host: Annotated[str, Meta(max_length=255)]
-    certificate_request: Annotated[str, Meta(max_length=4096)] | None = None
+    pools: list[str]
+    endpoints: list[str]
+    schedules: list[AppliedSchedule]
+    warnings: list[str] | UnsetType = UNSET
 
 
-class AttestBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/attest: a named person's statement and evidence that an attempt has stopped.
-
-    Attributes:
-        attempt: attempt number.
-        row_revision: `row_revision` of that attempt as `GET /v1/runs/{id}` showed it.
-        despite_evidence: reason for overriding a last report that the work is still running.
-    """
-
-    run_id: RunId
-    attempt: Annotated[int, Meta(ge=1, le=MAX_ATTEMPT)]
-    attester: Words
-    statement: Words
-    evidence: Words
-    row_revision: Annotated[int, Meta(ge=0, le=2**53)]
-    despite_evidence: Words | None = None
-
-
-class AttestedBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """An attempt covered by an attestation, as listed by `GET /v1/unknown`."""
-
-    run_id: RunId
-    attempt: Annotated[int, Meta(ge=1, le=MAX_ATTEMPT)]
-    row_revision: Annotated[int, Meta(ge=0, le=2**53)]
-
-
-class AttestIncarnationBody(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """Body of POST /v1/attest/incarnation: one attestation for all unconfirmed attempts of a lost worker process.
-
-    Attributes:
-        attempts: exactly what `GET /v1/unknown?worker=…&incarnation=…` listed; anything else is refused.
-        despite_evidence: reason for overriding a last report that some of the work is still running.
-    """
-
-    worker: Annotated[str, Meta(min_length=1, max_length=64)]
-    incarnation: Annotated[str, Meta(min_length=1, max_length=64)]
-    attester: Words
-    statement: Words
-    evidence: Words
-    attempts: Annotated[tuple[AttestedBody, ...], Meta(max_length=MAX_ATTESTED)]
-    despite_evidence: Words | None = None
-
-
-class ReplaceBody(Struct, frozen=True, forbid_unknown_fields=True):
-    """Body of POST /v1/voters/replace.
-
-    Attributes:
-        disk_id: the new disk ID printed by `voter prepare`; defaults to the disk connected to the owner.
-    """
-
-    voter: Annotated[str, Meta(min_length=1, max_length=64)]
-    disk_id: Annotated[str, Meta(pattern=r"^[0-9a-f]{32}\Z")] | None = None
+APPLY: Final = Mutation("/v1/apply", ApplyBody, Applied)

@@ -1,10 +1,8 @@
-"""Typed API calls and their results, independent of the transport."""
+"""Typed results of API calls, independent of the transport."""
 
-from collections.abc import Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Generic, Self, TypeVar
-from urllib.parse import urlencode
+from typing import Any, Generic, TypeVar
 
 import msgspec
 
@@ -19,38 +17,6 @@ class UnexpectedResponse(Failure):
 
     def __init__(self, detail: object) -> None:
         super().__init__(f"unexpected response format ({detail}); use the server's version of fencepost, or --json")
-
-
-@dataclass(frozen=True)
-class Call(Generic[T_co]):
-    """A request and the type of its response. Query parameters that are None or False are omitted."""
-
-    path: str
-    model: type[T_co]
-    query: Mapping[str, str | int | None] = field(default_factory=dict)
-    body: bytes = field(default=b"", repr=False)
-
-    @property
-    def target(self) -> str:
-        """The path with its query string."""
-        query = {
-            name: "true" if value is True else value
-            for name, value in self.query.items()
-            if value is not None and value is not False
-        }
-        return f"{self.path}?{urlencode(query)}" if query else self.path
-
-    def with_query(self, **parameters: str | int | None) -> Self:
-        """Return a copy with added or replaced query parameters."""
-        return replace(self, query={**self.query, **parameters})
-
-
-class Read(Call[T_co]):
-    """A query or dry run. It changes nothing, so any voter may receive it any number of times."""
-
-
-class Change(Call[T_co]):
-    """A mutating request. It needs an idempotency key and is never resent after an unknown outcome."""
 
 
 @dataclass(frozen=True)
