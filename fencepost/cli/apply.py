@@ -9,7 +9,7 @@ import msgspec
 from fencepost.cli import change_text
 from fencepost.cli.differences import differences
 from fencepost.cli.output import Bad
-from fencepost.cli.parser import Commands
+from fencepost.cli.parser import Commands, Group
 from fencepost.cli.shell import Shell, add_change, schedule_name
 from fencepost.client import api
 from fencepost.errors import Exit, Failure, Mistake, Uncertain, Unfitting
@@ -21,7 +21,7 @@ from fencepost.schedules.schedule_set import load_set
 
 def add_apply(commands: Commands) -> None:
     """Register the `apply` command."""
-    apply = add_change(commands, "apply", "Create or update schedules from files, atomically.", _apply)
+    apply = add_change(commands, "apply", "Create or update schedules from files, atomically.", _apply, Group.SCHEDULES)
     several = "schedule file, or - for standard input; repeat to apply several files as one set"
     apply.add_argument("-f", "--file", type=Path, action="append", required=True, metavar="FILE", help=several)
     apply.add_argument(

@@ -8,7 +8,7 @@ from typing import Final
 
 from fencepost import deprecated
 from fencepost.cli import output
-from fencepost.cli.parser import Commands, Parser, between, text_argument
+from fencepost.cli.parser import Commands, Group, Parser, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import Shell, add_change
 from fencepost.client import api
@@ -35,6 +35,7 @@ def add_attest(commands: Commands) -> None:
         "attest",
         "Record a person's confirmation that an attempt has stopped. Requires the recovery role and cannot be undone.",
         _attest,
+        Group.RECOVERY,
     )
     attest.usage = (
         "%(prog)s (RUN N [--row-revision R] | --worker W --incarnation I [--row RUN:N:R ...])"

@@ -7,7 +7,7 @@ from typing import Final
 
 from fencepost.cli import change_text, schedule_text
 from fencepost.cli.logs import finished_attempts, wait_for_first_attempt, wait_for_run
-from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Group, Parser, add_command, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_for_change
 from fencepost.cli.shell import (
     Handler,
@@ -57,7 +57,7 @@ _WAIT: Final = "stream the output until the run finishes; exit with 1 if it fail
 
 def add_changes(commands: Commands) -> None:
     """Register the top-level mutating commands, except `apply` and `attest`."""
-    trigger = _add_schedule_command(commands, "trigger", "Run a schedule once, now.", _trigger)
+    trigger = _add_schedule_command(commands, "trigger", "Run a schedule once, now.", _trigger, Group.RUNS)
     trigger.add_argument(
         "--overlap",
         choices=["allow"],
@@ -67,25 +67,31 @@ def add_changes(commands: Commands) -> None:
         "--param", action="append", metavar="NAME=VALUE", help="set a declared parameter, as NAME=VALUE; repeatable"
     )
     trigger.add_argument("--wait", action="store_true", help=_WAIT)
-    enable = _add_schedule_command(commands, "enable", "Resume a paused schedule.", _enable)
+    enable = _add_schedule_command(commands, "enable", "Resume a paused schedule.", _enable, Group.SCHEDULES)
     enable.add_argument(
         "--catch-up", action="store_true", help="apply the catch-up policy to occurrences missed while paused"
     )
-    disable = _add_schedule_command(commands, "disable", "Pause a schedule. Unfinished runs continue.", _disable)
+    disable = _add_schedule_command(
+        commands, "disable", "Pause a schedule. Unfinished runs continue.", _disable, Group.SCHEDULES
+    )
     disable.add_argument(
         "--until",
         metavar="TIME",
         help="resume without catch-up after a duration such as 2h, or at an ISO 8601 time (default: UTC)",
     )
     description = "Delete a schedule. Unfinished runs continue. Applying the same name restores the schedule."
-    _add_schedule_command(commands, "delete", description, _delete)
+    _add_schedule_command(commands, "delete", description, _delete, Group.SCHEDULES)
     _add_backfill(commands)
     cancel = add_change(
-        commands, "cancel", "Cancel a run. It stays Cancelling until the work is confirmed stopped.", _cancel
+        commands,
+        "cancel",
+        "Cancel a run. It stays Cancelling until the work is confirmed stopped.",
+        _cancel,
+        Group.RUNS,
     )
     cancel.add_argument("run", metavar="RUN", type=text_argument, help=RUN_HELP)
     description = "Start a new attempt of a finished run. Keeps the scheduled time and idempotency key."
-    rerun = add_change(commands, "rerun", description, _rerun)
+    rerun = add_change(commands, "rerun", description, _rerun, Group.RUNS)
     rerun.add_argument("run", metavar="RUN", type=text_argument, help=RUN_HELP)
     rerun.add_argument("--succeeded", action="store_true", help="allow rerunning a run that succeeded")
     rerun.add_argument(
@@ -98,19 +104,19 @@ def add_changes(commands: Commands) -> None:
     description = (
         "Stop launching work in all namespaces. Running jobs continue, report their results and can be cancelled."
     )
-    add_change(commands, "freeze", description, _freeze)
+    add_change(commands, "freeze", description, _freeze, Group.RECOVERY)
     description = "Resume launching work. The catch-up policy applies to occurrences that fell due during the freeze."
-    add_change(commands, "unfreeze", description, _freeze)
+    add_change(commands, "unfreeze", description, _freeze, Group.RECOVERY)
     description = "Stop assigning work to a worker. Its current attempts continue; the command prints their number."
     for name, text in (("drain", description), ("undrain", "Resume assigning work to a drained worker.")):
-        add_change(commands, name, text, _drain).add_argument(
+        add_change(commands, name, text, _drain, Group.CLUSTER).add_argument(
             "worker", metavar="WORKER", type=text_argument, help="worker name"
         )
 
 
 def add_endpoint(commands: Commands) -> None:
     """Add `endpoint enable` and `endpoint delete`."""
-    endpoint = add_command(commands, "endpoint", "Enable or delete a webhook endpoint.")
+    endpoint = add_command(commands, "endpoint", "Enable or delete a webhook endpoint.", Group.WEBHOOKS)
     actions = endpoint.add_subparsers(dest="action", required=True, metavar="ACTION")
     sends = "Resume deliveries to an endpoint. All waiting deliveries become due immediately."
     for name, description in (
@@ -124,7 +130,7 @@ def add_endpoint(commands: Commands) -> None:
 
 def add_notify(commands: Commands) -> None:
     """Add `notify list` and `notify test`."""
-    notify = add_command(commands, "notify", "List or test notification rules.")
+    notify = add_command(commands, "notify", "List or test notification rules.", Group.WEBHOOKS)
     actions = notify.add_subparsers(dest="action", required=True, metavar="ACTION")
     add_read(actions, "list", "List notification rules and undelivered notifications.", _rules)
     test = add_change(actions, "test", "Send a test notification.", _test_rule)
@@ -152,9 +158,9 @@ def _endpoint(arguments: Namespace, shell: Shell) -> Exit:
     return shell.change(arguments, mutation.call(schedule_name(arguments.endpoint, "endpoint")))
 
 
-def _add_schedule_command(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
+def _add_schedule_command(commands: Commands, name: str, description: str, handler: Handler, group: Group) -> Parser:
     """Add a mutating subcommand that takes a schedule's NS/NAME, and return its parser."""
-    command = add_change(commands, name, description, handler)
+    command = add_change(commands, name, description, handler, group)
     command.add_argument("schedule", metavar="NS/NAME", help="schedule name")
     return command
 
@@ -240,6 +246,7 @@ def _add_backfill(commands: Commands) -> None:
         "backfill",
         "Run past occurrences that never launched. Keeps their scheduled times and idempotency keys.",
         _backfill,
+        Group.RUNS,
     )
     add_time_range(backfill)
     description = "also run skipped occurrences; excluded and shadow ones are left alone"
@@ -287,7 +294,7 @@ def _rerun(arguments: Namespace, shell: Shell) -> Exit:
 
 def _add_redeliver(commands: Commands) -> None:
     description = "Send webhooks again. Keeps their scheduled times and idempotency keys, and restarts the deadline."
-    redeliver = add_change(commands, "redeliver", description, _redeliver)
+    redeliver = add_change(commands, "redeliver", description, _redeliver, Group.WEBHOOKS)
     redeliver.add_argument("run", metavar="RUN", nargs="?", type=text_argument, help=f"a finished delivery: {RUN_HELP}")
     redeliver.add_argument(
         "--endpoint", metavar="NS/NAME", help="redeliver this endpoint's failed and missed deliveries; requires --since"
@@ -333,7 +340,7 @@ def _drain(arguments: Namespace, shell: Shell) -> Exit:
 
 def add_clock(commands: Commands) -> None:
     """Add `clock accept`."""
-    clock = add_command(commands, "clock", "Resume scheduling after a clock step.")
+    clock = add_command(commands, "clock", "Resume scheduling after a clock step.", Group.RECOVERY)
     actions = clock.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = (
         "Accept the voters' current time. Use when `status` reports `clock_stepped`. Check the clocks first: "

@@ -16,7 +16,7 @@ from fencepost.cli.help import RootParser, add_examples
 from fencepost.cli.jobs import add_jobs
 from fencepost.cli.listen import add_listen
 from fencepost.cli.logs import add_logs
-from fencepost.cli.parser import Commands, Help, Parser, add_command, between
+from fencepost.cli.parser import Commands, Group, Help, Parser, add_command, between
 from fencepost.cli.reads import add_reads
 from fencepost.cli.shell import DEFAULT_CONFIG
 from fencepost.cli.top import add_top
@@ -39,30 +39,32 @@ def parser() -> Parser:
     top.add_argument("--version", action=_Version, help="print the version")
     commands = top.add_subparsers(dest="command", required=True, metavar="COMMAND", parser_class=Parser)
     _add_one_machine(commands)
+    _add_import(commands)
     _add_init(commands)
     _add_processes(commands)
     add_apply(commands)
     add_validate(commands)
+    add_reads(commands)
+    add_logs(commands)
     add_changes(commands)
     add_attest(commands)
-    add_reads(commands)
     add_jobs(commands)
     add_top(commands)
-    add_logs(commands)
     add_endpoint(commands)
-    add_notify(commands)
     add_listen(commands)
+    add_notify(commands)
     add_clock(commands)
     add_credentials(commands)
-    add_backup(commands)
-    _add_import(commands)
+    _add_join(commands)
     _add_completion(commands)
     _add_calendar(commands)
     _add_voter(commands)
     _add_restore(commands)
     _add_grow(commands)
     _add_migrate(commands)
+    add_backup(commands)
     _add_doctor(commands)
+    _add_console(commands)
     _add_mcp(commands)
     add_examples(top)
     return top
@@ -86,7 +88,7 @@ def _add_one_machine(commands: Commands) -> None:
         ("dev", "Run a schedule file on this machine and print each result."),
         ("up", "Run a schedule file on this machine as a service. Like `dev`, without the live output."),
     ):
-        command = add_command(commands, name, f"{description} {reloads}")
+        command = add_command(commands, name, f"{description} {reloads}", Group.START)
         command.add_argument("file", metavar="FILE", type=Path, help="schedule file (TOML)")
         command.add_argument(
             "--data", metavar="DIR", type=Path, help="data directory (default: .fencepost next to FILE)"
@@ -101,7 +103,7 @@ def _add_tasks(command: Parser) -> None:
 
 
 def _add_init(commands: Commands) -> None:
-    init = add_command(commands, "init", "Create the configuration and credentials of a new cluster.")
+    init = add_command(commands, "init", "Create the configuration and credentials of a new cluster.", Group.CLUSTER)
     init.add_argument("folder", metavar="DIR", type=Path, help="cluster directory; must be new or empty")
     init.add_argument("--voters", type=int, choices=VOTERS, default=3, help="number of voters (default: 3)")
     init.add_argument(
@@ -134,11 +136,11 @@ def _add_init(commands: Commands) -> None:
 
 
 def _add_processes(commands: Commands) -> None:
-    """Register the `runner`, `worker`, `console` and `join` commands."""
+    """Register the `runner` and `worker` commands."""
     description = "Run a voter and its scheduler. Also accepts commands on standard input, unless that is /dev/null."
-    runner = add_command(commands, "runner", description)
+    runner = add_command(commands, "runner", description, Group.CLUSTER)
     runner.add_argument("--config", type=Path, required=True, metavar="FILE", help="voter configuration (nodeN.toml)")
-    process = add_command(commands, "worker", "Run a worker, or invite a new one.")
+    process = add_command(commands, "worker", "Run a worker, or invite a new one.", Group.CLUSTER)
     process.add_argument("--config", type=Path, metavar="FILE", help="worker configuration; required to run a worker")
     process.add_argument(
         "--hand-over",
@@ -158,12 +160,20 @@ def _add_processes(commands: Commands) -> None:
         ),
     )
     add_worker_actions(process)
+
+
+def _add_console(commands: Commands) -> None:
     description = "Serve the web console. Users sign in with their own credentials."
-    console = add_command(commands, "console", description)
+    console = add_command(commands, "console", description, Group.MONITOR)
     console.add_argument(
         "--config", type=Path, required=True, metavar="FILE", help="console configuration (console.toml)"
     )
-    join = add_command(commands, "join", "Redeem an invitation on this host. Reads the invitation from standard input.")
+
+
+def _add_join(commands: Commands) -> None:
+    join = add_command(
+        commands, "join", "Redeem an invitation on this host. Reads the invitation from standard input.", Group.ACCESS
+    )
     join.add_argument(
         "folder", metavar="DIR", type=Path, help="directory to write; must be new, empty or from an earlier join"
     )
@@ -171,7 +181,7 @@ def _add_processes(commands: Commands) -> None:
 
 def _add_import(commands: Commands) -> None:
     description = "Convert cron, systemd, Kubernetes or dkron jobs. Prints a schedule file. Works offline."
-    other = add_command(commands, "import", description)
+    other = add_command(commands, "import", description, Group.START)
     sources = "output of `crontab -l`, `systemctl cat A.timer A.service`, `kubectl get cronjobs -A -o yaml` or dkron's /v1/jobs"
     other.add_argument(
         "file",
@@ -216,12 +226,14 @@ def _add_import(commands: Commands) -> None:
 
 def _add_completion(commands: Commands) -> None:
     description = "Print a shell completion script. Completes commands, options, files and schedule names."
-    completion = add_command(commands, "completion", description)
+    completion = add_command(commands, "completion", description, Group.START)
     completion.add_argument("shell", choices=("bash", "zsh", "fish"), help="shell to generate the script for")
 
 
 def _add_calendar(commands: Commands) -> None:
-    calendar = add_command(commands, "calendar", "Generate date lists for schedules to exclude. Works offline.")
+    calendar = add_command(
+        commands, "calendar", "Generate date lists for schedules to exclude. Works offline.", Group.SCHEDULES
+    )
     actions = calendar.add_subparsers(dest="action", required=True, metavar="ACTION")
     write = add_command(actions, "write", "Print a country's public holidays. Requires the `holidays` extra.")
     write.add_argument("country", metavar="COUNTRY", help="ISO 3166 code, such as DE")
@@ -231,7 +243,7 @@ def _add_calendar(commands: Commands) -> None:
 
 def _add_voter(commands: Commands) -> None:
     """Register `voter prepare` and `voter replace`."""
-    voter = add_command(commands, "voter", "Replace a voter's lost disk.")
+    voter = add_command(commands, "voter", "Replace a voter's lost disk.", Group.RECOVERY)
     actions = voter.add_subparsers(dest="action", required=True, metavar="ACTION")
     prepare = add_command(
         actions, "prepare", "Create an empty data directory for the voter. Run this on the voter's host."
@@ -247,7 +259,7 @@ def _add_restore(commands: Commands) -> None:
         "Rebuild all voters from a backup. Refuses while any old voter responds. You must attest that all old "
         "voters are permanently gone."
     )
-    restore = add_command(commands, "restore", description)
+    restore = add_command(commands, "restore", description, Group.RECOVERY)
     restore.add_argument("backup", metavar="BACKUP", type=Path, help="file written by `fencepost backup`")
     restore.add_argument("folder", metavar="DIR", type=Path, help="cluster directory created by `fencepost init`")
     add_statement(restore)
@@ -263,7 +275,7 @@ def _add_grow(commands: Commands) -> None:
     description = (
         "Convert a stopped single voter into a three-voter cluster. Keeps all data. Safe to repeat if interrupted."
     )
-    grow = add_command(commands, "grow", description)
+    grow = add_command(commands, "grow", description, Group.CLUSTER)
     where = f"cluster directory (default: {FOLDER}, as created by `fencepost dev`)"
     grow.add_argument("folder", metavar="DIR", type=Path, nargs="?", default=Path(FOLDER), help=where)
     description = "address of a voter; enables TLS. Give all three, or none to keep them on this machine"
@@ -276,12 +288,14 @@ def _add_migrate(commands: Commands) -> None:
         " the old ones. Safe to repeat if interrupted. See docs/how-to/upgrade-from-052dd86.md."
     )
     where = "cluster directory, with the configuration of at least one voter"
-    add_command(commands, "migrate", description).add_argument("folder", metavar="DIR", type=Path, help=where)
+    add_command(commands, "migrate", description, Group.CLUSTER).add_argument(
+        "folder", metavar="DIR", type=Path, help=where
+    )
 
 
 def _add_doctor(commands: Commands) -> None:
     description = "Diagnose problems on this host and suggest fixes. Changes nothing. Exits with 1 if a check fails."
-    doctor = add_command(commands, "doctor", description)
+    doctor = add_command(commands, "doctor", description, Group.MONITOR)
     doctor.add_argument(
         "--config",
         type=Path,
@@ -299,7 +313,7 @@ def _add_mcp(commands: Commands) -> None:
     description = (
         "Serve MCP tools to AI agents on standard input and output. Read-only by default. Requires the `mcp` extra."
     )
-    mcp = add_command(commands, "mcp", description)
+    mcp = add_command(commands, "mcp", description, Group.MONITOR)
     mcp.add_argument(
         "--config",
         type=Path,

@@ -7,7 +7,7 @@ from typing import Final
 
 from fencepost.cli.issue import add_issue_arguments, issue
 from fencepost.cli.output import Bad, Page, Table
-from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Group, Parser, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
 from fencepost.client.formatting import plural
@@ -36,9 +36,13 @@ USER_ROLES: Final = ("operator", "recovery", "viewer")
 def add_credentials(commands: Commands) -> None:
     """Add `credentials` and `credential`."""
     add_read(
-        commands, "credentials", "List credentials with their roles, pools and creators. Never prints tokens.", _list
+        commands,
+        "credentials",
+        "List credentials with their roles, pools and creators. Never prints tokens.",
+        _list,
+        Group.ACCESS,
     )
-    credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.")
+    credential = add_command(commands, "credential", "Add, rotate or revoke credentials cluster-wide.", Group.ACCESS)
     actions = credential.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = "Invite a person or program. Redeem the invitation with `fencepost join` on a voter's host."
     new = add_change(actions, "add", description, _add)

@@ -1,24 +1,9 @@
 """The layout of `fencepost --help`: commands grouped by task, and usage examples."""
 
 import textwrap
-from types import MappingProxyType
 from typing import Final
 
-from fencepost.cli.parser import Parser, summary
-
-GROUPS: Final = MappingProxyType(
-    {
-        "Get started": ("dev", "up", "import", "validate", "schema", "completion"),
-        "Manage schedules": ("apply", "schedules", "next", "enable", "disable", "delete", "calendar"),
-        "Run and inspect jobs": ("trigger", "runs", "show", "logs", "why", "cancel", "rerun", "backfill"),
-        "One-off jobs": ("jobs", "job"),
-        "Webhooks and notifications": ("endpoints", "endpoint", "deliveries", "redeliver", "webhook", "notify"),
-        "Monitor": ("status", "top", "events", "doctor", "console", "mcp"),
-        "Operate a cluster": ("init", "runner", "worker", "drain", "undrain", "grow", "migrate", "backup"),
-        "Manage access": ("credentials", "credential", "join"),
-        "Recover from incidents": ("freeze", "unfreeze", "unknown", "attest", "clock", "voter", "restore"),
-    }
-)
+from fencepost.cli.parser import Group, Parser, summary
 
 EXAMPLES: Final = (
     "dev schedules.toml",
@@ -63,11 +48,16 @@ class RootParser(Parser):
         summaries = {each.prog.split()[-1]: summary(each.description or "") for each in self.commands}
         groups = [
             "\n".join([f"{title}:", *(f"  {name:<13}{summaries[name]}" for name in names)])
-            for title, names in GROUPS.items()
+            for title, names in commands_by_group(self).items()
         ]
         hint = f"Run `{self.prog} COMMAND --help` for options and examples."
         exit_codes = textwrap.fill(self.epilog or "", width=79)
         return "\n\n".join([self.format_usage().rstrip(), self.description or "", *groups, hint, exit_codes]) + "\n"
+
+
+def commands_by_group(root: Parser) -> dict[Group, list[str]]:
+    """Return the names of each group's commands, in the order of registration."""
+    return {group: [each.prog.split()[-1] for each in root.commands if each.group is group] for group in Group}
 
 
 def add_examples(root: Parser) -> None:

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from msgspec.structs import asdict
 
 from fencepost.cli import output
-from fencepost.cli.parser import Commands, add_command, text_argument
+from fencepost.cli.parser import Commands, Group, add_command, text_argument
 from fencepost.cli.shell import Shell, add_change, add_read
 from fencepost.client import api
 from fencepost.config.nearest import quoted
@@ -18,12 +18,12 @@ from fencepost.runner.ids import NAME
 
 def add_jobs(commands: Commands) -> None:
     """Register `jobs`, `job show` and `job cancel`."""
-    listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs)
+    listing = add_read(commands, "jobs", "List one-off jobs by namespace and ID.", _list_jobs, Group.JOBS)
     listing.add_argument("--namespace", metavar="NS", type=text_argument, help="show only this namespace")
     listing.add_argument("--prefix", metavar="TEXT", type=text_argument, help="show only IDs that start with this")
     states = [SCHEDULED, *(state.value for state in RunState)]
     listing.add_argument("--state", type=str.capitalize, choices=states, help="show only jobs in this state")
-    job = add_command(commands, "job", "Show or cancel a one-off job.")
+    job = add_command(commands, "job", "Show or cancel a one-off job.", Group.JOBS)
     actions = job.add_subparsers(dest="action", required=True, metavar="ACTION")
     cancels = "Cancel a job. If it has launched, it stays Cancelling until the work is confirmed stopped."
     for command in (

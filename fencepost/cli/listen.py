@@ -9,7 +9,7 @@ from typing import Final
 
 import msgspec
 
-from fencepost.cli.parser import Commands, add_command, text_argument
+from fencepost.cli.parser import Commands, Group, add_command, text_argument
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
 from fencepost.client.records import first_due, schedule_of
@@ -37,7 +37,7 @@ _UNUSED_BINDING_FIELDS: Final = (
 
 def add_listen(commands: Commands) -> None:
     """Register the `webhook listen` command."""
-    webhook = add_command(commands, "webhook", "Test a webhook receiver during development.")
+    webhook = add_command(commands, "webhook", "Test a webhook receiver during development.", Group.WEBHOOKS)
     actions = webhook.add_subparsers(dest="action", required=True, metavar="ACTION")
     description = "Forward copies of new deliveries to your receiver. Deliveries to the real endpoints are unaffected."
     listen = add_read(actions, "listen", description, _listen)

@@ -11,7 +11,7 @@ from typing import Final
 
 from fencepost.cli.job_output import escape_controls
 from fencepost.cli.output import cell
-from fencepost.cli.parser import Commands, between, text_argument
+from fencepost.cli.parser import Commands, Group, between, text_argument
 from fencepost.cli.run_lookup import resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
@@ -30,7 +30,7 @@ MAX_SUMMARY_CHARS: Final = 300  # of output in an attempt's summary line
 
 def add_logs(commands: Commands) -> None:
     """Register the `logs` command."""
-    logs = add_read(commands, "logs", "Print the output of a running or finished job.", _logs)
+    logs = add_read(commands, "logs", "Print the output of a running or finished job.", _logs, Group.RUNS)
     which = "run ID or its last 8 digits, or a schedule name for its latest started run"
     logs.add_argument("run", metavar="RUN|NS/NAME", type=text_argument, help=which)
     logs.add_argument("-f", "--follow", action="store_true", help="stream the output until the job finishes")

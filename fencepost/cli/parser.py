@@ -3,6 +3,7 @@
 import argparse
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from enum import StrEnum
 from types import MappingProxyType
 from typing import Any, Final, NoReturn, TypeAlias
 
@@ -25,6 +26,20 @@ SYNONYMS: Final = MappingProxyType(
     }
 )
 """Other tools' names for our commands. Matching by spelling would suggest the wrong command for each."""
+
+
+class Group(StrEnum):
+    """The headings of `fencepost --help`, in order."""
+
+    START = "Get started"
+    SCHEDULES = "Manage schedules"
+    RUNS = "Run and inspect jobs"
+    JOBS = "One-off jobs"
+    WEBHOOKS = "Webhooks and notifications"
+    MONITOR = "Monitor"
+    CLUSTER = "Operate a cluster"
+    ACCESS = "Manage access"
+    RECOVERY = "Recover from incidents"
 
 
 class Help(Exception):  # not an error
@@ -57,6 +72,7 @@ class Parser(argparse.ArgumentParser):
         super().__init__(**settings)
         self.register("action", None, _StoreOnce)
         self.examples: Sequence[str] = ()
+        self.group: Group | None = None
 
     def format_help(self) -> str:
         """Return the help text, followed by the examples, which must not be wrapped."""
@@ -188,9 +204,11 @@ def _with_value(option: str, value: str) -> list[str]:
 Commands: TypeAlias = "argparse._SubParsersAction[Parser]"  # noqa: SLF001  # it has no public name
 
 
-def add_command(commands: Commands, name: str, description: str) -> Parser:
-    """Add a command; command lists show the first sentence of its description."""
-    return commands.add_parser(name, help=summary(description), description=description)
+def add_command(commands: Commands, name: str, description: str, group: Group | None = None) -> Parser:
+    """Add a command; command lists show the first sentence of its description. Top-level commands need a `group`."""
+    command = commands.add_parser(name, help=summary(description), description=description)
+    command.group = group
+    return command
 
 
 def summary(description: str) -> str:

@@ -7,7 +7,7 @@ from typing import Final, get_args
 
 from fencepost.cli import run_text, schedule_text, status_text
 from fencepost.cli.next import explain_occurrences, is_schedule, next_occurrences, parse_timing, query_time_ms
-from fencepost.cli.parser import Commands, between, text_argument
+from fencepost.cli.parser import Commands, Group, between, text_argument
 from fencepost.cli.run_lookup import RUN_HELP, resolve_run_id
 from fencepost.cli.shell import Shell, add_read, full_name
 from fencepost.client import api
@@ -27,10 +27,16 @@ _CRON_OPTIONS: Final = ("tz", "dst_gap", "dst_fold", "exclude")
 
 def add_reads(commands: Commands) -> None:
     """Register the read-only commands."""
-    add_read(commands, "status", "Show cluster health, voters, workers and open problems.", _status)
-    add_read(commands, "schedules", "List schedules with their next run, last result and health.", _schedules)
-    add_read(commands, "endpoints", "List webhook endpoints with their health and backlog.", _endpoints)
-    runs = add_read(commands, "runs", "List runs and skipped occurrences, newest first.", _runs)
+    add_read(commands, "status", "Show cluster health, voters, workers and open problems.", _status, Group.MONITOR)
+    add_read(
+        commands,
+        "schedules",
+        "List schedules with their next run, last result and health.",
+        _schedules,
+        Group.SCHEDULES,
+    )
+    add_read(commands, "endpoints", "List webhook endpoints with their health and backlog.", _endpoints, Group.WEBHOOKS)
+    runs = add_read(commands, "runs", "List runs and skipped occurrences, newest first.", _runs, Group.RUNS)
     runs.add_argument("--schedule", metavar="NS/NAME", help="show only this schedule")
     runs.add_argument(
         "--not", dest="without", action="append", metavar="NS/NAME", help="exclude this schedule; repeatable"
@@ -42,10 +48,10 @@ def add_reads(commands: Commands) -> None:
     runs.add_argument(
         "--state", type=str.capitalize, choices=[state.value for state in RunState], help="show only runs in this state"
     )
-    events = add_read(commands, "events", "Show the audit log, newest first.", _events)
+    events = add_read(commands, "events", "Show the audit log, newest first.", _events, Group.MONITOR)
     events.add_argument("--run", metavar="RUN", type=text_argument, help=f"show only this run: {RUN_HELP}")
     description = "List undelivered webhooks and their last responses."
-    deliveries = add_read(commands, "deliveries", description, _deliveries)
+    deliveries = add_read(commands, "deliveries", description, _deliveries, Group.WEBHOOKS)
     deliveries.add_argument("--endpoint", metavar="NS/NAME", help="show only this endpoint")
     states = [state.value for state in RunState if state not in {RunState.UNKNOWN, RunState.QUIESCED}]
     description = "show deliveries in this state, delivered or not"
@@ -64,25 +70,33 @@ def add_reads(commands: Commands) -> None:
         "Show a run, or the definition of a schedule or endpoint. Definitions are printed in the format that "
         "`apply` reads."
     )
-    show = add_read(commands, "show", description, _show)
+    show = add_read(commands, "show", description, _show, Group.RUNS)
     show.add_argument(
         "run",
         metavar="RUN|NS/NAME",
         type=text_argument,
         help="run ID or its last 8 digits, or a schedule or endpoint name",
     )
-    unknown = add_read(
-        commands, "unknown", "List attempts that are not confirmed stopped. Recovery staff can attest them.", _unknown
-    )
-    unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
-    unknown.add_argument("--incarnation", metavar="I", type=text_argument, help="show only this worker incarnation")
+    _add_unknown(commands)
     _add_why(commands)
     _add_next(commands)
 
 
+def _add_unknown(commands: Commands) -> None:
+    unknown = add_read(
+        commands,
+        "unknown",
+        "List attempts that are not confirmed stopped. Recovery staff can attest them.",
+        _unknown,
+        Group.RECOVERY,
+    )
+    unknown.add_argument("--worker", metavar="W", type=text_argument, help="show only this worker")
+    unknown.add_argument("--incarnation", metavar="I", type=text_argument, help="show only this worker incarnation")
+
+
 def _add_why(commands: Commands) -> None:
     description = "Explain why each occurrence did or did not run. Reports it as run, blocked, skipped, missed, disabled or pruned."
-    why = add_read(commands, "why", description, _why)
+    why = add_read(commands, "why", description, _why, Group.RUNS)
     why.add_argument("schedule", metavar="NS/NAME", help="schedule name")
     description = (
         "start of the range: today, yesterday, a duration ago (18h) or a timestamp (UTC unless it has an offset)"
@@ -183,7 +197,7 @@ def _why(arguments: Namespace, shell: Shell) -> Exit:
 
 def _add_next(commands: Commands) -> None:
     description = "List the next occurrences of a schedule or cron expression. A cron expression is evaluated offline."
-    upcoming = add_read(commands, "next", description, _next)
+    upcoming = add_read(commands, "next", description, _next, Group.SCHEDULES)
     upcoming.add_argument("schedule", metavar="NS/NAME|CRON", help="schedule name or cron expression")
     upcoming.add_argument(
         "-n", type=between(1, MAX_OCCURRENCES), default=5, metavar="N", help="number of occurrences (default: 5)"

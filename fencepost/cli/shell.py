@@ -12,7 +12,7 @@ from msgspec import Struct, to_builtins
 
 from fencepost.cli import change_text, output
 from fencepost.cli.next import parse_time_ms
-from fencepost.cli.parser import Commands, Parser, add_command, text_argument
+from fencepost.cli.parser import Commands, Group, Parser, add_command, text_argument
 from fencepost.client.results import Result
 from fencepost.client.sync import Client
 from fencepost.config.nearest import quoted
@@ -157,9 +157,9 @@ Handler: TypeAlias = Callable[[Namespace, Shell], Exit]
 """Runs a command; raises Mistake, Failure, Uncertain or Unwritten."""
 
 
-def add_read(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
+def add_read(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
     """Add a command that changes nothing."""
-    command = add_client(commands, name, description, handler)
+    command = add_client(commands, name, description, handler, group)
     add_output_options(command)
     return command
 
@@ -172,9 +172,9 @@ def add_output_options(command: Parser, description: str = "") -> None:
     )
 
 
-def add_change(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
+def add_change(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
     """Add a mutating command, with `--key` and `--because`."""
-    command = add_client(commands, name, description, partial(_change, handler))
+    command = add_client(commands, name, description, partial(_change, handler), group)
     command.add_argument(
         "--key", metavar="K", help="idempotency key, to retry a change whose outcome is unknown (default: a new key)"
     )
@@ -195,9 +195,9 @@ def add_time_range(command: Parser) -> None:
         command.add_argument(f"--{name}", dest=description, required=True, metavar="ISO", help=text)
 
 
-def add_client(commands: Commands, name: str, description: str, handler: Handler) -> Parser:
+def add_client(commands: Commands, name: str, description: str, handler: Handler, group: Group | None = None) -> Parser:
     """Add a command that calls the API, with `--config`."""
-    command = add_command(commands, name, description)
+    command = add_command(commands, name, description, group)
     command.set_defaults(do=handler)
     command.add_argument(
         "--config",

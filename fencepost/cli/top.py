@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Final
 
 from fencepost.cli.output import Bad, Page, Part, RelativeTime, Table, parse_time
-from fencepost.cli.parser import Commands
+from fencepost.cli.parser import Commands, Group
 from fencepost.cli.run_text import RUN_HEADINGS, run_row
 from fencepost.cli.shell import Shell, add_client
 from fencepost.cli.status_text import headline
@@ -41,7 +41,7 @@ class Snapshot:
 
 def add_top(commands: Commands) -> None:
     """Register the `top` command."""
-    top = add_client(commands, "top", "Watch problems and running, upcoming and finished jobs.", _top)
+    top = add_client(commands, "top", "Watch problems and running, upcoming and finished jobs.", _top, Group.MONITOR)
     top.add_argument("--local", action="store_true", help="show times in the local time zone instead of UTC")
 
 

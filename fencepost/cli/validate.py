@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 
 from fencepost.cli.output import Table, as_json, plain
-from fencepost.cli.parser import Commands, add_command
+from fencepost.cli.parser import Commands, Group, add_command
 from fencepost.schedules.validation import Report
 
 
@@ -15,11 +15,11 @@ def add_validate(commands: Commands) -> None:
         "Check schedule files without a cluster. Prints the next occurrence of each schedule. Exits with 0 if the "
         "files are valid and 2 otherwise."
     )
-    validate = add_command(commands, "validate", description)
+    validate = add_command(commands, "validate", description, Group.START)
     files = "schedule file, or - for standard input; several files are checked as one set"
     validate.add_argument("file", metavar="FILE", type=Path, nargs="+", help=files)
     validate.add_argument("--json", action="store_true", help="print JSON")
-    add_command(commands, "schema", "Print the JSON Schema of schedule files, for editors. Works offline.")
+    add_command(commands, "schema", "Print the JSON Schema of schedule files, for editors. Works offline.", Group.START)
 
 
 def format_report(report: Report, *, json: bool) -> str:

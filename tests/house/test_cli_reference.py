@@ -19,7 +19,7 @@ def test_reference_is_current():
 
 def test_help_lists_every_command_once():
     listed = re.findall(r"^  (\S+) ", ROOT.format_help(), re.MULTILINE)
-    assert sorted(listed) == sorted(each.prog.split()[-1] for each in ROOT.commands), "see GROUPS in cli/help.py"
+    assert sorted(listed) == sorted(each.prog.split()[-1] for each in ROOT.commands), "register it with a Group"
 
 
 def test_command_list_fits_80_columns():
