@@ -29,6 +29,17 @@ _NEWEST_RESULTS: Final = (
 )
 
 
+def page_condition(namespaces: Collection[str] | None, after: tuple[str, str]) -> tuple[str, list[str]]:
+    """Return the SQL condition and parameters for names after `after` in `namespaces` (None for all)."""
+    later = "(namespace, name) > (?, ?)"
+    if namespaces is None:
+        return later, list(after)
+    first, last = min(namespaces, default=""), max(namespaces, default="")
+    # Without the unary plus, SQLite treats a single namespace as a constant and sorts all its rows for every page.
+    condition = f"{later} AND namespace <= ? AND +{_namespace_condition(namespaces)}"
+    return condition, [*max(after, (first, "")), last, *sorted(namespaces)]
+
+
 def page(
     db: sqlite3.Connection,
     *,
@@ -49,14 +60,11 @@ def page(
         match: a substring of NAMESPACE/NAME.
     """
     kind = "listens > 0" if rules else "listens = 0"  # matches the partial index
-    where = ["deleted_ms IS NULL", kind, "(namespace, name) > (?, ?)", *([] if only is None else [_FILTERS[only]])]
-    values: list[object] = list(after)
+    remaining, values = page_condition(namespaces, after)
+    where = ["deleted_ms IS NULL", kind, remaining, *([] if only is None else [_FILTERS[only]])]
     if match:
         where.append(_MATCH)
         values.append(match)
-    if namespaces is not None:
-        where.append(_namespace_condition(namespaces))
-        values += sorted(namespaces)
     # Without the hint, a namespace filter makes SQLite scan that namespace's one-off jobs.
     table = "schedules" if rules or only == "troubled" else "schedules INDEXED BY schedules_listed"
     found = f"SELECT {SCHEDULE_COLUMNS} FROM {table} WHERE {' AND '.join(where)} ORDER BY namespace, name LIMIT ?"

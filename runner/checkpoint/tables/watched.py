@@ -8,6 +8,8 @@ from typing import Final
 
 from msgspec import Struct
 
+from fencepost.runner.checkpoint.tables.schedule_lists import page_condition
+
 _EXPECTED: Final = (
     "CASE WHEN enabled AND well_ms IS NOT NULL AND NOT IFNULL(json_extract(spec, '$.shadow'), 0)"
     " THEN well_ms + 1000 * json_extract(spec, '$.expect_s') END"
@@ -55,9 +57,9 @@ def by_name(
     db: sqlite3.Connection, namespaces: Collection[str] | None, after: tuple[str, str], limit: int
 ) -> list[Watched]:
     """Return a page of schedules, ordered by namespace and name."""
-    among, values = _namespace_filter(namespaces)
-    where = f"deleted_ms IS NULL AND listens = 0 AND (namespace, name) > (?, ?){among}"
-    return _select(db, where, (*after, *values, limit), "INDEXED BY schedules_listed")  # others include one-off jobs
+    remaining, values = page_condition(namespaces, after)
+    where = f"deleted_ms IS NULL AND listens = 0 AND {remaining}"
+    return _select(db, where, (*values, limit), "INDEXED BY schedules_listed")  # others include one-off jobs
 
 
 def unhealthy(db: sqlite3.Connection, namespaces: Collection[str] | None, limit: int) -> list[Watched]:
