@@ -253,4 +253,5 @@ def _excluded_until_ms(exclusions: Exclusions, tz: tzinfo, at_ms: int) -> int:
 
 
 def _wall_time_s(at_ms: int, tz: tzinfo) -> int:
+    """Return the local time in `tz` at `at_ms`, as seconds since local 1970-01-01."""
     return at_ms // 1000 + offset_s(tz, at_ms // 1000)

@@ -293,6 +293,7 @@ def _build_preview(
 
 
 def _differs(spec: EndpointSpec, sent_to: Mapping[tuple[str, str], Endpoint]) -> bool:
+    """Return whether an endpoint is new, or its settings or concurrency limit differ from the stored ones."""
     row = sent_to.get((spec.namespace, spec.name))
     return row is None or (row.spec, row.places) != (spec.spec, spec.places)
 
@@ -341,14 +342,17 @@ def _outcome(spec: ScheduleSpec, row: Schedule | None) -> str:
 
 
 def _stored_schedules(db: sqlite3.Connection, what: Definitions) -> list[Schedule | None]:
+    """Return the stored row, or None, for each schedule in `what`, in order."""
     return [queries.schedule_named(db, each.namespace, each.name) for each in what.schedules]
 
 
 def _title(spec: ScheduleSpec) -> str:
+    """Return `schedule NAMESPACE/NAME`, for error messages."""
     return f"schedule {spec.namespace}/{spec.name}"
 
 
 def _problem(unusable: InvalidItem) -> Problem:
+    """Convert an invalid definition to a 422 Problem."""
     return Problem(422, "Unprocessable Content", str(unusable), "not_done")
 
 
@@ -366,6 +370,7 @@ def _require_unique(kind: str, names: Sequence[str]) -> None:
 
 
 def _require_in_range(thing: str, key: str, value: int) -> None:
+    """Raise InvalidItem if `value` exceeds MOST. No lower bound is checked."""
     if value > MOST:
         raise InvalidItem(thing, f"{key} {value} is too large; the maximum is {MOST}")
 

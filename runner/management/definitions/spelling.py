@@ -189,6 +189,7 @@ def _nested_structs(struct: type[Struct]) -> dict[str, type[Struct] | None]:
 
 
 def _struct_in(info: inspect.Type) -> type[Struct] | None:
+    """Return the first Struct class in a type, looking inside tuples and unions, or None."""
     match info:
         case inspect.StructType(cls=struct):
             return struct
