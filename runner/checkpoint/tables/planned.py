@@ -16,7 +16,7 @@ _AMONG: Final = f"FROM schedules INDEXED BY schedules_planned WHERE {PLANNED} AN
 _NEXT: Final = f"SELECT {PLANS} {_AMONG} > ? ORDER BY {PLANS} LIMIT 1"
 _JOBS: Final = "FROM schedules INDEXED BY jobs_planned WHERE listens < 0"
 _NEXT_OF_JOBS: Final = f"SELECT {PLANS} {_JOBS} AND {PLANS} > ? ORDER BY {PLANS} LIMIT 1"
-_OF_PLACE: Final = f"SELECT name, digest {_AMONG} = ? AND NOT IFNULL(json_extract(spec, '$.shadow'), 0) LIMIT ?"
+_BY_SCOPE: Final = f"SELECT name, digest {_AMONG} = ? AND NOT IFNULL(json_extract(spec, '$.shadow'), 0) LIMIT ?"
 
 
 class Planned(Struct, frozen=True, gc=False):
@@ -50,6 +50,6 @@ def task_schedules(db: sqlite3.Connection, most: int) -> Iterator[tuple[Planned,
     for place in _distinct_scopes(db, _NEXT):
         if place.kind == "task" and most > 0:
             of = f"{place.pool}/{place.kind}/{place.namespace}"
-            rows = db.execute(_OF_PLACE, (of, most)).fetchall()
+            rows = db.execute(_BY_SCOPE, (of, most)).fetchall()
             most -= len(rows)
             yield from ((place, name, digest) for name, digest in rows)

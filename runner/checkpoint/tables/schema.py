@@ -224,7 +224,7 @@ _STORE: Final = (
     "INSERT INTO stored (namespace, definitions, bytes) VALUES ({row}.namespace, {definitions}, {bytes}) ON CONFLICT (namespace)"
     " DO UPDATE SET definitions = definitions + excluded.definitions, bytes = bytes + excluded.bytes;"
 )
-_LIVES: Final = {"schedules": "({row}.deleted_ms IS NULL)", "endpoints": "1"}
+_IS_LIVE: Final = {"schedules": "({row}.deleted_ms IS NULL)", "endpoints": "1"}
 _DEFINED: Final = {
     "INSERT": ("NEW", "{new}", "LENGTH(NEW.spec)"),
     "UPDATE": ("NEW", "{new} - {old}", "LENGTH(NEW.spec) - LENGTH(OLD.spec)"),
@@ -242,7 +242,7 @@ _TRIGGERS: Final = tuple(
         row=row, bytes=size, definitions=count.format(new=lives.format(row="NEW"), old=lives.format(row="OLD"))
     )
     + " END"
-    for table, lives in _LIVES.items()
+    for table, lives in _IS_LIVE.items()
     for event, (row, count, size) in _DEFINED.items()
 )
 

@@ -96,13 +96,13 @@ def _workers(db: sqlite3.Connection, owner: Owner) -> list[WorkerForm]:
             denied_pools=sorted(each.denied_pools),
             takes_nothing=each.takes_nothing,
             pools=None if each.pools is None else sorted(each.pools),
-            places=[] if each.places is None else _places(each.places, each.taken),
+            places=[] if each.places is None else _slot_usage(each.places, each.taken),
         )
         for each in owner.workers()
     ]
 
 
-def _places(places: Places, taken: Sequence[Taken]) -> list[PlacesForm]:
+def _slot_usage(places: Places, taken: Sequence[Taken]) -> list[PlacesForm]:
     """Return a worker's used and total slots per target kind, then per limited pool."""
     found = []
     for kind in (*sorted(places.kinds), None):
