@@ -184,7 +184,7 @@ def _in_order(schedule: Schedule, op: Materialise) -> Iterable[Missed | _Due] | 
     longest_ms = schedule.spec.jitter_ms
     if not all(0 <= start_ms - at_ms <= longest_ms for at_ms, start_ms in zip(op.due, op.starts_ms, strict=False)):
         return None
-    due = map(_Due, op.due, starts, (n < op.caught_up for n in range(len(op.due))))
+    due: Iterable[Missed | _Due] = map(_Due, op.due, starts, (n < op.caught_up for n in range(len(op.due))))
     if not op.missed:
         ascends = all(map(lt, (op.after_ms, *op.due), (*op.due, op.until_ms + 1)))
         return due if ascends else None
