@@ -80,7 +80,9 @@ class RateLimiter:
         self._left[name] = (left - 1 if left >= 1 else left), mono_s
         if left < 1:
             wait_s = ceil((1 - left) / per_s)
-            detail = f"Rate limit: {name!r} requested more than {burst:.0f} changes in a short time; retry in {wait_s} s."
+            detail = (
+                f"Rate limit: {name!r} requested more than {burst:.0f} changes in a short time; retry in {wait_s} s."
+            )
             raise Problem(429, "Too Many Requests", detail, "not_done", retry_after_s=wait_s)
 
 
