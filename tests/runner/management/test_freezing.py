@@ -71,3 +71,14 @@ async def test_what_falls_due_meanwhile_is_told_as_the_unfreeze_will_have_it(
     span = {"from": "2026-01-01T00:10:00Z", "to": "2026-01-01T00:50:00Z"}
     told = decoded(await owner.ask("GET", "/v1/why", **NAME, **span))
     assert {(row["what"], row["says"]) for row in told} == {("frozen", waits)}
+
+
+async def test_a_pending_notification_does_not_wait_for_the_unfreeze():
+    owner, _, _ = live_cluster()
+    endpoint = {"namespace": "demo", "name": "pager", "url": "https://pager.example/", "sign_with": []}
+    rule = NAME | {"on": ["failed"], "endpoint": "pager"}
+    await change(owner, "/v1/apply", {"endpoints": [endpoint], "notify": [rule]}, 1)
+    run_id = decoded(await change(owner, "/v1/trigger", NAME, 2))["run_id"]
+    before = decoded(await owner.ask("GET", f"/v1/runs/{run_id}"))["waits_for"]
+    await change(owner, "/v1/freeze", {}, 3)
+    assert decoded(await owner.ask("GET", f"/v1/runs/{run_id}"))["waits_for"] == before

@@ -218,7 +218,7 @@ def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | 
     if run.state is not RunState.PENDING:
         return None
     freeze = freeze_of(db)
-    if freeze is not None:
+    if freeze is not None and not run.is_notice:
         return waits_for_unfreeze(freeze)
     now_ms = queries.head(db).now_ms
     endpoint = None if run.endpoint is None else queries.endpoint(db, run.namespace, run.endpoint)
