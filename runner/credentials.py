@@ -20,7 +20,7 @@ class SharedCredentials:
     """Updates the listeners' credentials whenever they change or a rotated token expires."""
 
     def __init__(self, *, node: Node, memory: CredentialMemory, clock: Clock, bearers: Bearers) -> None:
-        """Subscribe to changes. `run` fills `bearers`, which the admission and management listeners share."""
+        """Install the hooks `memory.on_credentials` and `bearers.catch_up`. `run` fills the listeners' `bearers`."""
         self._node, self._clock, self._bearers = node, clock, bearers
         self._changed = asyncio.Event()
         self._caught_up_s = -CATCH_UP_EVERY_S
@@ -56,7 +56,7 @@ class SharedCredentials:
                 await self._reload()
 
     async def _reload(self) -> float | None:
-        """Reload the credentials; return the seconds until the next expiry check, or None."""
+        """Clear the change flag and publish the stored credentials; return seconds until an expiry check, or None."""
         self._changed.clear()
         rows, reached_ms = await self._node.read(lambda db: (credentials.listed(db), queries.head(db).now_ms))
         now_ms = max(self._clock.wall_ms(), reached_ms)  # a backward clock step must not revive an expired token

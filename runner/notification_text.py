@@ -91,7 +91,7 @@ def _lines(draft: Draft) -> list[str]:
 
 
 def _discord(draft: Draft) -> dict[str, object]:
-    """List as many events as fit into one message, and count the rest."""
+    """Return a Discord message, with mentions disabled, that lists as many events as fit and counts the rest."""
     while len(content := "\n".join(_lines(draft))) > _DISCORD_CHARS:
         draft = msgspec.structs.replace(draft, news=draft.news[:-1])
     return {"content": content, "allowed_mentions": {"parse": []}}
@@ -108,7 +108,7 @@ def _teams(draft: Draft) -> dict[str, object]:
 
 
 def _pagerduty(news: News, cluster_id: str) -> dict[str, object]:
-    """Return an Events API v2 event. The worker adds the routing key."""
+    """Return an Events API v2 event that triggers an alert or, on recovery, resolves it. It lacks the routing key."""
     key = f"fencepost/{cluster_id}/{subject_key(news)}"
     if news.is_over or news.kind in {"recovered", "endpoint_recovered"}:
         return {"event_action": "resolve", "dedup_key": key}
@@ -138,6 +138,7 @@ def _overflow(draft: Draft) -> list[str]:
 
 
 def _headline_and_advice(news: News) -> tuple[str, str]:
+    """Fill in the headline and advice templates for an event's kind and reason. The advice may be empty."""
     at = "" if news.planned_ms is None else instant_text(news.planned_ms)
     runs = (
         f"its run at {at}" if news.until_ms is None else f"{news.count} runs from {at} to {instant_text(news.until_ms)}"

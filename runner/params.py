@@ -66,7 +66,7 @@ def resolve_values(
 
 
 def convert_value(name: str, param: Param, value: ParamValue | None) -> ParamValue | ParamError:
-    """Check one value against its declaration. Integers and booleans may be given as text."""
+    """Return a value as its declared type, or the error if it is missing or invalid. Text is parsed as needed."""
     if value is None:
         return ParamError(name, "missing")
     if isinstance(value, str):

@@ -34,7 +34,7 @@ class Owner(Protocol):
         ...
 
     async def submit(self, op: Op) -> OpResult:
-        """Enqueue one op; raises NotApplied or OutcomeUnknown."""
+        """Queue one operation and wait for its result; raises `NotApplied` or `OutcomeUnknown`."""
         ...
 
 

@@ -26,7 +26,10 @@ class Runner:
     """One per voter. Runs the scheduling loop while that voter is the owner."""
 
     def __init__(self, *, node: Node, memory: Memory, clock: Clock, name: str, voters: int, timing: Timing) -> None:
-        """`clock` must be the node's clock, and `voters` is the cluster size. Call `run` to start."""
+        """Build the ticker, loop and ownership tracker, which `run` starts.
+
+        `clock` must be the node's clock, and `voters` is the cluster size.
+        """
         self._node = node
         self._clock = clock
         self._name = name
@@ -38,7 +41,7 @@ class Runner:
         self._ownership = Ownership(node=node, loop=self._loop, clock=clock, name=name, timing=timing)
 
     async def run(self) -> None:
-        """Run until cancelled. If a component fails, the others are cancelled and an `ExceptionGroup` is raised."""
+        """Run ownership and the ticker until cancelled. A failure cancels both and raises an `ExceptionGroup`."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._ownership.run())
             group.create_task(self._ticker.run(self._loop.request_turn))
@@ -49,6 +52,7 @@ class Runner:
 
     @property
     def name(self) -> str:
+        """This voter's name."""
         return self._name
 
     @property
@@ -172,6 +176,6 @@ class Runner:
         return {} if owned is None or owned.reckoning is None else owned.backlogs.overloaded(owned.reckoning.now_ms)
 
     def clock_state(self) -> str:
-        """Return the current `ClockState` value."""
+        """Return the current `ClockState` value; always OK on a non-owner."""
         owned = self._loop.owned
         return state_of(owned.reckoning if owned is not None else None, self._timing).value

@@ -65,6 +65,7 @@ def hold_s(listing: Listing, already_sent: Collection[PollItem], *, wait_s: floa
     """Return how long to hold a poll, given the items in the previous response (`already_sent`).
 
     New items are sent immediately. Items already sent are repeated after `repeat_s`, in case the response was lost.
+    A retired incarnation is answered immediately; an empty listing waits the full `wait_s`.
     """
     if listing.retired or listing.keys - set(already_sent):
         return 0.0

@@ -63,7 +63,10 @@ class Admission:
     def __init__(
         self, *, runner: Runner, node: Node, memory: Memory, clock: Clock, urls: Sequence[str], timing: Timing
     ) -> None:
-        """`urls` are all voters' admission URLs, returned to workers that contact a non-owner."""
+        """`urls` are all voters' admission URLs, returned to workers that contact a non-owner.
+
+        Polls are held for at most `timing.poll_s`, or less if that could make a live worker look lost.
+        """
         self._runner = runner
         self._node = node
         self._memory = memory
@@ -78,6 +81,8 @@ class Admission:
 
     async def poll(self, principal: Principal, message: Poll) -> PollReply | NotOwner:
         """Record a worker's poll, and return its claims and stop requests once there are new ones. Idempotent.
+
+        It also requests a turn, records or clears the credential's lineage error, and hands out output requests.
 
         Blocks: for at most the shorter of the message's `wait_s` and `poll_s`.
 
@@ -130,6 +135,7 @@ class Admission:
         """Grant or deny permits. Repeating a reservation returns the same permit while it is valid.
 
         Blocks and raises like `Runner.submit_all`.
+        Each request is recorded for the failure detector. Too many outstanding ones raise `NotApplied`.
         """
         owned = self._runner.owned
         if owned is None:

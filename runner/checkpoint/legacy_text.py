@@ -200,7 +200,10 @@ def _fact(fields: Mapping[str, object]) -> Fact | None:
 
 
 def heard(by_owner: str | None, alive: Sequence[Attempt], *, of_incarnation: bool) -> str:
-    """Return the `heard` field of a `still_alive` refusal."""
+    """Return the `heard` field of a `still_alive` refusal.
+
+    For one attempt, that is `by_owner` or else its last sign of life. For an incarnation, all of these are joined.
+    """
 
     def last_line(attempt: Attempt) -> str:
         """Return the attempt's newest `cannot_tell` evidence line, or an empty string."""

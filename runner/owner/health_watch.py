@@ -31,7 +31,10 @@ class HealthWatch:
     def take(
         self, found: Iterable[HealthProblem], on_record: Collection[HealthProblem], served_s: float
     ) -> Iterator[ClusterTrouble]:
-        """Schedule the next check; yield ops that record problems lasting `MIN_DURATION_S` and clear resolved ones."""
+        """Schedule the next check; yield ops that record problems lasting `MIN_DURATION_S` and clear resolved ones.
+
+        Iterating also starts timers for newly `found` problems and drops those of resolved ones.
+        """
         self.look_at_s = served_s + CHECK_EVERY_S
         self._since_s = {each: self._since_s.get(each, served_s) for each in found}
         for each, since_s in sorted(self._since_s.items()):

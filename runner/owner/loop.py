@@ -102,14 +102,17 @@ class Loop:
         return self._estimate_time(None, committed_ms).now_ms
 
     def wind_down(self) -> None:
-        """Stop creating runs, claiming and accepting edits. Reports, permits and cancellations continue."""
+        """Stop creating runs, claiming and accepting edits. Reports, permits and cancellations continue.
+
+        Queued edits and new work fail with `NotApplied`. Does nothing on a non-owner.
+        """
         if self._owned is not None:
             self._owned.winding_down, self._owned.waited_for = True, None  # the last count misses the latest claims
             self._queue.close_ordinary(NotApplied(Why.CLOSED, "this voter is shutting down and no other can take over"))
             self._wake.set()
 
     def end(self) -> None:
-        """Give up the epoch after the current turn."""
+        """Mark any current epoch as over and wake its held polls; the loop stops after the current turn."""
         if self._owned is not None:
             self._owned.end()
             self._wake.set()
@@ -131,7 +134,7 @@ class Loop:
         return await outcomes(entries)
 
     async def drive(self, owned: OwnedEpoch) -> None:
-        """Run turns until the epoch is over.
+        """Open the queue and run turns until the epoch is over. On any exit, end it and fail the queued operations.
 
         Raises:
             Overtaken: a command was stale or conflicting.
@@ -279,6 +282,7 @@ def _needs_disk_space(op: Op) -> bool:
 
 
 def _ownership_lost_error() -> OutcomeUnknown:
+    """Build the error for an operation that was in flight when ownership ended."""
     return OutcomeUnknown("ownership ended while this was proposed")
 
 

@@ -38,7 +38,10 @@ Lane = tuple[Literal["worker", "urgent", "ordinary"], str]
 
 
 def lane_of(op: Op) -> Lane:
-    """Return an operation's lane. A worker's request is answered as a whole, so it is not divided by namespace."""
+    """Return an operation's queue lane: "worker" with its credential, or "ordinary" or "urgent" with its namespace.
+
+    Edits and new work are ordinary. A worker's request is answered as a whole, so it is not divided by namespace.
+    """
     match op:
         case ReportOp() | AdmitOp() | FenceOp() | ResumeOp():
             return "worker", credential_of(op.worker or "")
@@ -62,7 +65,7 @@ class QueuedOp:
     outcome: asyncio.Future[Outcome] = field(repr=False)
 
     def answer(self, outcome: Outcome) -> None:
-        """Resolve the caller's future, unless the caller has cancelled it."""
+        """Resolve the caller's future, unless it is already resolved or cancelled."""
         if not self.outcome.done():
             self.outcome.set_result(outcome)
 
@@ -71,6 +74,7 @@ class OpQueue:
     """Lanes of operations, served round-robin. Closed while this voter is not the owner."""
 
     def __init__(self) -> None:
+        """Start empty and closed: `put` fails until `open`."""
         self._open = False
         self._ordinary_closed: NotApplied | None = None
         self._lanes: OrderedDict[Lane, deque[QueuedOp]] = OrderedDict()  # none is empty; the first is served next
@@ -81,7 +85,7 @@ class OpQueue:
         return self._length
 
     def open(self) -> None:
-        """Accept operations from now until `close`."""
+        """Accept all operations from now until `close`, undoing any `close_ordinary`."""
         self._open, self._ordinary_closed = True, None
 
     def close(self, why: NotApplied) -> None:
@@ -165,7 +169,7 @@ class OpQueue:
 
 
 def answer_all(entries: Iterable[QueuedOp], outcome: Outcome) -> None:
-    """Give every caller of a command the same outcome."""
+    """Resolve the entries' futures with one outcome, except those already resolved or cancelled."""
     for entry in entries:
         entry.answer(outcome)
 

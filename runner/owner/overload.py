@@ -44,7 +44,10 @@ class Backlogs:
     _shortest_drain_ms: int = 0
 
     def record_turn(self, now_ms: int, unplanned: Collection[str], unclaimed: Iterable[str]) -> None:
-        """Update which namespaces are behind and busy, given those that a turn left with unplanned or unclaimed work."""
+        """Update which namespaces are behind and busy, given those that a turn left with unplanned or unclaimed work.
+
+        Expired skip counters and `launching` entries are dropped.
+        """
         self._unclaimed_until_ms = _unexpired(self._unclaimed_until_ms, now_ms)
         self._unclaimed_until_ms.update(dict.fromkeys(unclaimed, now_ms + UNCLAIMED_FOR_MS))
         behind = (*unplanned, *self._unclaimed_until_ms)
@@ -54,7 +57,7 @@ class Backlogs:
         self.launching = _unexpired(self.launching, now_ms)
 
     def record_claim(self, namespace: str, run_id: str, now_ms: int) -> None:
-        """Add a run to `launching` if its namespace is quiet and another one is busy."""
+        """Add a run to `launching` for `LAUNCH_MS` if its namespace is quiet and another one is busy."""
         if self._busy_until_ms and namespace not in self._busy_until_ms:
             self.launching[run_id] = now_ms + LAUNCH_MS
 

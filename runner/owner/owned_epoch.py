@@ -166,7 +166,10 @@ class OwnedEpoch:
             self._follow_change(op, answer, fire_times)
 
     def _follow_change(self, op: Op, answer: OpResult, fire_times: Mapping[str, NextFireTime]) -> None:
-        """Update retention, polls, fire times and clocks after an operation of the owner or an operator."""
+        """Update retention, polls, fire times and clocks after an operation of the owner or an operator.
+
+        A revocation also bars the credential's workers from new runs until they poll again.
+        """
         self.retention.committed(op, answer, self.served.served_s)
         match op:
             case ClaimOp():
@@ -191,7 +194,10 @@ class OwnedEpoch:
                 pass
 
     def _advance_fire_time(self, op: Materialise, answer: OpResult, fire_time: NextFireTime) -> None:
-        """Store the fire time after a committed plan. Postpone a blocked schedule if its namespace skips heavily."""
+        """Store the fire time after a committed plan. Postpone a blocked schedule if its namespace skips heavily.
+
+        Does nothing for the first part of a split plan.
+        """
         if op.until_ms != fire_time.watermark_ms:
             return  # the first part of a split plan: the schedule stays due until the second commits
         self.fire_times.reach(op.schedule_id, fire_time)
@@ -231,6 +237,8 @@ def _changed_schedules(answer: OpResult) -> list[str]:
 
 def next_batch_size(most: int, held: int, took_s: float) -> int:
     """Scale the batch limit so that a command takes about `TARGET_COMMAND_S`.
+
+    The result is at least `MIN_BATCH_OPS`; a command smaller than that leaves the limit unchanged.
 
     Args:
         most: the current limit.

@@ -34,6 +34,7 @@ class Ownership:
     """Acquires the checkpoint whenever this voter leads, and runs the loop while it is the owner."""
 
     def __init__(self, *, node: Node, loop: Loop, clock: Clock, name: str, timing: Timing) -> None:
+        """Start idle, not leading, and eligible for ownership. Nothing happens until `run`."""
         self._node = node
         self._loop = loop
         self._clock = clock
@@ -46,7 +47,10 @@ class Ownership:
         self._eligible = True
 
     async def run(self) -> None:
-        """Run until cancelled. Raises `NotApplied`, in an exception group, if the node is closed first."""
+        """Follow leadership, own the checkpoint while leading, and resign if the loop stalls; until cancelled.
+
+        Raises `NotApplied`, in an exception group, if the node is closed first.
+        """
         self._loop.begin()
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_leadership())
@@ -89,7 +93,10 @@ class Ownership:
             await asyncio.sleep(DRAIN_POLL_S)  # poll, because there is no event for a voter connecting
 
     async def _watch_leadership(self) -> NoReturn:
-        """On each leadership change, give up the epoch and start or stop acquiring. Only the epoch fences."""
+        """On each leadership change, give up the epoch and start or stop acquiring. Only the epoch fences.
+
+        Raises `NotApplied` when the node closes.
+        """
         async for news in self._node.leadership():
             term = news.term if news.role == "leader" else None
             if term == self._term:
@@ -118,7 +125,7 @@ class Ownership:
                 self._idle.set()
 
     async def _acquire(self, term: int | None) -> OwnedEpoch | None:
-        """Retry acquisition while leading in `term`. On timeout, resign and return None."""
+        """Retry acquisition while eligible and leading in `term`, else return None. On timeout, also resign."""
         try:
             async with asyncio.timeout(self._timing.acquire_s):
                 while self._term == term and self._eligible:
@@ -160,7 +167,10 @@ class Ownership:
         return OwnedEpoch(result.epoch, result.revision, result.now_ms, served, retention, backlogs, head)
 
     async def _drive(self, owned: OwnedEpoch) -> None:
-        """Run the loop for one epoch, then transfer leadership if the loop asked for it."""
+        """Run the loop for one epoch, then transfer leadership if the loop asked for it.
+
+        Errors that end the epoch are logged and followed by a delay of `RETRY_S`, not raised.
+        """
         _log.info("owner", epoch=owned.epoch, revision=owned.revision)
         fault: NotApplied | OutcomeUnknown | Overtaken | None = None
         try:
@@ -181,7 +191,7 @@ class Ownership:
             self._node.resign(why)
 
     async def _watchdog(self) -> NoReturn:
-        """Resign if a turn hangs, or if none starts after a pulse."""
+        """Watch the loop forever, and resign leadership if a turn hangs or none starts after a pulse."""
         seen, checks = 0, 0
         every_s = self._timing.stalled_s / GUARD_CHECKS
         idle_checks = GUARD_CHECKS + math.ceil(self._timing.pulse_s / every_s)

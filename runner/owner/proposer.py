@@ -88,7 +88,10 @@ class Proposer:
         return done
 
     async def _commit(self, owned: OwnedEpoch, slots: Sequence[BatchItem], now_ms: int) -> list[tuple[Op, OpResult]]:
-        """Propose one compare-and-set and deliver its results; raise `Overtaken` if it is stale."""
+        """Propose one compare-and-set and deliver its results; raise `Overtaken` if it is stale.
+
+        Success advances `owned.revision` and `owned.now_ms`. Callers of a stale command get `NotApplied`.
+        """
         self._before_each()
         version = self._node.cluster_version
         command = ops.Command(
@@ -155,4 +158,5 @@ def _callers(slots: Iterable[BatchItem]) -> list[QueuedOp]:
 
 
 def _overtaken_error() -> NotApplied:
+    """Build the NOT_LEADER error for callers whose command lost to another owner's."""
     return NotApplied(Why.NOT_LEADER, "another voter became the owner; this command was not applied")

@@ -56,7 +56,7 @@ class Quarantine:
     _until_s: dict[Subject, float] = field(default_factory=dict)
 
     def put(self, subject: Subject, served_s: float, for_s: float = QUARANTINE_S) -> bool:
-        """Quarantine a key for `for_s` seconds; return False if it already is."""
+        """Quarantine a key for `for_s` seconds and drop expired keys; return False, unchanged, if it already is."""
         if self.holds(subject, served_s):
             return False
         self._until_s = {one: until_s for one, until_s in self._until_s.items() if until_s > served_s}

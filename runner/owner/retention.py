@@ -66,13 +66,13 @@ class RetentionScan:
         return self.after if served_s >= self.at_s else None
 
     def take(self, look: ScanResult, served_s: float) -> None:
-        """Queue the schedules that a scan found, and advance the cursor."""
+        """Queue a scan's schedules for pruning, advance or reset the cursor, and schedule the next scan."""
         self.turns.update(dict.fromkeys(look.found))
         self.at_s = served_s + (self.pause_s if look.reached is None else NEXT_SCAN_S)
         self.after = look.reached or ""
 
     def committed(self, op: Op, answer: OpResult, served_s: float) -> None:
-        """Update the pruning queue after an operation has committed."""
+        """After a plan, count its new runs toward pruning; after a prune, update the queue and delay the next one."""
         match op:
             case Materialise():
                 self._count_new_runs(op.schedule_id, len(answer.detail.get("runs", ())))
@@ -106,7 +106,10 @@ class RetentionScan:
                 self.turns[schedule_id] = None
 
     def _pruned(self, schedule_id: str, answer: OpResult) -> None:
-        """Dequeue a pruned schedule, or move it to the back if rows remain."""
+        """Dequeue a pruned schedule, or move it to the back if rows remain.
+
+        Its count of new runs restarts if anything was deleted, and is dropped otherwise.
+        """
         del self.turns[schedule_id]
         if answer.detail.get("runs") or answer.detail.get("skips"):
             self.made[schedule_id] = 0
@@ -117,7 +120,10 @@ class RetentionScan:
 
 
 def scan_expired(db: sqlite3.Connection, after: str, before_ms: int, now_ms: int, version: int = VERSION) -> ScanResult:
-    """Scan the next schedules after a cursor, including deleted ones, for rows past their retention."""
+    """Scan the next schedules after a cursor, including deleted ones, for rows past their retention.
+
+    Returns the IDs of those with something to prune, and the next cursor, which is None at the end.
+    """
     rows = list(queries.schedules_after(db, after, MAX_SCANNED))
     pasts = ((row, expired_history(db, row, before_ms, now_ms, 1, version=version)) for row in rows)
     found = tuple(

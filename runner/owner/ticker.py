@@ -11,7 +11,7 @@ _ROUND_UP_S: Final = 0.001  # occurrences are whole milliseconds; waking early w
 
 
 def wait_s(until_mono_s: float | None, mono_s: float, pulse_s: float) -> float:
-    """Return the time until a deadline, clamped to [0, pulse_s]."""
+    """Return the seconds until a deadline, clamped to [0, pulse_s]; `pulse_s` if there is none."""
     if until_mono_s is None:
         return pulse_s
     return min(max(until_mono_s - mono_s, 0.0), pulse_s)
@@ -32,7 +32,7 @@ class Ticker:
         self._set.set()
 
     async def run(self, look: Callable[[], None]) -> NoReturn:
-        """Call `look` at each wake-up, until cancelled."""
+        """Call `look` at each wake-up time, or after an idle pulse, until cancelled. `wake_in` restarts the wait."""
         while True:
             self._set.clear()
             wait = wait_s(self._until_mono_s, self._clock.mono_s(), self._ticker_s)

@@ -63,7 +63,7 @@ def state_of(reckoning: TimeEstimate | None, timing: Timing) -> ClockState:
 
 
 def accepted(reckoning: TimeEstimate) -> TimeEstimate:
-    """Mark the clocks as trusted after an operator accepts a step. `now_ms` changes only at the next sample."""
+    """Return the estimate with `stepped` cleared, for an accepted step. `now_ms` changes only at the next sample."""
     return replace(reckoning, stepped=False)
 
 
@@ -90,6 +90,8 @@ def estimate_time(
     timing: Timing,
 ) -> TimeEstimate:
     """Compute `now` from the voters' clocks, and detect steps.
+
+    `now` is the median clock, but never before `committed_ms`. While a step is untrusted, it follows monotonic time.
 
     Args:
         before: this epoch's previous result; None at takeover.
@@ -120,7 +122,7 @@ def estimate_time(
 
 
 def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
-    """Return the latest time that a new owner trusts.
+    """Return the latest time that a new owner trusts; in a new cluster (`committed_ms` is 0), any time.
 
     The committed time may be old after an outage, in which case this voter's clock got there without stepping. A single
     voter accepts any outage: it may be a personal machine, and has no other clock to consult.
@@ -134,7 +136,10 @@ def _credible_at_takeover(committed_ms: int, unset_ms: int, voters: int) -> int:
 def _agreed_since(
     before: TimeEstimate | None, clocks: Sequence[int], *, step: bool, voters: int, mono_s: float, limit_ms: int
 ) -> float | None:
-    """Return since when a majority of clocks has agreed. A step or a disagreement resets it."""
+    """Return the monotonic time since which a majority of clocks has agreed within `limit_ms`; None if none does.
+
+    `clocks` must be sorted. A step or an earlier disagreement restarts the period at `mono_s`.
+    """
     majority = voters // 2 + 1
     windows = zip(clocks, clocks[majority - 1 :], strict=False)
     if not any(last - first <= limit_ms for first, last in windows):
@@ -145,4 +150,5 @@ def _agreed_since(
 
 
 def _ms(seconds: float) -> int:
+    """Convert seconds to the nearest millisecond."""
     return round(seconds * 1000)

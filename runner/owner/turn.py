@@ -140,6 +140,7 @@ def _await_worker_reports(owned: OwnedEpoch, view: View) -> None:
     """After takeover, delay planning a schedule until the worker of its open run has reported.
 
     The run may have finished during the failover, and would otherwise wrongly count as an overlap.
+    This updates `owned.untold` and briefly quarantines those schedules; it does not block.
     """
     for attempt in view.attempts:  # a lost attempt leaves the view but stays in the set: it may still be reported
         (owned.untold.add if liveness.awaits_report(owned.workers, attempt) else owned.untold.discard)(attempt.run_id)
@@ -271,7 +272,10 @@ def _with_worker_contact(op: Op, view: View, owned: OwnedEpoch, timing: Timing) 
 
 
 def _catch_up(found: TurnBatch, entry: QueuedOp, view: View, owned: OwnedEpoch, caught: set[str], now_ms: int) -> bool:
-    """Add the due occurrences of the schedules that an operation edits; return False if the edit must wait."""
+    """Add the due occurrences of the schedules that an operation edits; return False if the edit must wait.
+
+    The plans go into `found`, and their schedules' IDs into `caught`, even if the result is False.
+    """
     for name in sorted(edited_by(entry.op)):
         row = view.edited.get(name)
         if row is None or row.schedule_id in caught or is_noop_edit(entry.op, row):
@@ -370,7 +374,7 @@ def _claim_costs(view: View) -> Counter[str]:
 def _claim_ready(
     found: TurnBatch, view: View, owned: OwnedEpoch, planned: Sequence[Materialise], now: TurnContext
 ) -> list[ClaimOp]:
-    """Claim existing and just planned runs; record the claims and the namespaces left waiting in `found`."""
+    """Return claims for existing and just planned runs; record them and the namespaces left waiting in `found`."""
     rows, served_s = {row.schedule_id: row for row in view.schedules}, owned.served.served_s
     made = predict_new_runs(planned, rows, view.head.cluster_id, now.now_ms) if view.room else ()
     offered = [one for one in (*view.claimable, *made) if not owned.quarantine.holds(claim_of(one), served_s)]

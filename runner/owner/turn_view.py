@@ -181,5 +181,6 @@ def _scan_retention(db: sqlite3.Connection, wants: TurnQuery) -> ScanResult | No
 
 
 def _load_schedules(db: sqlite3.Connection, schedule_ids: tuple[str, ...], memory: Memory) -> tuple[Schedule, ...]:
+    """Return these schedules through the row cache, omitting any that do not exist."""
     rows = (memory.schedule(db, schedule_id) for schedule_id in schedule_ids)
     return tuple(row for row in rows if row is not None)

@@ -98,7 +98,10 @@ def edit_cutoffs(head: Head, now_ms: int) -> tuple[Cutoff, ...]:
 
 
 def next_fire_time_of(row: Schedule) -> NextFireTime:
-    """Compute an enabled schedule's next fire time."""
+    """Compute an enabled schedule's next fire time.
+
+    `next_ms` is None if no occurrence remains or the expression is invalid; the error is then in `fault`.
+    """
     if row.has_run_out:
         return _fire_time(row, row.watermark_ms, None)
     try:
@@ -193,6 +196,7 @@ def split_deferred(row: Schedule, op: Materialise, since_ms: int | None) -> tupl
 
     The occurrences of one plan all queue, which suits an outage but would let an overload build an unbounded backlog.
     Those of a second plan find the slot taken, as if the first had been planned on time and its run had waited.
+    The plan stays whole if none was deferred, if it catches up, or if the schedule's runs may overlap.
     """
     if since_ms is None or op.caught_up or row.spec.overlap == "allow" or isinstance(row.spec.target, WebhookTarget):
         return (op,)
@@ -255,7 +259,10 @@ def starting(row: Schedule, head: Head, now_ms: int) -> list[int]:
 
 
 def _chain(row: Schedule, now_ms: int, links: int, barred: Sequence[Cutoff]) -> tuple[list[Planned], bool]:
-    """Make up to `links` consecutive plans from the watermark; also return whether they reach `now_ms`."""
+    """Make up to `links` consecutive plans from the watermark; also return whether they reach `now_ms`.
+
+    An invalid expression stops planning and counts as reaching `now_ms`.
+    """
     found: list[Planned] = []
     watermark_ms = row.watermark_ms
     for _ in range(links):

@@ -29,7 +29,7 @@ class _Timers:
         self._valid: dict[str, _Entry] = {}
 
     def set(self, schedule_id: str, at_ms: int | None) -> None:
-        """Replace a schedule's timer, or remove it if `at_ms` is None."""
+        """Replace a schedule's timer, or remove it if `at_ms` is None; discard stale heap entries as needed."""
         if at_ms is None:
             self._valid.pop(schedule_id, None)
         else:
@@ -65,6 +65,7 @@ class NextFireTimes:
     """
 
     def __init__(self) -> None:
+        """Start empty, and incomplete until `queue_all` has listed the schedules."""
         self.known: dict[str, NextFireTime] = {}
         self.listed = False
         self.postponed: dict[str, set[str]] = {}
@@ -92,7 +93,7 @@ class NextFireTimes:
         return [schedule_id for _, schedule_id in islice(entries, most)]
 
     def queue_all(self, namespaces: Mapping[str, str]) -> None:
-        """Queue all enabled schedules for computation in later turns; `namespaces` maps their IDs to namespaces."""
+        """Queue all enabled schedules for computation and set `listed`; `namespaces` maps their IDs to namespaces."""
         for schedule_id, namespace in namespaces.items():
             self._enqueue(schedule_id, namespace)
         self.listed = True
@@ -103,7 +104,10 @@ class NextFireTimes:
             self._enqueue(schedule_id, self._drop(schedule_id) or (namespaces or {}).get(schedule_id, ""))
 
     def reach(self, schedule_id: str, fire_time: NextFireTime) -> None:
-        """Store a schedule's next fire time, and move its namespace to the back of the rotation."""
+        """Store a schedule's next fire time, and move its namespace to the back of the rotation.
+
+        This resets its timer, ends any postponement and removes it from the computation queue.
+        """
         self._dequeue(schedule_id, fire_time.namespace)
         self._drop(schedule_id)
         self.known[schedule_id] = fire_time
@@ -145,7 +149,10 @@ class NextFireTimes:
         }
 
     def take(self, rows: Iterable[Schedule]) -> list[tuple[str, str]]:
-        """Dequeue rows and cache up to `MAX_COMPUTED` fire times; return (schedule ID, error) for unplannable ones."""
+        """Dequeue rows and cache up to `MAX_COMPUTED` fire times; return (schedule ID, error) for unplannable ones.
+
+        A disabled schedule's cached fire time is evicted. Rows beyond the limit stay queued.
+        """
         faults: list[tuple[str, str]] = []
         computed = 0
         for row in rows:

@@ -50,6 +50,7 @@ class WorkerCapacity:
             self.occupied.add(kind, pool)
 
     def copy(self) -> "WorkerCapacity":
+        """Return a copy with independent slot counts and the same contact."""
         return replace(self, occupied=None if self.occupied is None else self.occupied.copy())
 
 
@@ -90,7 +91,10 @@ def worker_capacities(
 
 
 def taken_by(contacts: Iterable[Contact]) -> Callable[[Claimable], bool]:
-    """Return a predicate: does any of these workers accept a run's arguments and target extensions?"""
+    """Return a predicate: does any of these workers accept a run's arguments and target extensions?
+
+    A run with neither always passes, even without workers.
+    """
     kept = tuple(contacts)
     return lambda run: (run.call is None and not run.extensions) or any(_can_run(contact, run) for contact in kept)
 

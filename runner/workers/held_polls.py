@@ -35,17 +35,17 @@ class HeldPolls:
         return poll
 
     def release(self, worker: str, poll: HeldPoll) -> None:
-        """Unregister a finished long poll."""
+        """Unregister a finished long poll, unless a newer one has replaced it."""
         if self._polls.get(worker) is poll:
             del self._polls[worker]
 
     def wake(self, worker: str, *, answer: bool = False) -> None:
-        """Wake the poll of one worker."""
+        """Wake a worker's held poll, if any. With `answer`, it responds even if it has no new items."""
         poll = self._polls.get(worker)
         if poll is not None:
             poll.wake(answer=answer)
 
     def wake_all(self) -> None:
-        """Wake every poll."""
+        """Wake every held poll to check for new items, without forcing a response."""
         for poll in self._polls.values():
             poll.wake(answer=False)

@@ -212,7 +212,7 @@ class WorkerRegistry:
         mono_s: float,
         contact_s: float,
     ) -> Contact | None:
-        """Record a poll and return the worker's new state; None if the poll arrived out of order.
+        """Record a poll and return the new contact, or None if out of order. May evict a lost instance to make room.
 
         A worker counts as alive for `contact_s` of served time after a poll.
 
@@ -263,6 +263,7 @@ class WorkerRegistry:
         return contact
 
     def _workers_of(self, credential: str) -> list[Contact]:
+        """Return the contacts of all workers that use this credential."""
         return [contact for name, contact in self._contacts.items() if credential_of(name) == credential]
 
     def _enforce_instance_limit(self, credential: str, silent_since_s: float) -> None:
@@ -305,6 +306,7 @@ class WorkerRegistry:
         return tasks
 
     def _evict(self, worker: str) -> None:
+        """Remove a known worker's contact and the record of its last response."""
         del self._contacts[worker]
         self._last_sent.pop(worker, None)
 
@@ -359,11 +361,12 @@ def credential_of(worker: str) -> str:
 
 
 def _encoded_size(tasks: Mapping[str, TaskForm]) -> int:
+    """Return the size of the task signatures as JSON, in bytes."""
     return len(msgspec.json.encode(list(tasks.values())))
 
 
 def _merge_held(before: Contact | None, poll: Poll) -> tuple[dict[AttemptKey, Held], bool]:
-    """Merge a poll's changes into the worker's held attempts; also return whether no change was missed.
+    """Return a copy of the worker's held attempts with a poll's changes applied, and whether no change was missed.
 
     A poll lists all changes since the answered poll `since`, so it applies on top of that poll or any later one.
     """

@@ -45,7 +45,10 @@ ALONE: Final = Tenants()
 def tenants(
     planned: Collection[Planned], attempts: Iterable[Attempt], contact_of: Callable[[str], Contact | None]
 ) -> Tenants:
-    """Determine which namespaces want and hold slots, from scheduled work and open attempts."""
+    """Determine which namespaces want and hold slots, from scheduled work and open attempts.
+
+    Returns `ALONE` if at most one namespace has scheduled work.
+    """
     if len({each.namespace for each in planned}) <= 1:
         return ALONE
     at_work: set[tuple[str, Kind, str, str]] = set()  # first, since many attempts share a scope
@@ -83,7 +86,7 @@ class Sharers:
         self._without = set(planning) - self._having
 
     def may_take_last(self, namespace: str) -> bool:
-        """Whether a namespace may take the last free slot."""
+        """Whether a namespace may take the last free slot: it holds none, or every competing namespace holds one."""
         return namespace not in self._having or not self._without
 
     def take(self, namespace: str) -> None:
@@ -131,7 +134,7 @@ class WorkersShared:
         self._known: dict[tuple[str, Kind, str], Sharers] = {}
 
     def of(self, contact: Contact, kind: Kind, pool: str) -> Sharers:
-        """Return the namespaces competing for a worker's slots of a kind and pool."""
+        """Return the tracker of namespaces competing for these slots, cached and shared by workers of one scope."""
         key = (contact.worker, kind, pool)
         if key not in self._known:
             scope = scope_of(contact, kind, pool)

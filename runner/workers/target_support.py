@@ -21,6 +21,7 @@ class TargetSupport:
     """
 
     def __init__(self, db: sqlite3.Connection, workers: Collection[Contact]) -> None:
+        """Note whether all workers support every target extension, in which case no target is read from `db`."""
         self._db = db
         self._is_taken = taken_by(workers)
         supported = supported_extensions()
@@ -28,7 +29,10 @@ class TargetSupport:
         self._by_digest: dict[str, frozenset[str]] = {}
 
     def with_extensions(self, run: Claimable) -> Claimable:
-        """Return the run with `extensions` filled in, unless every worker supports all of them."""
+        """Return the run with `extensions` filled in, unless every worker supports all of them.
+
+        They are read from the stored target and cached by digest. A corrupt target has none.
+        """
         if self._all_current:
             return run
         (digest,) = self._db.execute("SELECT digest FROM runs WHERE run_id = ?", (run.run_id,)).fetchone()

@@ -44,6 +44,8 @@ class CallTrouble:
 def check_call(call: TaskTarget, contacts: Collection[Contact], drained: Collection[str] = ()) -> CallTrouble | None:
     """Return why a task call cannot run everywhere; None if every worker that has the task accepts it.
 
+    It also reports that no connected worker has the task, or that all eligible workers are drained.
+
     Args:
         contacts: the connected workers that serve its pool and namespace.
         drained: names of workers that receive no new runs.
@@ -108,6 +110,7 @@ def first_argument_error(call: TaskTarget, task: TaskForm) -> str | None:
 
 
 def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
+    """Yield a message for each unknown or invalid argument, then for each missing required one."""
     known = {each.name: each for each in task.parameters}
     for name, value in call.args.items():
         if name not in known:
@@ -121,6 +124,7 @@ def _argument_errors(call: TaskTarget, task: TaskForm) -> Iterator[str]:
 
 
 def _value_error(value: object, parameter: Parameter) -> str | None:
+    """Return a message if the value is not among the parameter's choices or JSON types; otherwise None."""
     if parameter.choices is not None and value not in parameter.choices:
         return f"must be one of {', '.join(map(str, parameter.choices[:_MAX_LISTED]))}"
     if parameter.shapes is not None and (shape := _shape_of(value)) not in parameter.shapes:

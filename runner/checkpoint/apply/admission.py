@@ -49,7 +49,10 @@ def binding_of(head: Head, run: Run, attempt: Attempt) -> Binding:
 
 
 def claim(commit: Commit, op: ClaimOp) -> OpResult:
-    """Bind a Pending run's next attempt to an incarnation, or deny it; take the overlap slot and audit the claim."""
+    """Bind a Pending run's next attempt to an incarnation, or deny it; take the overlap slot and audit the claim.
+
+    A notification's first claim fixes its text. Claiming a probe of a failing endpoint delays the next probe.
+    """
     found = run_with_history(commit, op.run_id)
     if found is None:
         return OpResult("denied", NO_SUCH_RUN)
@@ -138,7 +141,10 @@ def admit(commit: Commit, op: AdmitOp) -> OpResult:
 
 
 def fence(commit: Commit, op: FenceOp) -> OpResult:
-    """Permanently rule out a permit for an attempt, or report that it already has one."""
+    """Permanently rule out a permit for an attempt, or report that it already has one.
+
+    Fencing is audited and updates the run, which normally becomes Pending again.
+    """
     found = run_with_history(commit, op.run_id)
     attempt = None if found is None else find_attempt(found[1].attempts, op.attempt)
     if found is None or attempt is None:

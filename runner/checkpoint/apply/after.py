@@ -68,7 +68,7 @@ def _check_namespace(
 
 
 def _can_be_followed(spec: ScheduleSpec | None) -> bool:
-    """Return whether `spec` can be an upstream schedule: it exists and is not a notification rule."""
+    """Return whether `spec` can be an upstream schedule: it exists and is neither manual nor a notification rule."""
     return spec is not None and not isinstance(spec.trigger, Manual | OnNews)
 
 

@@ -76,7 +76,10 @@ def attest_incarnation(commit: Commit, op: AttestIncarnationOp) -> OpResult:
 
 
 def _skipped_meanwhile(commit: Commit, runs: Sequence[Run]) -> dict[str, object]:
-    """Return the reply's `skipped` field: per schedule, the occurrences skipped while these runs were open."""
+    """Return the reply's `skipped` field: per schedule, the occurrences skipped while these runs were open.
+
+    The result is empty if none were skipped, and under cluster version 1.
+    """
     if commit.version < OCCURRENCE_RULES:
         return {}
     oldest = {run.schedule_id: run for run in sorted(runs, key=lambda run: run.run_id, reverse=True)}
@@ -106,7 +109,7 @@ def _refusal(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
 
 
 def _check_rows_match(commit: Commit, op: AttestIncarnationOp) -> OpResult | None:
-    """Refuse if the attestable rows differ from those that the attester listed."""
+    """Return a refusal if there are no attestable rows or they differ from those listed; otherwise None."""
     actual = attestable.attestable(commit.tables, op.worker, op.incarnation, MAX_ATTESTED + 1)
     if not op.incarnation or not actual:
         return OpResult("refused", "nothing_to_attest")
@@ -143,7 +146,7 @@ def _check_not_alive(commit: Commit, op: AttestIncarnationOp) -> OpResult | None
 def _quiesce(
     commit: Commit, run: Run, history: runs_of.RunHistory, op: _Op, row_revision: int, attempt: Attempt
 ) -> RunState | Denied:
-    """Mark one attempt Quiesced and return its run's new state, or the denial."""
+    """Store and audit one attempt as Quiesced, update its run and return the run's state; or return the denial."""
     heard = op.heard if isinstance(op, AttestOp) else None
     command = commands.Attest(op.attester, op.statement, op.evidence, row_revision, op.despite, heard)
     attested, decision = attempts_of.step(
@@ -165,6 +168,7 @@ def _is_too_long(op: _Op) -> bool:
 
 
 def _row_revisions(attempts: Sequence[Attempt]) -> list[dict[str, object]]:
+    """Return the run ID, number and row revision of each attempt, for a refusal's detail."""
     return [{"run_id": each.run_id, "attempt": each.n, "row_revision": each.revision} for each in attempts]
 
 

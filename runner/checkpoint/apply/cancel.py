@@ -32,7 +32,7 @@ def cancel(commit: Commit, op: CancelOp) -> OpResult:
 
 
 def close(commit: Commit, op: CloseOp) -> OpResult:
-    """Expire a Pending run whose start deadline has passed."""
+    """Expire and audit a Pending run whose start deadline has passed; refuse any other run."""
     found = run_with_history(commit, op.run_id)
     if found is None:
         return OpResult("refused", NO_SUCH_RUN)

@@ -53,7 +53,10 @@ def add(commit: Commit, op: AddCredential) -> OpResult:
 
 
 def rotate(commit: Commit, op: RotateCredential) -> OpResult:
-    """Create a new invitation. The current token stays valid until `ROTATION_GRACE_MS` after that is redeemed."""
+    """Create a new invitation. The current token stays valid until `ROTATION_GRACE_MS` after that is redeemed.
+
+    The invitation replaces any earlier one and is audited. A missing or unmanageable credential is refused.
+    """
     found = _find_manageable(commit, op)
     if isinstance(found, OpResult):
         return found
@@ -71,6 +74,7 @@ def revoke(commit: Commit, op: RevokeCredential) -> OpResult:
     """Revoke a credential, or only its previous token. A revoked worker's attempts are treated as lost.
 
     Unused invitations created by the credential expire too, because they would let its holder back in.
+    The change is audited. A full revocation deletes the credential and lists those that joined through it.
     """
     found = _find_manageable(commit, op)
     if isinstance(found, OpResult):

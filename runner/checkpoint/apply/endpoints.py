@@ -82,7 +82,7 @@ def put(commit: Commit, op: Apply) -> list[str]:
 
 
 def delete(commit: Commit, op: DeleteEndpoint) -> OpResult:
-    """Delete an endpoint, unless a schedule, a Scheduled job or an unfinished delivery uses it."""
+    """Delete an endpoint and audit that; refuse if it is missing or a schedule, job or open delivery uses it."""
     name = (op.namespace, op.name)
     if queries.endpoint(commit.tables, *name) is None:
         return OpResult("refused", NO_SUCH_ENDPOINT)

@@ -130,7 +130,10 @@ def is_tombstone_expired(db: sqlite3.Connection, schedule: Schedule, now_ms: int
 
 
 def _take_within_budget(runs: Generator[ExpiredRun, None, None], room: int) -> tuple[tuple[ExpiredRun, ...], int]:
-    """Return the runs that fit in a budget of rows, and the remaining budget; 0 if a run did not fit."""
+    """Return the runs that fit in a budget of rows, and the remaining budget; 0 if a run did not fit.
+
+    The first run may exceed a nonzero budget. `runs` is closed afterwards.
+    """
     taken: list[ExpiredRun] = []
     with closing(runs):
         for run in runs:
@@ -156,7 +159,7 @@ def _expired_scheduled(
 
 
 def _surplus(db: sqlite3.Connection, schedule: Schedule) -> int:
-    """Return the number of finished scheduled runs beyond `keep`, without scanning them."""
+    """Return the number of finished scheduled runs beyond `keep`: negative if below it, 0 if it is unset."""
     if schedule.spec.keep is None:
         return 0
     open_runs: int = db.execute(_OPEN, (schedule.schedule_id,)).fetchone()[0]

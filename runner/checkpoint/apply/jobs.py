@@ -62,7 +62,10 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 def submit(commit: Commit, op: SubmitJob) -> OpResult:
-    """Store and audit a new job, with its run if it has no delay; or return the job that already has its ID."""
+    """Store and audit a new job, with its run if it has no delay; or return the job that already has its ID.
+
+    An invalid or over-quota job is refused, as is an ID in use with another target. A freeze delays the run.
+    """
     if (duplicate := _find_duplicate(commit, op.spec)) is not None:
         return duplicate
     spec = op.spec if op.delay_ms is None else replace(op.spec, trigger=At((commit.now_ms + op.delay_ms,)))
@@ -172,7 +175,7 @@ def _find_duplicate(commit: Commit, spec: ScheduleSpec) -> OpResult | None:
 
 
 def _refusal(commit: Commit, job: Job, *, bounded: bool) -> str | None:
-    """Return the reason code if a new job is invalid or, if `bounded`, exceeds the quota."""
+    """Return the reason code if a new job is invalid or, if `bounded`, exceeds the quota; otherwise None."""
     spec = job.spec
     count, size = jobs.usage(commit.cache.db, spec.namespace) if bounded else (0, 0)
     against = {

@@ -67,6 +67,7 @@ class Checkpoint:
     on_credentials: Callable[[], None] = staticmethod(lambda: None)
 
     def __init__(self, cluster_id: str, generation: int = 1) -> None:
+        """Start with empty caches. `create` writes `cluster_id` and `generation` into a new database."""
         self._cluster_id = cluster_id
         self._generation = generation
         self._cache: Cache | None = None
@@ -74,7 +75,7 @@ class Checkpoint:
         self._run_counts = RunCounts()
 
     def create(self, db: sqlite3.Connection) -> None:
-        """Create the tables in an empty database, inside the caller's transaction."""
+        """Create the tables, head row and default pool in an empty database, inside the caller's transaction."""
         for statement in schema.STATEMENTS:
             db.execute(statement)
         db.execute(_FIRST_HEAD, (self._cluster_id, self._generation))
@@ -90,6 +91,7 @@ class Checkpoint:
 
         If epoch or revision differ nothing is applied. Otherwise each op is applied or refused on its own and sees the
         ops before it, and the revision grows by one.
+        Calls `on_credentials` if a credential changed.
 
         Raises:
             FailStop: the command has a version, op or field that this program does not know.
@@ -134,7 +136,7 @@ class Checkpoint:
         return self._run_counts.read()
 
     def _cache_on(self, db: sqlite3.Connection) -> Cache:
-        """Return the cache for `db`, creating it on first use."""
+        """Return the cache, creating it on first use. `db` must be the same connection until `forget`."""
         if self._cache is None:
             self._cache = Cache(db, self._open_attempts, self._run_counts)
         assert self._cache.db is db, "the database was replaced without clearing the cache"
@@ -157,7 +159,10 @@ def _apply(cache: Cache, command: ops.Command) -> CommandResult:
 
 
 def _apply_op(commit: Commit, op: Op) -> OpResult:
-    """Apply or refuse one op, trigger dependants of finished runs, and return the result with changes and events."""
+    """Apply or refuse one op, trigger dependants of finished runs, and return the result with changes and events.
+
+    A caller's change is checked against its target scope and applied only once per idempotency key.
+    """
     if not _is_storable(op):
         return OpResult("refused", "out_of_range")
     if commit.head.owner is None and not isinstance(op, ops.Acquire):

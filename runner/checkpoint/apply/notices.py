@@ -95,9 +95,9 @@ def on_run_changed(commit: Commit, run: Run, attempts: Sequence[Attempt]) -> Non
 
 
 def expect_deadline(spec: ScheduleSpec, well_ms: int, *, enabled: bool) -> Expected:
-    """Return the `expect` deadline, counted from `well_ms`.
+    """Return a schedule's `well_ms` and `overdue_ms` fields: the start and the deadline of its `expect` period.
 
-    Disabled and shadow schedules have none.
+    Both are None without `expect`. Disabled and shadow schedules have no deadline.
     """
     if spec.expect_s is None:
         return {"well_ms": None, "overdue_ms": None}
@@ -169,7 +169,10 @@ def send_test(commit: Commit, rule: Schedule) -> str:
 
 
 def target_for_claim(commit: Commit, run: Run, op: ClaimOp) -> Target | OpResult | None:
-    """Return the final target if this is a notification's first claim, or a denial if its text is missing or stale."""
+    """Return the final target if this is a notification's first claim, or a denial if its text is missing or stale.
+
+    Returns None for any other claim.
+    """
     draft = draft_of(commit.tables, run) if run.is_notice else None
     if draft is None:
         return None
@@ -195,7 +198,10 @@ def _with_text(commit: Commit, run: Run, rendered: RenderedNotification) -> Targ
 
 
 def freeze(commit: Commit, run: Run, target: Target) -> Run:
-    """Store a notification's final target, close its batch to later events, and return the updated, unsaved run."""
+    """Store a notification's final target, close its batch to later events, and return the updated, unsaved run.
+
+    Closing a batch delays the rule's next one by `QUIET_MS`. An unbatched alert's draft payload is deleted.
+    """
     if is_alert(run):
         commit.tables.execute("DELETE FROM payloads WHERE digest = ?", (run.digest,))
     elif not run.occurrence.endswith(TEST_SUFFIX):
@@ -233,7 +239,10 @@ def _run_event(commit: Commit, run: Run, attempts: Sequence[Attempt], kind: News
 
 
 def _mark_unhealthy(commit: Commit, schedule: Schedule, news: News) -> None:
-    """Mark a schedule unhealthy and notify rules, except about a repeated failure. One-off jobs have no health."""
+    """Mark a schedule unhealthy and notify rules, except about a repeated failure. One-off jobs have no health.
+
+    The event is always emitted. An earlier problem stays recorded, unless the new one is a failure.
+    """
     before = schedule.troubled_by
     is_news = before is None or (news.kind == FAILED and before != FAILED)
     if is_news and not is_job(schedule.spec.name):
@@ -245,6 +254,7 @@ def _mark_unhealthy(commit: Commit, schedule: Schedule, news: News) -> None:
 
 
 def _emit_and_notify(commit: Commit, schedule: Schedule, news: News) -> None:
+    """Add the event to the operation's result, and queue notifications for the rules that match it."""
     commit.emit(news)
     _notify(commit, schedule, news)
 
@@ -281,7 +291,10 @@ def _subscribes(rule: ScheduleSpec, news: News) -> bool:
 
 
 def _queue_alert(commit: Commit, rule: Schedule, news: News) -> str:
-    """Queue an event by itself. Until its first claim, the run's body holds the event, made unique by the run id."""
+    """Insert and audit a notification run for this event alone, and return its ID.
+
+    Until its first claim, the run's body holds the event without job output, made unique by the run ID.
+    """
     assert isinstance(rule.spec.target, WebhookTarget)
     run = _new_notification(commit, rule, news, commit.now_ms, as_alert=True)
     body = msgspec.json.encode({run.run_id: replace(news, output="")}).decode()

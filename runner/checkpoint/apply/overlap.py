@@ -146,11 +146,12 @@ def blocking_run(commit: Commit, schedule_id: str) -> str | None:
 
 
 def concurrency_limit(spec: ScheduleSpec) -> int:
-    """Return the number of concurrent runs at which the slot holder must wait."""
+    """Return how many concurrent runs make the slot holder wait: `max_concurrent` under `allow`, otherwise 1."""
     return (spec.max_concurrent or DEFAULT_CONCURRENT) if spec.overlap == ALLOW else 1
 
 
 def _is_pending(commit: Commit, run_id: str) -> bool:
+    """Return whether the run exists and is Pending."""
     run = commit.cache.run(run_id)
     return run is not None and run.state is RunState.PENDING
 

@@ -54,7 +54,10 @@ def set_enabled(commit: Commit, op: SetEnabled) -> OpResult:
 
 
 def end_pause(commit: Commit, op: EndPause) -> OpResult:
-    """Enable a schedule as of its `until`, however late the owner is: an occurrence at that time is due."""
+    """Enable a schedule as of its `until`, however late the owner is: an occurrence at that time is due.
+
+    The change is audited. Refused with `not_yet` unless the schedule has an expired pause.
+    """
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None or schedule.resume_ms is None or schedule.resume_ms > commit.now_ms:
         return OpResult("refused", "not_yet")

@@ -33,6 +33,7 @@ def prune(commit: Commit, op: Prune) -> OpResult:
 
     Runs are deleted whole, so the first may exceed the limit. Stored results of idempotency keys remain. Later reports
     get `no_such_run`. A tombstone is removed last, after 30 days.
+    This advances `pruned_before_ms`. The result counts the deletions and reports whether more remain.
     """
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
@@ -52,7 +53,10 @@ def prune(commit: Commit, op: Prune) -> OpResult:
 
 
 def delete_runs(commit: Commit, schedule: Schedule, runs: Sequence[ExpiredRun]) -> None:
-    """Delete runs and their unused payloads, update run counts, and stop dependants waiting for Unknown ones."""
+    """Delete runs and their unused payloads, update run counts, and stop dependants waiting for Unknown ones.
+
+    Their attempts and audit events are deleted too.
+    """
     released = [commit.cache.run(run.run_id) for run in runs if run.state == RunState.UNKNOWN.value]
     # Dependent schedules stop waiting for these runs.
     commit.ended += [run for run in released if run is not None and run.scheduled_for_ms is not None]
@@ -84,6 +88,7 @@ def _advance_prune_mark(commit: Commit, schedule: Schedule, past: ExpiredHistory
 
     The mark never passes the watermark, or occurrences that were never planned would count as pruned. (Under cluster
     version 1 it does for a disabled schedule.) The watermark of an `after` schedule is only its start, and no bound.
+    This also deducts the pruned runs from `kept_runs`, and clears `tail_skip_ms` if that range was pruned.
     """
     runs_after = isinstance(schedule.spec.trigger, After)
     is_planned = (schedule.enabled or commit.version >= OCCURRENCE_RULES) and not runs_after

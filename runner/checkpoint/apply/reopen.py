@@ -57,7 +57,7 @@ def rerun(commit: Commit, op: Rerun) -> OpResult:
 
 
 def reopen_run(commit: Commit, run: Run, history: runs_of.RunHistory, reopen: runs_of.Reopen, cause: Cause) -> OpResult:
-    """Make a finished run Pending again.
+    """Make a finished run Pending again and audit that, or refuse with `illegal_move`.
 
     A delivery runs concurrently. Any other run takes the overlap slot or queues by run id, ahead of newer runs, even if
     it originally ran concurrently.

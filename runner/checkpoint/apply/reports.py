@@ -38,7 +38,10 @@ _ENDS: Final = (Finish, ConfirmStopped)
 
 
 def report(commit: Commit, op: ReportOp) -> OpResult:
-    """Apply a worker's report, or keep it as evidence if it changes no state."""
+    """Apply a worker's report, or keep it as evidence if it changes no state.
+
+    An acceptance embedded in a final report is applied first.
+    """
     last = op.report
     if not isinstance(last, _ENDS) or last.accepted is None:
         return _apply_reports(commit, last.run_id, last.attempt, op.worker, last)
@@ -65,7 +68,10 @@ def resume(commit: Commit, op: ResumeOp) -> OpResult:
 
 
 def _apply_reports(commit: Commit, run_id: str, n: int, worker: str | None, *reports: AttemptReport) -> OpResult:
-    """Apply reports in order to attempt `n`, store any change, and return the result of the last report."""
+    """Apply reports in order to attempt `n`, store any change, and return the result of the last report.
+
+    A missing attempt, or another worker's, yields `no_such_run`. `worker` is None for the owner's own reports.
+    """
     found = run_with_history(commit, run_id)
     first = None if found is None else find_attempt(found[1].attempts, n)
     if found is None or first is None:

@@ -162,7 +162,10 @@ def trigger(commit: Commit, op: Trigger) -> OpResult:
 
 
 def _create_manual_run(commit: Commit, schedule: Schedule, op: Trigger, values: dict[str, ParamValue]) -> OpResult:
-    """Store and audit a manual run with `values` bound into its payload. Its overlap policy may cancel other runs."""
+    """Store and audit a manual run with `values` bound into its payload. Its overlap policy may cancel other runs.
+
+    The policy may also skip the new run. A reused trigger key or an oversized payload is refused.
+    """
     key = op.operation.key
     used = "SELECT run_id FROM runs WHERE schedule_id = ? AND trigger_id = ?"
     if commit.tables.execute(used, (schedule.schedule_id, key)).fetchone() is not None:

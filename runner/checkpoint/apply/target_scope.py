@@ -47,7 +47,10 @@ class ScopeCheck:
         self._dependants: dict[str, dict[str, dict[str, str]]] = {}
 
     def check_change(self, op: ops.Op) -> OpResult | None:  # noqa: PLR0911 - one per operation
-        """Check everything that an operation could start or alter. Missing objects are left to its handler."""
+        """Check everything that an operation could start or alter. Missing objects are left to its handler.
+
+        Operations that a scoped caller may never use, such as applying pools or endpoints, are always refused.
+        """
         match op:
             case Apply(pools=(), endpoints=()):
                 return self.check_definitions(op.schedules)
@@ -67,7 +70,10 @@ class ScopeCheck:
                 return _refuse("operation")
 
     def check_definitions(self, specs: Iterable[ScheduleSpec]) -> OpResult | None:
-        """Check new definitions, the schedules that they replace and those that they depend on."""
+        """Check new definitions, the schedules that they replace and those that they depend on.
+
+        A target that refers to a secret is refused even if it matches the patterns.
+        """
         for spec in specs:
             if not allows_spec(self._targets, spec):
                 return _refuse("target", spec)
@@ -107,7 +113,7 @@ class ScopeCheck:
         return _first(self._check_schedule(queries.schedule(self._db, each), "dependency") for each in ids)
 
     def _is_forbidden(self, row: Schedule) -> bool:
-        """Return whether a stored definition is out of scope. A deleted schedule has no target, so it is not."""
+        """Return whether a stored definition is out of scope. A deleted one is only if it was a notification rule."""
         if row.deleted_ms is not None:
             return isinstance(row.spec.trigger, OnNews)
         return not allows_spec(self._targets, row.spec)

@@ -73,6 +73,7 @@ _decoder = msgspec.msgpack.Decoder(Command)
 
 
 def encode(command: Command) -> bytes:
+    """Serialize a command for the Raft log."""
     return _encoder.encode(command)
 
 

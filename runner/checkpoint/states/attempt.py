@@ -413,8 +413,10 @@ def _effect(attempt: Attempt, state: AttemptState, command: Command, now_ms: int
 
 
 def _failure_reason(finish: Finish) -> str | None:
+    """Return None for a success; otherwise the reported reason, which defaults to `EXIT`."""
     return None if finish.succeeded else finish.reason or EXIT
 
 
 def _worker_identity(attempt: Attempt) -> tuple[str, str, str]:
+    """Return the attempt's worker, incarnation and ledger."""
     return attempt.worker, attempt.incarnation, attempt.ledger

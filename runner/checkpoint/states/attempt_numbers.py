@@ -18,7 +18,10 @@ MAX_GENERATION: Final = (2**31 - 1) // PER_GENERATION
 
 
 def next_number(head: Head, run: Run, attempts: Sequence[Attempt]) -> int:
-    """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`."""
+    """Return a run's next attempt number. A test keeps this equal to `tables.schema.NEXT_ATTEMPT`.
+
+    A run due before a restore continues in the current generation's block, so no lost attempt's number is reused.
+    """
     instant_ms = run.triggered_ms if run.scheduled_for_ms is None else run.scheduled_for_ms
     assert instant_ms is not None, "a run has an instant or was triggered at one"
     may_be_forgotten = head.restored_ms is not None and instant_ms <= head.restored_ms
@@ -36,7 +39,7 @@ def forced_base(head: Head, forced_backfills: int) -> int:
 
 
 def last_number(attempts: Sequence[Attempt]) -> int:
-    """Return the latest attempt's number, or 0."""
+    """Return the number of the last of `attempts`, which must be oldest first, or 0."""
     return attempts[-1].n if attempts else 0
 
 
@@ -49,7 +52,7 @@ def find_attempt(attempts: Sequence[Attempt], n: int) -> Attempt | None:
 
 
 def with_attempt(attempts: tuple[Attempt, ...], attempt: Attempt) -> tuple[Attempt, ...]:
-    """Replace the attempt with the same number, or append a new one."""
+    """Return the ordered `attempts` with the one of the same number replaced, or with a newer one appended."""
     newest = last_number(attempts)
     if attempt.n >= newest:  # nearly always
         return (*(attempts if attempt.n > newest else attempts[:-1]), attempt)

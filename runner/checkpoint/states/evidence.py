@@ -29,7 +29,7 @@ _decoder = msgspec.json.Decoder(tuple[int, str, str | None, dict[str, Any]])
 
 
 def with_evidence(attempt: Attempt, report: Command, facts: Facts, now_ms: int) -> Attempt:
-    """Append a report to the attempt's evidence, unless it is a duplicate. The oldest reports are dropped first.
+    """Return the attempt with a report added to its evidence, unless a duplicate; the oldest are dropped to fit.
 
     A report from the attempt's own ledger also updates `last_word`.
     """

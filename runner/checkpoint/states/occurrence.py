@@ -140,7 +140,10 @@ def is_pruned(schedule: Schedule, at_ms: int) -> bool:
 
 
 def counted_runs(spec: ScheduleSpec, planned_runs: int, possible_runs: int) -> int:
-    """Return the count for `max_runs` after adding runs that a restore may have lost."""
+    """Return the count for `max_runs` after adding runs that a restore may have lost.
+
+    The addition stops at `max_runs`, and a shadow schedule adds none.
+    """
     total = planned_runs if spec.shadow else planned_runs + possible_runs
     return total if spec.max_runs is None else max(planned_runs, min(total, spec.max_runs))
 

@@ -189,7 +189,7 @@ def step(history: RunHistory, command: Command, *, now_ms: int) -> tuple[RunHist
 
 
 def closing_ms(history: RunHistory) -> int | None:
-    """Return the time at which a Pending run expires, or None for never."""
+    """Return when a Pending run expires; None once it may have launched, unless it is a webhook delivery."""
     known = history.delivers or not any(was_launched(attempt) for attempt in history.attempts)
     return history.closes_ms if known else None
 
@@ -270,7 +270,7 @@ def _reopen(history: RunHistory, command: Reopen) -> RunHistory:
 
 
 def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
-    """Make a restored run Unknown, unless it is a delivery, whose receiver deduplicates retries.
+    """Return a restored run's history as Unknown. A delivery, which is safe to retry, gets a later deadline instead.
 
     A cancellation stays in force. A run without an open attempt gets a placeholder.
     """
@@ -284,17 +284,19 @@ def _restore(history: RunHistory, command: Restore, now_ms: int) -> RunHistory:
 
 
 def _with_attempt(history: RunHistory, attempt: Attempt) -> RunHistory:
+    """Return the history with this attempt appended, or replacing the one of the same number."""
     return replace(history, attempts=with_attempt(history.attempts, attempt))
 
 
 def _released(history: RunHistory) -> RunHistory:
-    """Release the last attempt if it is Unknown and the policy says so."""
+    """Return the non-empty history with its last attempt released, if that is Unknown and the policy releases."""
     last = history.attempts[-1]
     releases = history.releases and last.state is AttemptState.UNKNOWN
     return _with_attempt(history, replace(last, released=True)) if releases else history
 
 
 def _step_all_attempts(history: RunHistory, command: commands.Cancel | commands.Fence, now_ms: int) -> RunHistory:
+    """Return the history with `command` applied to each attempt; those that deny it stay unchanged."""
     return replace(history, attempts=tuple(_step_attempt(attempt, command, now_ms) for attempt in history.attempts))
 
 

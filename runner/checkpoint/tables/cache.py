@@ -181,7 +181,7 @@ class Cache:
         return found
 
     def dependants(self, namespace: str, name: str) -> tuple[str, ...]:
-        """Return the ids of the schedules that depend on this one."""
+        """Return the IDs of the schedules that directly depend on this one, caching the namespace's dependencies."""
         found = self._known.dependants.get(namespace)
         if found is None:
             found = self._known.dependants[namespace] = queries.dependants(self.db, namespace)
@@ -201,13 +201,13 @@ class Cache:
         return found
 
     def attempts(self, run_id: str) -> tuple[Attempt, ...]:
-        """Return an existing run's attempts, oldest first."""
+        """Return an existing run's attempts, oldest first. A miss loads the run into the cache."""
         if run_id not in self._known.attempts:
             self._run(run_id)
         return self._known.attempts[run_id]
 
     def line(self, schedule_id: str) -> QueueCounts:
-        """Return a schedule's queue counts, including unflushed changes."""
+        """Return a schedule's cached, mutable queue counts, including unflushed changes; load them on first use."""
         found = self._known.lines.get(schedule_id)
         if found is None:
             found = self._known.lines[schedule_id] = slot_queue.queue_counts(self.db, schedule_id)
@@ -232,7 +232,7 @@ class Cache:
         return queries.skip_at(self.db, schedule_id, first_ms)
 
     def pool(self, name: str) -> Pool | None:
-        """Return a pool with its occupied slots, or None."""
+        """Return a pool with its occupied slots, loading and caching it on first use, or None."""
         found = self._known.pools.get(name)
         if found is None:
             found = queries.pool(self.db, name)
@@ -277,7 +277,7 @@ class Cache:
         self._cache_run(run, ())
 
     def put_run(self, run: Run) -> None:
-        """Update a run and the counters that depend on it."""
+        """Replace an existing run in the cache and update the counters that depend on it; the next flush writes it."""
         before, line = self._run(run.run_id), self.line(run.schedule_id)
         line.count(before, -1)
         line.count(run, 1)
@@ -305,12 +305,12 @@ class Cache:
         self._known.attempts[attempt.run_id] = with_attempt(others, attempt)
 
     def move_endpoint(self, endpoint: Endpoint) -> None:
-        """Update an endpoint's circuit breaker."""
+        """Replace the cached endpoint; the next flush writes its circuit breaker state."""
         key = (endpoint.namespace, endpoint.name)
         self._known.endpoints[key], self._changes.endpoints[key] = endpoint, None
 
     def move_schedule(self, schedule_id: str, *, revision: int, **moves: Unpack[ScheduleMoves]) -> None:
-        """Update a schedule's planning columns."""
+        """Set the revision and the given fields of an existing schedule in the cache; the next flush writes them."""
         before = self._schedule(schedule_id)
         self._changes.schedules.setdefault(schedule_id, before)
         self._known.schedules[schedule_id] = replace(before, revision=revision, **moves)
@@ -326,24 +326,24 @@ class Cache:
         writing.SKIPS.insert(self.db, (skip,))
 
     def extend_skip(self, first_ms: int, skip: SkipRange) -> bool:
-        """Extend the range that starts at `first_ms`. Return False if its reason or blocking run differs."""
+        """Add `skip` to the stored range at `first_ms`; False if that is missing or has another reason or blocker."""
         whose = (skip.schedule_id, first_ms, skip.reason, skip.blocked_by)
         return self.db.execute(_EXTEND_SKIP, (skip.last_ms, skip.count, skip.revision, *whose)).rowcount > 0
 
     def drop_skip(self, skip: SkipRange, *, with_line: bool = True) -> None:
-        """Delete a skip range and, by default, its audit event."""
+        """Flush, then delete a skip range and, if `with_line`, its audit event."""
         db = self.tables()
         db.execute(_DROP_SKIP, (skip.schedule_id, skip.first_ms))
         if with_line:
             db.execute(_DELETE_EVENT, (skip.line_revision, skip.line_ordinal))
 
     def count(self, schedule_id: str, state: RunState, by: int = 1) -> None:
-        """Count run transitions or skipped occurrences for metrics. One-off jobs have no series."""
+        """Add `by` to a schedule's metric for `state`. One-off jobs and states outside `COUNTED` are ignored."""
         if state in COUNTED and not is_job(self._schedule(schedule_id).spec.name):
             self._changes.counts[schedule_id, state] += by
 
     def add_event(self, event: Event, version: int) -> None:
-        """Append an event to the audit log, compactly if it is routine and the cluster version allows."""
+        """Buffer an audit event for the next flush, compactly if it is routine and the cluster version allows."""
         row = routine_events.encode(event) if version >= routine_events.SINCE_VERSION else None
         if row is None:
             self._changes.events.append(event)

@@ -47,7 +47,7 @@ def classify(
     shifted: bool = False,
     reproduced: bool = False,
 ) -> Verdict:
-    """Read an occurrence's records and return whether it may have launched. For the flags, see `Evidence`."""
+    """Read an occurrence's records and return whether it may have launched, and why. For the flags, see `Evidence`."""
     record = queries.run_or_skip_at(db, schedule.schedule_id, at_ms)
     if isinstance(record, Run):
         evidence = Evidence(record, queries.attempts(db, record.run_id))

@@ -34,6 +34,7 @@ def put(db: sqlite3.Connection, credential: Credential) -> None:
 
 
 def delete(db: sqlite3.Connection, name: str) -> None:
+    """Delete the credential with this name, if it exists."""
     db.execute("DELETE FROM credentials WHERE name = ?", (name,))
 
 
@@ -58,6 +59,7 @@ def was_revoked(db: sqlite3.Connection, worker: str) -> bool:
 
 
 def _credential_of(row: tuple[object, ...]) -> Credential:
+    """Decode a row of the credentials table, including its JSON scope columns."""
     columns = dict(zip(Credential.__struct_fields__, row, strict=True))
     names = {
         each: json.loads(str(columns[each])) for each in ("namespaces", "pools", "targets") if columns[each] is not None

@@ -45,6 +45,7 @@ class RunCursor:
         return cls(int(found[1]), int(found[2]), found[3])
 
     def __str__(self) -> str:
+        """Return `AT_MS.RANK.ID`, which `read` parses."""
         return f"{self.at_ms}.{self.rank}.{self.id}"
 
     @property
@@ -77,4 +78,5 @@ class EventCursor:
         return cls(int(found[1]), int(found[2] or 0))
 
     def __str__(self) -> str:
+        """Return `REVISION.ORDINAL`, which `read` parses."""
         return f"{self.revision}.{self.ordinal}"

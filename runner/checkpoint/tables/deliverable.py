@@ -80,7 +80,7 @@ def deliverable(
 
 
 def _share(endpoint: Endpoint, room: int) -> int:
-    """Return the worker slots that one endpoint may use: half of those that other endpoints do not hold.
+    """Return the worker slots that one endpoint may use: half of those that others do not hold, but at least one.
 
     This leaves capacity for others while a dead endpoint's requests time out.
     """
@@ -95,7 +95,7 @@ def _next_of(
     most: int,
     is_taken: Callable[[Claimable], bool],
 ) -> Sequence[Claimable]:
-    """Return the deliveries that may be sent to one endpoint.
+    """Return up to `most` of an endpoint's deliveries that are due or were last attempted before it recovered.
 
     With an open circuit breaker, that is only the least recently attempted delivery.
     """

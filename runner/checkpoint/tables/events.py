@@ -43,6 +43,7 @@ _decoder = msgspec.json.Decoder(Fact)
 
 
 def encode_fact(fact: Fact) -> str:
+    """Return a fact as JSON text for an event's `fact` column."""
     return _encoder.encode(fact).decode()
 
 

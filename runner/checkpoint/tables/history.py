@@ -56,7 +56,10 @@ def _counted(
 def _add_skips(
     db: sqlite3.Connection, found: Spans, since_ms: int, span_ms: int, among: str, values: Collection[str]
 ) -> None:
-    """Add skipped occurrences, spreading each range evenly over its duration."""
+    """Add skipped occurrences to the buckets of `found`, spreading each range evenly over its duration.
+
+    Only the newest `MANY` ranges count, each at most `MOST` times. Deliberate skips are omitted.
+    """
     reasons = ", ".join(f"'{reason}'" for reason in DELIBERATE_SKIPS)
     ranges = (
         f"SELECT first_ms, last_ms, count FROM skips WHERE last_ms >= ? AND reason NOT IN ({reasons}){among}"  # noqa: S608 -- constants

@@ -114,7 +114,7 @@ def batch_of(db: sqlite3.Connection, schedule_id: str) -> Batch | None:
 
 
 def draft_of(db: sqlite3.Connection, run: Run) -> Draft | None:
-    """Return the draft of a notification run, or None if its text is already fixed."""
+    """Return a notification run's draft; None if its text is already fixed or its schedule is not a rule."""
     rule, batch = queries.schedule(db, run.schedule_id), batch_of(db, run.schedule_id)
     if rule is None or not isinstance(rule.spec.trigger, OnNews):
         return None

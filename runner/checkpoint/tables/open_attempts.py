@@ -18,6 +18,7 @@ class OpenAttempts:
     """
 
     def __init__(self) -> None:
+        """Start without an index; `read` caches one only after the first commit."""
         self._known: dict[str, dict[AttemptKey, Attempt]] | None = None
         self._flushed: list[Attempt] = []
         self._may_cache = False
@@ -27,7 +28,7 @@ class OpenAttempts:
         self._flushed.extend(attempts)
 
     def committed(self) -> None:
-        """Publish the buffered changes."""
+        """Apply the buffered changes to the index, if it is loaded, clear them, and allow `read` to cache."""
         if self._known is not None:
             for attempt in self._flushed:
                 _put(self._known, attempt)
@@ -40,7 +41,7 @@ class OpenAttempts:
         self._flushed.clear()
 
     def read(self, db: sqlite3.Connection) -> ByWorker:
-        """Return open attempts by worker; `db` reads committed state."""
+        """Return open attempts by worker, read-only. A miss reads committed state from `db` and may cache it."""
         if self._known is not None:
             return self._known
         found: dict[str, dict[AttemptKey, Attempt]] = {}

@@ -81,7 +81,7 @@ def schedules(db: sqlite3.Connection) -> list[Schedule]:
 
 
 def enabled_ids(db: sqlite3.Connection) -> dict[str, str]:
-    """Return the ids of all enabled schedules, in order, each with its namespace."""
+    """Map the IDs of enabled schedules, in order, to their namespaces. One-off jobs are excluded."""
     return dict(db.execute(f"SELECT schedule_id, namespace FROM schedules {_NO_JOBS} AND enabled ORDER BY 1"))
 
 
@@ -156,7 +156,7 @@ def overdue(db: sqlite3.Connection, now_ms: int, limit: int) -> list[str]:
 
 
 def has_schedule(db: sqlite3.Connection, schedule_id: str) -> bool:
-    """Return whether a schedule has this id."""
+    """Return whether a schedule, even a deleted one, has this ID."""
     return db.execute("SELECT 1 FROM schedules WHERE schedule_id = ?", (schedule_id,)).fetchone() is not None
 
 
@@ -168,12 +168,13 @@ def open_runs(db: sqlite3.Connection, schedule_id: str) -> int:
 
 
 def slot_of(db: sqlite3.Connection, schedule_id: str) -> str | None:
-    """Return the run that holds a schedule's overlap slot, or None."""
+    """Return the ID of the run that holds the overlap slot, or None. The schedule must exist."""
     row = db.execute("SELECT slot_run_id FROM schedules WHERE schedule_id = ?", (schedule_id,)).fetchone()
     return None if row[0] is None else str(row[0])
 
 
 def run(db: sqlite3.Connection, run_id: str) -> Run | None:
+    """Return the run with this ID, or None."""
     row = db.execute(f"{_RUNS} WHERE runs.run_id = ?", (run_id,)).fetchone()
     return None if row is None else run_of(row)
 

@@ -12,5 +12,5 @@ _ZONES: Final = (
 
 
 def timezones(db: sqlite3.Connection, schedule_ids: Collection[str]) -> dict[str, str]:
-    """Return the time zone of each of these schedules, deleted ones too, by its id."""
+    """Map each schedule ID to its time zone, deleted schedules included; an unknown ID maps to UTC."""
     return dict.fromkeys(schedule_ids, "UTC") | dict(db.execute(_ZONES, (json.dumps([*schedule_ids]),)).fetchall())

@@ -331,7 +331,10 @@ def complete(db: sqlite3.Connection) -> None:
 
 @cache
 def wanted() -> tuple[tuple[str, tuple[tuple[str, str], ...], str], ...]:
-    """Return the name, columns and statement of each schema object, in creation order."""
+    """Return the name, columns and statement of each schema object, in creation order.
+
+    They are read from a temporary in-memory database built from `STATEMENTS`.
+    """
     with closing(sqlite3.connect(":memory:")) as db:
         for statement in STATEMENTS:
             db.execute(statement)

@@ -48,7 +48,7 @@ class QueueCounts:
     delayed: int = 0
 
     def count(self, run: Run, by: int) -> None:
-        """Add a run to the counts (`by` = 1) or remove it (-1)."""
+        """Add a run to the counts (`by` = 1) or remove it (-1), unless it is finished or exempt from overlap limits."""
         if run.ended_ms is not None or run.apart:
             return
         if run.beside:
@@ -63,7 +63,7 @@ class QueueCounts:
 
 
 def queue_counts(db: sqlite3.Connection, schedule_id: str) -> QueueCounts:
-    """Count a schedule's queued and concurrent runs."""
+    """Count a schedule's queued, concurrent, backfilled and delayed runs, and find its newest scheduled time."""
     counts = db.execute(_COUNTS, (schedule_id,)).fetchall()
     in_line = [(pending, count) for beside, pending, _, count in counts if not beside]
     return QueueCounts(

@@ -75,7 +75,7 @@ class Commit:
 
     @property
     def db(self) -> sqlite3.Connection:
-        """The connection for arbitrary writes. Each access clears the cache, so do not keep the value."""
+        """The connection for arbitrary writes. Each access flushes and clears the cache, so do not keep the value."""
         return self.cache.edited_tables()
 
     @property
@@ -88,7 +88,7 @@ class Commit:
         self._changed[key] = None
 
     def take_changed(self) -> tuple[str, ...]:
-        """Return the rows changed since the last call, in order."""
+        """Return and clear the keys of the rows changed since the last call, in order."""
         changed = tuple(self._changed)
         self._changed.clear()
         return changed
@@ -98,7 +98,7 @@ class Commit:
         self._news.append(news)
 
     def take_news(self) -> tuple[News, ...]:
-        """Return the events emitted since the last call, in order."""
+        """Return and clear the events emitted since the last call, in order."""
         news = tuple(self._news)
         self._news.clear()
         return news
@@ -144,7 +144,7 @@ class Commit:
         self.mark_changed(f"schedule:{schedule_id}")
 
     def capacity_free(self, pool: str) -> bool:
-        """Return whether the pool has room for one more attempt."""
+        """Return whether the pool exists and has a free slot."""
         found = self.cache.pool(pool)
         return found is not None and found.held < found.limit
 

@@ -171,7 +171,10 @@ def _delay_waiting(commit: Commit, schedule: Schedule) -> None:
 
 
 def _redefine(commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict]) -> None:
-    """Give Skipped runs the current definition, so that one backfill never mixes an old command with its fix."""
+    """Give Skipped runs the current definition, so that one backfill never mixes an old command with its fix.
+
+    Payloads that this leaves unused are deleted.
+    """
     for at_ms, verdict in chosen.items():
         if isinstance(old := verdict.record, Run) and old.schedule_revision != schedule.definition_revision:
             new = planned_run(commit, schedule, at_ms, NewRunPlacement(skipped=None, holds_slot=False))

@@ -19,6 +19,7 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
     After a success the occurrence runs, subject to overlap. Any other result skips it, until a rerun succeeds. It gets
     at most one run, however often the upstream run is repeated. A backfilled
     run is followed by backfilled runs, also for times before the dependant existed.
+    This empties `commit.ended`.
     """
     cancelled: list[str] = []
     while commit.ended:
@@ -33,7 +34,10 @@ def trigger_dependants(commit: Commit) -> tuple[str, ...]:
 
 
 def _decide(commit: Commit, schedule: Schedule, run: Run) -> tuple[str, ...]:
-    """Record a dependent occurrence as a run or a skip, once. Return the runs cancelled for it."""
+    """Record a dependent occurrence as a run or a skip, once. Return the runs cancelled for it.
+
+    A skip for an unsuccessful upstream run is deleted and decided again once that run has succeeded.
+    """
     at_ms, succeeded = _scheduled_ms(run), run.state is RunState.SUCCEEDED
     if commit.cache.has_run(schedule.schedule_id, at_ms) or _predates_dependency(commit, schedule, at_ms):
         return ()
@@ -69,6 +73,7 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delaye
     """Create or skip a dependent run under the overlap policy, with its window from now; return cancelled runs.
 
     It never cancels a later run, nor any run while the cluster is frozen.
+    A created run counts toward `max_runs`.
     """
     schedule_id, slot = schedule.schedule_id, slot_state_of(commit, schedule, at_ms, delayed=delayed)
     cancelled: tuple[str, ...] = ()
@@ -98,10 +103,12 @@ def _place(commit: Commit, schedule: Schedule, at_ms: int, fact: Fact, *, delaye
 
 
 def _count_toward_max_runs(commit: Commit, schedule: Schedule) -> None:
+    """Increment the schedule's stored `planned_runs` and mark it as changed."""
     commit.cache.move_schedule(schedule.schedule_id, planned_runs=schedule.planned_runs + 1, revision=commit.revision)
     commit.mark_changed(f"schedule:{schedule.schedule_id}")
 
 
 def _scheduled_ms(run: Run) -> int:
+    """Return the scheduled time of a run, which must have one."""
     assert run.scheduled_for_ms is not None, "only planned runs are followed"
     return run.scheduled_for_ms

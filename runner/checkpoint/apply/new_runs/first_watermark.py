@@ -34,7 +34,10 @@ class Planning(NamedTuple):
 
 
 def planning_of(spec: ScheduleSpec, stored: Schedule | None, head: Head, version: int) -> Planning:
-    """Return where a definition applied now continues. An edit that leaves the calendar alone moves nothing."""
+    """Return the watermark, interval anchor and definition time for a definition applied now.
+
+    From cluster version 2, an edit that leaves the calendar alone keeps the stored values.
+    """
     anchor_ms = -(-head.now_ms // 1000) * 1000
     if stored is not None and stored.deleted_ms is None and stored.spec.trigger == spec.trigger:
         if version >= OCCURRENCE_RULES and _keeps_unplanned(spec, stored):

@@ -69,6 +69,7 @@ def materialise(commit: Commit, op: Materialise) -> OpResult:
 
     If the overlap slot is free, the first run takes it and the rest queue. If an earlier batch holds it, the overlap
     policy decides. Occurrences beyond `max_runs` are dropped.
+    A stale, malformed or forbidden plan is refused without a change.
     """
     schedule = commit.cache.schedule(op.schedule_id)
     if schedule is None:
@@ -198,6 +199,7 @@ def _in_order(schedule: Schedule, op: Materialise) -> Iterable[Missed | _Due] | 
 
 
 def _first_ms(each: Missed | _Due) -> int:
+    """Return a due occurrence's time or the start of a skip range."""
     return each.at_ms if isinstance(each, _Due) else each.first_ms
 
 
@@ -208,7 +210,10 @@ def _is_valid_range(missed: Missed) -> bool:
 
 
 def _create_run(commit: Commit, planning: _Planning, due: _Due, place: Placement) -> str:
-    """Insert a pending run and return its id; count it in `planning` and end the current skip range."""
+    """Insert a pending run and return its id; count it in `planning` and end the current skip range.
+
+    Skips collected in `planning.blocked` are written first.
+    """
     _write_blocked(commit, planning)
     placement = NewRunPlacement(
         skipped=None,
@@ -239,7 +244,10 @@ def _also_skipped(commit: Commit, op: Materialise, index: int) -> tuple[int, ...
 
 
 def _collect_blocked(commit: Commit, planning: _Planning, at_ms: int, reason: str) -> None:
-    """Add an occurrence to `planning.blocked`, first writing any that were skipped for another reason."""
+    """Add an occurrence to `planning.blocked`, first writing any that were skipped for another reason.
+
+    Under cluster version 1, the occurrence is written immediately.
+    """
     if reason != planning.blocked_reason:
         _write_blocked(commit, planning)
     planning.blocked.append(at_ms)
@@ -259,7 +267,10 @@ def _write_blocked(commit: Commit, planning: _Planning) -> None:
 def _skip(
     commit: Commit, planning: _Planning, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
 ) -> None:
-    """Extend the previous skip range if it has the same cause; else insert one, notifying if it was missed."""
+    """Extend the previous skip range if it has the same cause; else insert one, notifying if it was missed.
+
+    `skipped` is (first_ms, last_ms, count). A new range becomes `planning.tail_skip_ms`.
+    """
     schedule, tail_ms, first_ms = planning.schedule, planning.tail_skip_ms, skipped[0]
     found = _range_of(commit, schedule, skipped, reason, blocked_by)
     if tail_ms is not None and commit.cache.extend_skip(tail_ms, found):
@@ -276,7 +287,7 @@ def _skip(
 def insert_skip(
     commit: Commit, schedule: Schedule, skipped: tuple[int, int, int], reason: str, blocked_by: str | None = None
 ) -> None:
-    """Insert a new skip range and its audit event.
+    """Insert a new skip range and its audit event, and count the skips for metrics.
 
     Args:
         skipped: first time, last time and count.

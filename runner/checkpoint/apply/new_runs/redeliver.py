@@ -47,7 +47,7 @@ def redeliver(commit: Commit, op: Redeliver) -> OpResult:
 
 
 def _reopen_delivery(commit: Commit, op: Redeliver, run_id: str) -> dict[str, str] | None:
-    """Reopen a delivery with a fresh retry budget. Return the reason if that is impossible."""
+    """Reopen a delivery with a new deadline and retry budget and return None, or return why that is impossible."""
     found = run_with_history(commit, run_id)
     if found is None:
         return {"run_id": run_id, "why": "no_such_run"}

@@ -35,7 +35,7 @@ def fault(db: sqlite3.Connection, schedule: Schedule, slices: Iterable[SkipSlice
 def remove(
     commit: Commit, schedule: Schedule, chosen: Mapping[int, Verdict], slices: Iterable[SkipSlice], cause: Cause
 ) -> None:
-    """Remove the chosen occurrences from the ranges that count them."""
+    """Shrink, split or delete stored skip ranges so that they no longer count the chosen occurrences."""
     by_range = {each.first_ms: each for each in slices}
     for skip in dict.fromkeys(each.record for each in chosen.values() if isinstance(each.record, SkipRange)):
         if (sliced := by_range.get(skip.first_ms)) is not None:
@@ -50,7 +50,10 @@ def remove(
 
 
 def replace_range(commit: Commit, skip: SkipRange, parts: Sequence[Part], cause: Cause) -> None:
-    """Replace a range by the parts of it that stay skipped; each has its own audit event."""
+    """Replace a range by the parts of it that stay skipped; each has its own audit event.
+
+    This also clears the schedule's `tail_skip_ms`, so that its next skip starts a new range.
+    """
     commit.cache.drop_skip(skip, with_line=not parts)
     for n, (first_ms, last_ms, count) in enumerate(parts):
         rest = replace(skip, first_ms=first_ms, last_ms=last_ms, count=count, revision=commit.revision)
