@@ -62,6 +62,7 @@ class Invocation:
     """
 
     def __init__(self, claim: Claim, context: InvocationContext) -> None:
+        """Prepare an attempt with a new random reservation ID. Nothing is stored or launched yet."""
         self.key: Key = (claim.binding.run_id, claim.binding.attempt)
         self._claim = claim
         self.kind, self.pool = kind_of(claim.target), claim.binding.authority
@@ -116,7 +117,7 @@ class Invocation:
             self._work.stop()
 
     async def stop(self) -> None:
-        """Record a committed cancellation and stop the work, if launched.
+        """Record a committed cancellation, withdraw any permit request and stop the work, if launched.
 
         Idempotent, because the owner repeats a stop request until it is confirmed.
         """
@@ -131,7 +132,7 @@ class Invocation:
                 self._work.stop()
 
     async def fence_if_unlaunched(self, why: str) -> None:
-        """Fence the attempt unless its permit was consumed. Running work is unaffected."""
+        """Withdraw any permit request and fence the attempt, unless its permit was consumed."""
         async with self._lock:
             await self._fence(why)
             self._context.permits.withdraw(self.key)
@@ -146,7 +147,7 @@ class Invocation:
             return None
 
     async def _launch(self, answer: Answer | None, asked_mono_s: float) -> Work | None:
-        """Consume the permit and submit the work, atomically with respect to `stop`.
+        """Consume the permit, submit the work and store its receipt, atomically with respect to `stop`.
 
         Return None if the attempt was instead recorded as fenced, refused or lost.
         """

@@ -63,6 +63,7 @@ class OutputLog:
     """Logs the output of a worker's attempts. Call its public methods from the event loop."""
 
     def __init__(self, data_dir: Path, ledger: Ledger, clock: Clock, fd: int = _STDERR) -> None:
+        """Prepare to copy job output from `data_dir` to `fd`. The thread is not started until `start`."""
         self._cursors = data_dir / "log-cursors"
         self._output = OutputFolder(data_dir / "output")
         self._ledger = ledger
@@ -74,7 +75,10 @@ class OutputLog:
         self._thread = Thread(target=self._run, name="fencepost-output-log", daemon=True)
 
     def start(self, live: Collection[Key]) -> None:
-        """Resume from stored cursors and start the thread. Attempts that are not in `live` have finished."""
+        """Resume from stored cursors and start the thread. Attempts that are not in `live` have finished.
+
+        Unreadable cursor files are deleted and counted as dropped.
+        """
         for path in sorted(self._cursors.glob("*.json")):
             try:
                 cursor = msgspec.json.decode(path.read_bytes(), type=_Cursor)

@@ -176,7 +176,7 @@ class Worker:
         return bool(fresh)
 
     def stop(self, stop: Stop) -> None:
-        """Stop an attempt of any incarnation of this worker, or report what is known of it."""
+        """Start stopping an attempt of any incarnation in the background, or report what is known of it."""
         assert self._group is not None, "stop requests arrive only while the worker runs"
         key = (stop.run_id, stop.attempt)
         watched, row = self._live.get(key), self._ledger.row(*key)
@@ -192,7 +192,7 @@ class Worker:
             self._track_task(self._group.create_task(self._ledger.step(*key, NoteStop())))
 
     def _stop_lost_remote_job(self, row: LedgerRow) -> None:
-        """Resume polling a lost remote job, in order to stop it once its engine responds."""
+        """Resume polling a lost remote job in the background, occupying a slot, and request its stop."""
         assert self._group is not None, "stop requests arrive only while the worker runs"
         work = self._engine.reattach(recovery.work_ref(row))
         if work is not None:
@@ -300,11 +300,13 @@ class Worker:
 
 
 def _check_slot_count(count: int) -> None:
+    """Raise ValueError unless `count` is between 1 and `MAX_PLACES`."""
     if not 1 <= count <= MAX_PLACES:
         raise ValueError(f"invalid slot count {count}: use a number between 1 and {MAX_PLACES}")
 
 
 def _new_incarnation(ledger: Ledger, randomness: Randomness) -> Incarnation:
+    """Return an incarnation of the ledger's worker with a new random ID."""
     return Incarnation(
         worker=ledger.worker, ledger=ledger.id, life=ledger.life, lineage=ledger.lineage, randomness=randomness
     )

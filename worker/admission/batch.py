@@ -15,12 +15,13 @@ class BatchSize:
     """
 
     def __init__(self) -> None:
+        """Start at the largest batch size, `MAX_ITEMS`."""
         self.limit = MAX_ITEMS
 
     def grow(self) -> None:
-        """Double the limit after a successful request."""
+        """Double the limit after a successful request, up to `MAX_ITEMS`."""
         self.limit = min(2 * self.limit, MAX_ITEMS)
 
     def shrink(self) -> None:
-        """Halve the limit after a failed request."""
+        """Halve the limit after a failed request, down to `MIN_ITEMS`."""
         self.limit = max(self.limit // 2, MIN_ITEMS)

@@ -57,7 +57,7 @@ class HeldListing:
         return found
 
     def answered(self, number: int) -> None:
-        """Mark the last poll as acknowledged by an owner that also has the earlier entries."""
+        """Record poll `number` as acknowledged, and stop listing its entries unless they have changed since."""
         self.since = number
         for key in self._sent:
             if key not in self._changed:

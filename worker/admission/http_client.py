@@ -127,7 +127,7 @@ class HttpAdmission:
         raise refused
 
     async def _send_batch(self, path: str, message: Permits | Fences | Reports | Outputs) -> Sequence[Answer]:
-        """Send a batch, splitting it in half while it exceeds the body limit. A single item always fits."""
+        """Send a batch, halving it until it fits the body limit; return one answer per item or raise NotAnswered."""
         body, count = msgspec.json.encode(message), len(message.items)
         if len(body) > MAX_BODY_BYTES:
             first, second = message.items[: count // 2], message.items[count // 2 :]

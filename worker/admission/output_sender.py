@@ -33,7 +33,10 @@ class OutputSender:
         self._incarnation = incarnation
 
     async def send(self, wanted: Sequence[OutputWanted], live: Collection[Key]) -> None:
-        """Send one chunk per request, without retrying. Attempts in `live` may still write more."""
+        """Refresh remote logs and send one chunk per request; a failed send is only logged.
+
+        Chunks of attempts in `live` are marked as possibly growing.
+        """
         if self._refresh is not None:
             keys = {(each.run_id, each.attempt) for each in wanted if each.stream == "out"}
             await asyncio.gather(*map(self._refresh, keys))

@@ -37,12 +37,12 @@ class PermitRequests:
             del self._open[key]
 
     def withdraw(self, key: Key) -> None:
-        """Abandon an attempt's pending request, if it has one."""
+        """Make an attempt's pending `request`, if any, return None. The owner is not notified."""
         if key in self._open:
             self._resolve_request(key, None)
 
     async def run(self) -> None:
-        """Send pending requests until cancelled."""
+        """Send pending requests until cancelled, retrying with backoff and shrinking the batch after a failure."""
         while True:
             await self._wakeup.wait()
             self._wakeup.clear()
@@ -58,7 +58,10 @@ class PermitRequests:
                 self._wakeup.set()
 
     async def _send(self) -> bool:
-        """Send the oldest batch and deliver its answers; return whether all were final. Raises NotAnswered."""
+        """Send the oldest batch and deliver its answers; return whether all were final. Raises NotAnswered.
+
+        Success grows the batch size. Requests beyond this batch wake `run` again.
+        """
         requests = [request for request, answer in self._open.values() if not answer.done()][: self._batch.limit]
         if not requests:
             return True

@@ -85,6 +85,7 @@ class Poller:
         timing: Timing,
         handler: ClaimHandler,
     ) -> None:
+        """Subscribe to ledger changes; polling starts with `run`. None for `pools` or `serves` means all."""
         self._occupied = occupied
         self._pools = None if pools is None else sorted(pools)
         # Always listed explicitly, because a newer owner may know more kinds.
@@ -130,6 +131,7 @@ class Poller:
         self._interrupt_poll()
 
     def _interrupt_poll(self) -> None:
+        """Abort the poll in flight, if any, so that `run` sends a new one."""
         if self._waiting is not None:
             self._waiting.reschedule(asyncio.get_running_loop().time())
             self._waiting = None
@@ -168,7 +170,7 @@ class Poller:
                 await asyncio.sleep(self._timing.poll_pause_s)
 
     def _build_poll(self) -> Poll:
-        """Build the next poll. Its sequence number and held list are taken atomically."""
+        """Build the next poll, atomically advancing the sequence number and held list; remember the full groups."""
         listed, since = self._listing.next(), self._listing.since
         is_complete = len(listed) < MAX_ITEMS
         leaves = self._closed and not self._close_acknowledged.is_set()
@@ -217,7 +219,10 @@ class Poller:
             self._waiting = None
 
     async def _handle_reply(self, reply: PollReply, relation: LineageRelation) -> bool:
-        """Pass a reply to the handler unless its owner is stale; return whether new work was started."""
+        """Adopt a reply's epoch and lineage and dispatch its requests and claims; return whether work was started.
+
+        A stale owner's reply is ignored.
+        """
         if relation is LineageRelation.EARLIER:
             return False
         if relation is LineageRelation.LATER:

@@ -70,12 +70,12 @@ class Reporter:
         ] = {}  # reports not derived from a row; None once acknowledged
 
     def wake(self) -> None:
-        """Trigger a check for new reports."""
+        """Trigger a check for new reports, and make `wait_flushed` block until none remain."""
         self._flushed.clear()
         self._wakeup.set()
 
     def report_missing_row(self, key: Key) -> None:
-        """Report that this ledger has no row for an attempt, which proves nothing. Idempotent."""
+        """Queue a `CannotTell` report for an attempt that has no ledger row. Idempotent."""
         if key in self._extra_reports:
             return
         run_id, attempt = key
@@ -90,7 +90,7 @@ class Reporter:
         self.wake()
 
     def hand_over(self, keys: Iterable[Key]) -> None:
-        """Report that this incarnation is shutting down and leaves these attempts running for the next one."""
+        """Queue reports that these attempts stay running for the next incarnation, skipping unlaunched ones."""
         for key in keys:
             row = self._ledger.row(*key)
             if row is not None and row.consumed_ms is not None:
@@ -173,7 +173,7 @@ class Reporter:
         return 0.0
 
     async def _store_answers(self, due: Sequence[OpenReport], answers: Sequence[Answer]) -> None:
-        """Record the owner's answers in the ledger, and delay the repetition of denied reports."""
+        """Record the owner's answers in the ledger, delay repeats of denied reports and call `answered`."""
         changes: list[tuple[Key, Command]] = []
         for report, answer in zip(due, answers, strict=True):
             key = key_of(report)

@@ -145,6 +145,7 @@ def _accept_reports(row: LedgerRow) -> tuple[Accept, ...]:
 
 
 def _finish_report(row: LedgerRow) -> Finish:
+    """Build the final report of a row that has an outcome, including any unacknowledged acceptance."""
     outcome = row.outcome
     assert outcome is not None, "an ended row has an outcome"
     return Finish(

@@ -104,6 +104,7 @@ class _Resolver(AbstractResolver):
 
 
 def _getaddrinfo_into(future: Future[list[Any]], host: str, port: int, family: int) -> None:
+    """Do a blocking DNS lookup and complete `future` with its result or an OSError, unless already cancelled."""
     if not future.set_running_or_notify_cancel():
         return
     try:

@@ -76,11 +76,11 @@ class CommandEngine:
         return self
 
     def __exit__(self, *_: object) -> None:
-        """Close the keeper pool."""
+        """Close the keeper pool. Running commands continue."""
         self._keepers.__exit__()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "CommandWork":
-        """Start a claim's command, retrying briefly if the host is out of resources (see `base.Engine`)."""
+        """Spend the capability and start the command, retrying temporary refusals briefly (see `base.Engine`)."""
         key = (claim.binding.run_id, claim.binding.attempt)
         token = capability.spend(*key)
         until_s = min(capability.expires_at_s, self._clock.mono_s() + _START_TIMEOUT_S)
@@ -123,7 +123,10 @@ class CommandEngine:
         return job
 
     async def _start(self, key: tuple[str, int], job: bytes) -> "CommandWork":
-        """Make one try to start the job under a keeper. Raises the same exceptions as `submit`."""
+        """Try once to start the job under a keeper; raise Refused or TemporarilyRefused if it did not start.
+
+        If the keeper dies during the start, kill the job's processes and raise SubmissionUnknown.
+        """
         try:
             keeper = await self._keepers.assign(job)
         except OSError as fault:
@@ -156,7 +159,7 @@ class CommandEngine:
         self._keepers.forget(run_id, attempt)
 
     def reattach(self, ref: WorkRef) -> "CommandWork | None":
-        """Reattach to an earlier incarnation's command through its keeper record (see `base.Engine`)."""
+        """Adopt an earlier incarnation's command; None if it has no record or was interrupted by a reboot."""
         record = self._keepers.earlier(ref.run_id, ref.attempt)
         if record is None or (record.boot != self._boot and not record.is_final):
             return None
@@ -168,6 +171,7 @@ class CommandEngine:
         return _outcome_from_record(record) if record is not None and record.is_final else None
 
     def is_empty(self, cgroup: str) -> bool:
+        """Return whether an earlier incarnation's cgroup provably has no processes."""
         return is_empty(cgroup)
 
     def prove(self, ref: WorkRef) -> Proof:
@@ -199,7 +203,7 @@ class CommandWork:
 
     @property
     def receipt(self) -> Receipt | None:
-        """Boot id, pid and start time of the command (see `base.Work`)."""
+        """The command's boot ID, PID and start time; None if its record has no process."""
         if self._record.command is None:
             return None
         pid, ticks = self._record.command
@@ -214,7 +218,10 @@ class CommandWork:
             asyncio.get_running_loop().call_later(_RETRY_S, self.stop)
 
     async def observe(self) -> Outcome:
-        """Wait for the keeper's final record. If the keeper dies, kill the orphans and raise OutcomeUnknown."""
+        """Wait for the outcome; raise OutcomeUnknown if the keeper dies or cannot confirm termination.
+
+        If the keeper dies, the job's processes are killed first.
+        """
         record = await self._keeper.next()
         if record is None:
             await _kill_orphans(self._record.run_id, self._record.attempt, self._limits)
@@ -250,6 +257,7 @@ async def _kill_orphans(run_id: str, attempt: int, limits: Limits) -> None:
 
 
 def _outcome_from_record(record: Record) -> Outcome:
+    """Convert a keeper's final record, possibly a refusal. Only exiting with 0 before any stop or timeout succeeds."""
     if record.state == "refused":
         return refusal(record.why, record.started_ms, job_at_fault=not record.not_now)
     succeeded = (record.cause, record.exit_code) == ("exited", 0)

@@ -57,7 +57,7 @@ class CommandTree:
         self._signalled: set[host.Key] = set()
 
     def drain(self, source: int) -> bool:
-        """Store the output available on one pipe; return False at EOF."""
+        """Store the output available on one pipe; at EOF, stop tracking the pipe and return False."""
         if self._open[source].drain():
             return True
         del self._open[source]
@@ -120,6 +120,8 @@ class CommandTree:
         """Send descendants SIGTERM, or SIGKILL after the grace period; return the seconds until the next scan.
 
         Processes started by cleanup handlers get no SIGTERM, and may use the rest of the grace period.
+
+        Counts leftover processes in the record, and publishes a problem if any outlast SIGKILL by `kill_s`.
         """
         if now_s < self._next_scan_mono_s:
             return self._next_scan_mono_s - now_s

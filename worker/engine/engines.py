@@ -66,4 +66,5 @@ class Engines:
         self._host.forget(run_id, attempt)
 
     def is_empty(self, cgroup: str) -> bool:
+        """Return whether an earlier incarnation's cgroup provably has no processes."""
         return self._host.is_empty(cgroup)

@@ -33,7 +33,10 @@ def reset_signals_in_children(when: Callable[[], bool] = lambda: True) -> None:
 
 
 def _before_fork() -> None:
-    """Block the signals: the parent may terminate the child before the child has reset its handlers."""
+    """Block SIGTERM and SIGINT and save the old mask, if the child is to reset their handlers.
+
+    Otherwise the parent could signal the child before the reset.
+    """
     resets = any(when() for when in _conditions)
     _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, _DEFAULT_HANDLERS) if resets else None
 

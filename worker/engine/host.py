@@ -110,7 +110,10 @@ def now_ticks() -> int:
 
 
 def descendants(root: Key) -> list[Process]:
-    """Return the running descendants of a process. A scan may miss one that is forked or orphaned meanwhile."""
+    """Return a process's running descendants; [] if it is gone or its PID was reused.
+
+    A scan may miss one that is forked or orphaned meanwhile.
+    """
     table = _process_table()
     found = table.get(root[0])
     return _descendants_in(table, root[0]) if found is not None and found.key == root else []

@@ -106,7 +106,10 @@ def _submit_to_process(tracker: Tracker, submit: Original, /, *args: Any, **kwar
 
 
 def _submit_to_pool(tracker: Tracker, init: Original, result: Any, pool: Any, /, *args: Any, **kwargs: Any) -> None:
-    """Track a job of a `multiprocessing` pool. Terminating a `ThreadPool` does not stop its threads."""
+    """Initialize a `multiprocessing` pool's result with `init`, and track its job as background work.
+
+    Terminating a `ThreadPool` does not stop its threads.
+    """
     init(result, pool, *args, **kwargs)
     tracker.add_pool_job(partial(_pool_job_is_running, pool, result._job, list(pool._pool)))  # noqa: SLF001
 
@@ -141,7 +144,10 @@ async def _run_in_anyio_thread(tracker: Tracker, run_sync: Original, job: Any, /
 
 
 def _start_thread(tracker: Tracker, start: Original, thread: Any) -> None:
-    """Start a thread, and track it if application code started it."""
+    """Start a thread; if application code started it, track it and the work that it starts.
+
+    The thread is always marked, so that processes forked from it reset their signal handlers.
+    """
     setattr(thread, _MARK, True)
     if not _called_by_application(tracker):
         start(thread)
@@ -180,7 +186,10 @@ def _start_asyncio_process(tracker: Tracker, init: Original, process: Any, /, *a
 
 
 def _create_task(previous: Original | None, loop: asyncio.AbstractEventLoop, coro: Any, **options: Any) -> Any:
-    """Create an asyncio task and register it with the current attempt, if there is one."""
+    """Create an asyncio task and register it with the current attempt, if there is one.
+
+    Within an attempt, SystemExit and KeyboardInterrupt in the task become ChildTaskExit.
+    """
     tracker = CURRENT_TRACKER.get()
     if tracker is None or not asyncio.iscoroutine(coro):
         return asyncio.Task(coro, loop=loop, **options) if previous is None else previous(loop, coro, **options)

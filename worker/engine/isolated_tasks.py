@@ -73,7 +73,10 @@ class IsolatedTaskEngine:
         self._lock = None if lock is None else str(lock.absolute())
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "IsolatedWork":
-        """Start the task's process with the worker's interpreter, import path and environment (see `base.Engine`)."""
+        """Start the task's process with the worker's interpreter, import path and environment (see `base.Engine`).
+
+        Writes the request file first. Spends the capability even if it raises Refused.
+        """
         target, key = claim.target, (claim.binding.run_id, claim.binding.attempt)
         assert isinstance(target, TaskTarget), "engines get targets of their kind"
         folder = self._output.directory(*key)
@@ -92,7 +95,7 @@ class IsolatedTaskEngine:
         return None if work is None else IsolatedWork(work, self._output.directory(ref.run_id, ref.attempt))
 
     def late_outcome(self, ref: WorkRef) -> Outcome | None:
-        """Return an outcome that the keeper recorded late (see `base.Engine`)."""
+        """Return the keeper's late outcome combined with the task's result file, or None if there is none yet."""
         outcome = self._commands.late_outcome(ref)
         return None if outcome is None else task_outcome(outcome, self._output.directory(ref.run_id, ref.attempt))
 
@@ -101,7 +104,7 @@ class IsolatedTaskEngine:
         return self._commands.prove(ref)
 
     def _write_request(self, target: TaskTarget, folder: Path) -> None:
-        """Validate the arguments and write the request file for the task's process. Raises Refused."""
+        """Validate the arguments and create the task's request file, keeping an existing one. Raises Refused."""
         try:
             self._tasks[target.task].arguments(target.args)
             module, setups, hooks = _imports_of(target.task)
@@ -152,7 +155,7 @@ class IsolatedWork:
 
 
 def task_outcome(process: Outcome, folder: Path) -> Outcome:
-    """Combine the outcome of the process with the function's result.
+    """Combine the outcome of the process with the function's result file in `folder`, if that is readable.
 
     The result takes precedence: a crash during interpreter shutdown must not cause finished work to be retried.
     A timeout always fails, because the function may have returned only because its subprocesses were terminated.

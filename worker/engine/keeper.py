@@ -38,7 +38,10 @@ _SHIELDED: Final = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM
 
 
 def main() -> None:
-    """Run the fork server: fork one keeper per request on the inherited socket, until the worker closes it."""
+    """Run the fork server: fork one keeper per request on the inherited socket, until the worker closes it.
+
+    Takes its socket and limits from `sys.argv`, sets the open-file limit and ignores the `_SHIELDED` signals.
+    """
     requests = socket.socket(fileno=int(sys.argv[1]))
     requests.set_inheritable(False)
     limits = Limits(*json.loads(sys.argv[2]))
@@ -74,7 +77,10 @@ class Keeper:
     """The main loop of one keeper process."""
 
     def __init__(self, sock: socket.socket, file: int, limits: Limits, reset_signals: list[int]) -> None:
-        """Become a subreaper. The keeper ignores the signals in `reset_signals`; commands get their default handling."""
+        """Rename this process, make it a subreaper, and install its start timer and child and stop signal handlers.
+
+        The keeper ignores the signals in `reset_signals`; commands get their default handling.
+        """
         libc = ctypes.CDLL(None)
         libc.prctl(_PR_SET_NAME, b"fencepost-keep", 0, 0, 0)
         self._subreaper = libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) == 0
@@ -96,7 +102,10 @@ class Keeper:
                 self._run_job(Job(**json.loads(raw)))
 
     def _run_job(self, job: Job) -> None:
-        """Start a job and supervise it to completion, publishing each change of state."""
+        """Start a job and supervise it to completion, publishing each change of state.
+
+        A failed start is published as a refusal. A timer kills this keeper if the start outlasts the permit.
+        """
         record = Record(job.run_id, job.attempt, self._boot, self._key, job.started_ms)
         streams: list[Stream] = []
         try:

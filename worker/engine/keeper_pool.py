@@ -98,7 +98,7 @@ class OwnKeeper:
             self._socket.close()
 
     def _read(self) -> None:
-        """Queue the next record from the socket, or None if the keeper has exited."""
+        """Queue the next record from the socket. At EOF, close the socket, prevent reuse and queue None."""
         try:
             raw = self._socket.recv(RECORD_BYTES)
         except BlockingIOError:
@@ -148,7 +148,7 @@ class KeeperPool:
     """
 
     def __init__(self, folder: Path, limits: Limits) -> None:
-        """Store records in `folder`, which is created if its parent exists."""
+        """Prepare an empty pool with its records in `folder`. Nothing is created until the pool is entered."""
         self._folder = folder
         self._limits = limits
         self._own = set[OwnKeeper]()
@@ -197,13 +197,15 @@ class KeeperPool:
             path.unlink(missing_ok=True)
 
     def adopt(self, record: Record) -> InheritedKeeper:
-        """Return the inherited keeper of a record. Call before the first `assign`, which deletes unclaimed records."""
+        """Claim a record and return its keeper. Call before the first `assign`, which deletes unclaimed records."""
         path, _ = self._earlier[record.run_id, record.attempt]
         self._unclaimed.discard(path)
         return InheritedKeeper(path, record)
 
     async def assign(self, job: bytes) -> OwnKeeper:
         """Send an encoded job to an idle or new keeper, whose next record shows whether it started.
+
+        First deletes the unclaimed records of earlier incarnations.
 
         Raises:
             OSError: the host lacks the resources for a keeper; the job did not start.
@@ -223,7 +225,7 @@ class KeeperPool:
         return keeper
 
     def take_back(self, keeper: OwnKeeper) -> None:
-        """Return a released keeper to the idle list, or detach or discard it if it cannot be reused."""
+        """Make a released keeper idle and schedule the idle sweep; detach or discard it if it cannot be reused."""
         if keeper.trouble is not None:  # it keeps running, and may still confirm termination
             self._earlier[keeper.trouble.run_id, keeper.trouble.attempt] = (keeper.path, keeper.trouble)
             keeper.close()
@@ -238,7 +240,7 @@ class KeeperPool:
             self._sweep = asyncio.get_running_loop().call_later(_IDLE_TIMEOUT_S, self._sweep_idle)
 
     def _sweep_idle(self) -> None:
-        """Discard the keepers that have been idle since the last sweep. The idle list is a stack."""
+        """Discard keepers idle since the last sweep (the bottom of the stack); schedule another if any remain."""
         for keeper in self._idle[: self._spare]:
             self._discard(keeper)
         del self._idle[: self._spare]
@@ -252,7 +254,7 @@ class KeeperPool:
         self._own.discard(keeper)
 
     async def _create_keeper(self) -> OwnKeeper:
-        """Create a keeper with its socket and record file. Raises OSError."""
+        """Request a new keeper process with a socket and record file, and add it to the pool. Raises OSError."""
         with ExitStack() as done, ExitStack() as undo:
             file, name = tempfile.mkstemp(dir=self._folder)
             done.callback(os.close, file)
@@ -305,7 +307,7 @@ class KeeperPool:
         return process, ours
 
     def _stop_fork_server(self) -> None:
-        """Stop the fork server. Its keepers keep running."""
+        """Close the fork server's socket and block until it exits. Its keepers keep running."""
         if self._fork_server is not None:
             process, sock = self._fork_server
             with suppress(OSError):

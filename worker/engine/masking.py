@@ -15,6 +15,7 @@ class Masker:
     """
 
     def __init__(self, secrets: Iterable[str]) -> None:
+        """Match the non-empty `secrets`, without their surrounding whitespace."""
         self._secrets = {(each.strip() or each).encode(errors="replace") for each in secrets if each}
         self._held = b""
         self._masked_to = 0  # the bytes of `_held` that an emitted mask already covers

@@ -27,6 +27,7 @@ class BoundedOutput:
     """
 
     def __init__(self, path: str, *, part_bytes: int = PART_BYTES) -> None:
+        """Prepare to write to `path`, rotating every `part_bytes`. No file is opened yet."""
         self._path = path
         self._part_bytes = part_bytes
         self._handle = -1
@@ -109,7 +110,7 @@ class Stream:
         return bool(chunk)
 
     def annotate(self, message: str) -> None:
-        """Append a line from Fencepost to the command's output."""
+        """Append `fencepost: MESSAGE` to the command's output on its own line, with secrets masked."""
         separator = "" if self.last[-1:] in {b"", b"\n"} else "\n"
         self._files.take(f"{separator}fencepost: {mask_text(message, self._secrets)}\n".encode(errors="replace"))
 

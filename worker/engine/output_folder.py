@@ -17,7 +17,7 @@ class OutputFolder:
         self._root = root
 
     def directory(self, run_id: str, attempt: int) -> Path:
-        """Return an attempt's output directory, which may not exist yet."""
+        """Return `ROOT/DATE/RUN_ID.ATTEMPT` without creating it. DATE comes from the run ID, or is "undated"."""
         try:
             scheduled_ms = int(run_id.replace("-", "")[:_TIMESTAMP_DIGITS], 16)
             day = datetime.fromtimestamp(scheduled_ms / 1000, UTC).strftime("%Y-%m-%d")
@@ -82,4 +82,5 @@ class OutputFolder:
 
 
 def _belongs_to_stream(name: str, stream: str) -> bool:
+    """Return whether a file name is `stream` or one of its rotated parts, such as `out.4096`."""
     return name.partition(".")[0] == stream

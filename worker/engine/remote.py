@@ -85,7 +85,7 @@ class RemoteEngine:
         pace: PollSettings | None = None,
         proxy: Proxy | None = None,
     ) -> None:
-        """Allow public addresses and `networks`."""
+        """Configure access to public addresses and `networks`. The HTTP client opens in `__aenter__`."""
         self.clock = clock
         self.pace = pace or PollSettings()
         self._secrets = secrets
@@ -139,7 +139,10 @@ class RemoteEngine:
         return self.watched / self.pace.max_per_second
 
     def reattach(self, ref: WorkRef) -> "RemoteJob | None":
-        """Resume polling a job that may have been submitted earlier. First polls are staggered."""
+        """Return a handle to an earlier job, or None if `ref` lacks its claim or launch time.
+
+        Each successive handle delays its first poll further, to stagger them.
+        """
         job = self._rebuild_job(ref, pause_s=self._reattached / self.pace.max_per_second)
         self._reattached += job is not None
         return job
@@ -217,7 +220,10 @@ class RemoteEngine:
     async def _request(
         self, method: Method, claim: Claim, status_path: str, *, token: int | None, within_s: float
     ) -> tuple[Answer, str | None]:
-        """Send one signed request, with any fencing `token`; return the response and its Location, if safe to store."""
+        """Send one signed request, with any fencing `token`; return the response and its Location, if safe to store.
+
+        Raises Refused if it is invalid or blocked, _NotSent if it was never sent, and NoAnswer for other failures.
+        """
         request = build_request(claim, self._secrets, now_ms=self.clock.wall_ms(), status_path=status_path)
         assert claim.endpoint is not None, "there is no request without one"
         limit_s = min(claim.endpoint.timeout_ms / 1000, within_s)
@@ -305,7 +311,10 @@ class RemoteJob:
         """Do nothing: a remote job holds no local resources."""
 
     async def observe(self) -> Outcome | Receipt:
-        """Poll until the job finishes (see `base.Work`). A result that precedes a stop request is kept."""
+        """Poll until the job finishes (see `base.Work`). A result that precedes a stop request is kept.
+
+        Counts in the engine's `watched` meanwhile. Returns early with a late receipt; may raise OutcomeUnknown.
+        """
         self._engine.watched += 1
         try:
             return await self._poll_until_done()
@@ -313,7 +322,10 @@ class RemoteJob:
             self._engine.watched -= 1
 
     async def _poll_until_done(self) -> Outcome | Receipt:
-        """Poll with backoff, sending stop requests when needed; return the outcome or a late receipt."""
+        """Poll with backoff, sending stop requests when needed; return the outcome or a late receipt.
+
+        Raises OutcomeUnknown if the service stays unreachable, or cannot find the job, for too long.
+        """
         pace, failures = self._engine.pace, PollFailures(self._engine.pace, self._now_s())
         pause_s, next_s = self._pause_s, pace.first_s
         while True:
@@ -362,6 +374,7 @@ class RemoteJob:
         return "timeout" if self._now_s() >= self._deadline_s else None
 
     def _outcome_from_status(self, job: Job) -> Outcome:
+        """Return a finished job's outcome, dated now, noting whether this worker stopped it or timed it out."""
         succeeded = job.state == "succeeded"
         by_us = " on request" if job.state == "stopped" and self._stop_reason is not None else ""
         summary = f"the remote engine reports that the job {_PAST[job.state]}{by_us}"

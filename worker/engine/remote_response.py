@@ -26,6 +26,7 @@ class NoAnswer(Exception):
     """The request yielded no information about the job. The message describes the failure."""
 
     def __init__(self, message: str, pause_s: float | None = None) -> None:
+        """`pause_s` is the retry delay that the service requested; None is stored as 0."""
         super().__init__(message)
         self.pause_s = pause_s or 0.0
 

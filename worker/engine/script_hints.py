@@ -19,7 +19,7 @@ _MAX_SCRIPTS: Final = 8
 
 
 def script_hint(job: Job) -> str:
-    """Return the likely cause of a command's failure and its fix, or "" if its scripts look fine."""
+    """Read a job's scripts and return advice on CRLF line endings or a missing interpreter; "" if neither applies."""
     for path, is_executed in islice(_scripts(job, job.argv), _MAX_SCRIPTS):
         line = _first_line(path)
         has_shebang = line.startswith(b"#!")

@@ -81,7 +81,10 @@ def signatures(tasks: Mapping[str, Function]) -> Mapping[str, Signature]:
 
 
 def _signature(name: str, function: Function) -> Signature:
-    """Build a task's parameter descriptions and converters; raise `Unfit` if JSON cannot supply a required one."""
+    """Build a task's parameter descriptions and converters; raise `Unfit` if JSON cannot supply a required one.
+
+    Such a parameter is omitted if it has a default. A synchronous wrapper of an `async def` is made awaitable.
+    """
     inner = _innermost(function)
     described, converters = [], {}
     for each in _parameters(name, function):
@@ -178,6 +181,7 @@ def _plain_type(kind: object) -> tuple[Converter, dict[str, Any]]:
 
 
 def _is_path(kind: object) -> bool:
+    """Return whether `kind` is a `pathlib` class."""
     return isinstance(kind, type) and issubclass(kind, PurePath)
 
 

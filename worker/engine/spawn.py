@@ -70,7 +70,7 @@ def spawn(job: Job, out: int, err: int, reset_signals: Sequence[int]) -> int:
 
 
 def _fork_and_exec(job: Job, path: str, output: tuple[int, int], reset_signals: Iterable[int]) -> int:
-    """Start a command with fork and exec, which can set a user and limits but takes three times as long.
+    """Fork and exec a command and return its PID. Three times slower than posix_spawn, but can set user and limits.
 
     Raises:
         NotStarted: the child failed before exec and has exited.
@@ -93,7 +93,10 @@ def _fork_and_exec(job: Job, path: str, output: tuple[int, int], reset_signals: 
 
 
 def _exec_command(job: Job, path: str, output: tuple[int, int], reset_signals: Iterable[int]) -> None:
-    """In the forked child, apply the job's limits and user, then exec. Never returns normally."""
+    """In the forked child, apply the job's limits and user, then exec. Never returns normally.
+
+    Also starts a session, redirects output, resets signals and arms a timer that kills the child if exec is late.
+    """
     Deadline().set(job.begin_by_s)  # a user lookup can be slow; exec deletes the timer
     os.setsid()
     for number, handle in enumerate(output, 1):

@@ -92,7 +92,10 @@ def _run_of(request: Request) -> Run:
 
 
 def _call(request: Request, run: Run) -> Result:
-    """Load and call the task. SIGTERM kills the process while it loads, and cancels the task afterwards."""
+    """Load and call the task. SIGTERM kills the process while it loads, and cancels the task afterwards.
+
+    First takes the request's shared file lock, if any, and runs its setup functions.
+    """
     if request["lock"] is not None:
         fcntl.flock(os.open(request["lock"], os.O_RDONLY), fcntl.LOCK_SH | fcntl.LOCK_NB)
     for setup in request["setups"]:

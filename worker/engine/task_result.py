@@ -39,7 +39,7 @@ _RETURNED_NONE: Final = Result(succeeded=True)
 
 
 def from_value(value: object) -> Result:
-    """Return the result of a function that returned.
+    """Return a successful result, with a short repr of the returned value as evidence unless it is None.
 
     Raises:
         TypeError: the value is a coroutine or generator, so the task's code has not run.
@@ -106,7 +106,7 @@ class EscapingFormatter(logging.Formatter):
 
 
 def _reject_unstarted(value: object) -> None:
-    """Raise TypeError if a task returned a coroutine or generator that has not run."""
+    """Raise TypeError for an unstarted coroutine, which is closed, or generator. Generator expressions pass."""
     if inspect.iscoroutine(value) and inspect.getcoroutinestate(value) == inspect.CORO_CREATED:
         value.close()
         raise TypeError("the task returned a coroutine that was never awaited; await it in an `async def`")

@@ -20,7 +20,7 @@ _RUNS_LOOP: Final = frozenset({"run", "run_until_complete"})
 
 
 def adapt_wrapper(wrapper: Function) -> Function:
-    """Return an `async def` that calls the wrapper and awaits its result if that is awaitable."""
+    """Return an `async def` that calls the wrapper, in a thread unless it needs the loop, and awaits any awaitable."""
     on_loop = _needs_loop(inspect.unwrap(wrapper, stop=_needs_loop))
 
     async def adapted(*args: object, **kwargs: object) -> object:
@@ -33,7 +33,7 @@ def adapt_wrapper(wrapper: Function) -> Function:
 
 
 def _needs_loop(function: Function) -> bool:
-    """Return whether a synchronous wrapper uses the running loop, which a thread does not have."""
+    """Guess from the names in its code whether a synchronous wrapper needs the running event loop."""
     names = set(getattr(getattr(function, "__code__", None), "co_names", ()))
     return not inspect.iscoroutinefunction(function) and bool(names & _NEEDS_LOOP) and not names & _RUNS_LOOP
 

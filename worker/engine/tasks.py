@@ -107,7 +107,10 @@ class TaskEngine:
         """Return None: the result of an interrupted function is lost (see `base.Engine`)."""
 
     def prove(self, ref: WorkRef) -> Proof:
-        """Report that the function died with its process. Work that it started elsewhere may continue."""
+        """Report that the function died with its process. Work that it started elsewhere may continue.
+
+        Without a receipt, report instead that it was provably never called.
+        """
         if ref.execution_id is None:
             return Proof("the task was never called: no receipt was stored", alive=False, quiet=True)
         process = ref.execution_id.removeprefix("process ")
@@ -149,7 +152,7 @@ class Call:
         limit_s: float | None,
         expires_at_s: float,
     ) -> None:
-        """Prepare the call. It is a member of `calls` while any part of it runs."""
+        """Prepare the call and its receipt. `observe` starts it; it is in `calls` while any part of it runs."""
         self.receipt = Receipt(f"process {os.getpid()}", clock.wall_ms())
         self._function = function
         self._run = run
@@ -167,6 +170,7 @@ class Call:
         self._outcome: asyncio.Future[Outcome] = self._loop.create_future()
 
     def __str__(self) -> str:
+        """Return `RUN_ID.ATTEMPT`."""
         return f"{self._run.id}.{self._run.attempt}"
 
     def stop(self) -> None:
@@ -177,7 +181,10 @@ class Call:
         """Do nothing: a call holds no resources (see `base.Work`)."""
 
     async def observe(self) -> Outcome:
-        """Call the function once; return the outcome when it and its tracked work have finished (see `base.Work`)."""
+        """Call the function once; return the outcome when it and its tracked work have finished (see `base.Work`).
+
+        A blocking function gets its own thread. At the timeout, the function is asked to stop.
+        """
         context = contextvars.copy_context()
         context.run(CURRENT_TRACKER.set, self._tracker)
         if self._is_async:
@@ -202,7 +209,7 @@ class Call:
         return outcome
 
     def report_if_blocking(self, culprit: "asyncio.Task[object]", location: str) -> None:
-        """Warn if the asyncio task that blocks the loop belongs to this call. Runs in the watchdog's thread."""
+        """If `culprit` belongs to this call, warn and keep `location` for its outcome. Runs in the watchdog thread."""
         if culprit is self._body or culprit in self._tracker.children:
             self._blocked_at = location
             fix = 'make it a plain def, use asyncio.to_thread, or set isolation="process"'
@@ -242,7 +249,10 @@ class Call:
             _log.warning("task_ended_after_its_worker", run_id=self._run.id, attempt=self._run.attempt)
 
     def _settle(self, result: Result | None, cause: str | None, poll_s: float = _FIRST_POLL_S) -> None:
-        """Publish the outcome once tracked work has finished. `result` is None if the function was never called."""
+        """Publish the outcome once tracked work has finished. `result` is None if the function was never called.
+
+        Until then it reschedules itself with backoff, and cancels child asyncio tasks after the grace period.
+        """
         clean = result is not None and result.succeeded and cause is None
         running = self._tracker.close_if_idle(ignore_background=clean)
         if self._tracker.is_closed:

@@ -26,7 +26,7 @@ class WebhookEngine:
     def __init__(
         self, secrets: SecretFiles, *, networks: Sequence[Network], clock: Clock, proxy: Proxy | None = None
     ) -> None:
-        """Allow public addresses and `networks`."""
+        """Configure access to public addresses and `networks`. The HTTP client opens in `__aenter__`."""
         self._secrets = secrets
         self._networks = networks
         self._proxy = proxy
@@ -40,7 +40,7 @@ class WebhookEngine:
         await self._client.close()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> "Delivery":
-        """Prepare the request of a claim, which `observe` sends; raises as `base.Engine.submit`."""
+        """Spend the capability and build the signed request, which `observe` sends. Raises Refused if invalid."""
         capability.spend(claim.binding.run_id, claim.binding.attempt)
         if claim.endpoint is None:
             raise Refused("the claim names no endpoint")
@@ -75,6 +75,7 @@ class Delivery:
         expires_at_s: float,
         began_ms: int,
     ) -> None:
+        """Prepare an unsent request and its receipt. `limit_s` is its timeout, `expires_at_s` its latest start."""
         self.receipt = Receipt(f"{request.method} {request.host}"[:256], began_ms)
         self._client = client
         self._request = request
@@ -95,7 +96,10 @@ class Delivery:
         """Do nothing: a finished delivery holds no resources."""
 
     async def observe(self) -> Outcome:
-        """Send the request once and return the outcome. Cancellation closes the connection."""
+        """Send the request once and return the outcome. Cancellation closes the connection.
+
+        Network errors are failed outcomes. After a stop or permit expiry, returns a refusal without sending.
+        """
         if self._clock.mono_s() > self._expires_at_s:
             return refusal("not sent: the attempt was stopped or its permit expired", self._clock.wall_ms())
         status: int | None = None
@@ -127,5 +131,6 @@ class Delivery:
         return self._failure_outcome("no_answer", describe_error(fault), status)
 
     def _failure_outcome(self, reason: FailureReason, message: str, status: int | None) -> Outcome:
+        """Return a failed outcome, dated now, with the host prefixed to `message`."""
         message = f"{self._request.host}: {message}"
         return failure_outcome(reason, message, now_ms=self._clock.wall_ms(), http_status=status)

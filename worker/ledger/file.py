@@ -85,7 +85,7 @@ class Opened:
 
 
 def open_file(data_dir: Path, worker: str, randomness: Randomness, *, is_copy: bool = False) -> Opened:
-    """Lock a data directory and open or create its ledger. Raises Unfit, as `Ledger.open` does."""
+    """Lock a data directory, open, migrate or create its ledger, and increment its start counter. Raises Unfit."""
     path = data_dir / "ledger.db"
     with ExitStack() as undoing:
         locks = []

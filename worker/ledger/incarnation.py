@@ -30,7 +30,7 @@ class Incarnation:
         self._numbers = count(1)
 
     def next_number(self) -> int:
-        """Return the next message sequence number.
+        """Advance the message sequence number and return it, starting at 1.
 
         A poll takes its number together with its held list, and a permit request after its reservation is durable. A
         poll numbered after a permit request therefore lists that reservation.

@@ -76,7 +76,7 @@ class Ledger:
 
     @classmethod
     def open(cls, data_dir: Path, *, worker: str, clock: Clock, randomness: Randomness, is_copy: bool = False) -> Self:
-        """Open or create the ledger of a data directory.
+        """Lock a data directory, open, migrate or create its ledger, and increment its start counter.
 
         Raises:
             Unfit: the directory is unusable or locked, or the file is invalid, has a newer format or belongs to another
@@ -182,7 +182,7 @@ class Ledger:
         self.answered -= gone.rowcount
 
     def _commit(self) -> None:
-        """Apply all queued commands in one transaction, then wake their callers."""
+        """Apply all queued commands in one transaction and wake their callers. On failure, all get LedgerBroken."""
         queued, self._queued = self._queued, []
         now_ms = self._clock.wall_ms()
         rows: dict[Key, LedgerRow] = {}

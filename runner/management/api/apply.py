@@ -137,7 +137,7 @@ def empty_op(operation: Operation, _: DrawId) -> Apply:
 
 
 def _validate(body: ApplyBody, *, bounded: bool, force: bool = False) -> Steps[Definitions]:
-    """Validate and convert each definition, yielding between them."""
+    """Validate and convert each definition, in steps; raise a 422 for the first invalid one."""
     calendars = Calendars()
     found: list[ScheduleSpec] = []
     for i, calendar in enumerate(body.calendars):
@@ -205,7 +205,10 @@ def _preview(
 
 
 def _prepare(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: int) -> Steps[Change]:
-    """Read the stored schedules and return steps that build the apply change with its warnings."""
+    """Read the stored schedules and return steps that build the apply change with its warnings.
+
+    If a past `at` would repeat a run, `force` is set to False so that the state machine refuses the change.
+    """
     rows = _stored_schedules(db, what)
     past, repeated = _check_past(db, what, rows, now_ms)
     if repeated is not None:
@@ -319,7 +322,7 @@ def _build_change(
 
 
 def _require_future_run(spec: ScheduleSpec, row: Schedule | None, head: Head) -> None:
-    """Raise a 422 if a new or changed schedule has no occurrence left to run."""
+    """Raise a 422 if a new or changed time-based schedule has no occurrence left to run."""
     if _outcome(spec, row) == "unchanged" or isinstance(spec.trigger, After | Manual | OnNews):
         return
     # Past `at` times still run within the catch-up window.
@@ -357,6 +360,7 @@ def _problem(unusable: InvalidItem) -> Problem:
 
 
 def _require_not_empty(body: ApplyBody) -> None:
+    """Raise InvalidItem unless the body has a pool, schedule, endpoint or notification rule."""
     if not (body.pools or body.schedules or body.endpoints or body.notify):
         raise InvalidItem("the body", "is empty; add at least one schedule, notify, endpoint or pool")
 

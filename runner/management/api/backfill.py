@@ -120,7 +120,7 @@ def _plan(
 
 
 def _decide(db: sqlite3.Connection, body: BackfillBody, op: Backfill, planned: Sequence[int]) -> BackfillForm | Change:
-    """Return the change, or for a dry run the result that the state machine's own selection gives."""
+    """Return the backfill's change or dry-run result; raise `Problem` if the schedule changed since `op` was built."""
     schedule, head = _backfillable_schedule(db, body), queries.head(db)
     if schedule.definition_revision != op.schedule_revision:
         raise refusal("stale_plan")

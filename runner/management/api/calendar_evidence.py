@@ -72,7 +72,7 @@ def shifted(db: sqlite3.Connection, schedule: Schedule, planned: Sequence[int]) 
 
 
 def _era(schedule: Schedule, at_ms: int) -> tuple[int, int]:
-    """Return the span, start excluded, whose records can stand for an occurrence."""
+    """Return the period around `at_ms`, start excluded, as divided by the schedule's creation and last retiming."""
     created_ms, retimed_ms, _ = coverage_of(schedule)
     if at_ms > retimed_ms:
         return retimed_ms, LATEST_INSTANT_MS
@@ -91,6 +91,7 @@ def _unbounded(schedule: Schedule) -> Timing:
 
 
 def _next_ms(timing: Timing, after_ms: int) -> int | None:
+    """Return the time of the next occurrence, even a skipped one, or None."""
     found = next_occurrence(timing, after_ms)
     return None if found is None else found.at_ms
 

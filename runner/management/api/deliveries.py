@@ -240,7 +240,7 @@ def _take_oldest(
 
 
 def _instants(each: _MissedRange, most: int) -> Steps[list[int] | None]:
-    """Return up to `most` times of a missed range; None if the current definition does not reproduce it."""
+    """Return up to `most` missed times from `each.from_ms`; None if the definition no longer reproduces the range."""
     row, skip = each.schedule, each.skip
     timing = timing_of(row.spec, row.anchor_ms, offsets=row.zone_offsets)
     try:
@@ -269,7 +269,7 @@ def _split_range(each: _MissedRange, instants: Sequence[int]) -> Steps[MissedIns
 
 
 def _range(timing: Timing, after_ms: int, until_ms: int) -> Steps[list[Missed]]:
-    """Return the occurrences in a span as ranges, grouped by skip reason."""
+    """Return the occurrences in a span as consecutive ranges per skip reason, which defaults to `missed_window`."""
     found: list[Missed] = []
     for n, each in enumerate(pieces(timing, after_ms, until_ms), 1):
         reason = each.skipped or "missed_window"

@@ -29,7 +29,7 @@ class Chains:
     """Caches dependency chains and their blockers for one snapshot of the checkpoint."""
 
     def __init__(self, db: sqlite3.Connection, calls: Calls, rows: Collection[Schedule] = ()) -> None:
-        """Start with the rows that the caller has already read."""
+        """Cache `rows`, and read the freeze state and their uncertain runs from the database."""
         self._db, self._calls, self._freeze = db, calls, freeze_of(db)
         self._rows: dict[tuple[str, str], Schedule | None] = {(row.spec.namespace, row.spec.name): row for row in rows}
         self._held: dict[str, BlockedForm | None] = {}
@@ -37,7 +37,7 @@ class Chains:
         self._worker_problems: dict[bytes, CallTrouble | None] = {}
 
     def of(self, row: Schedule) -> Chain:
-        """Return a schedule's dependency chain. A deleted schedule's chain stops at a pruned tombstone."""
+        """Return the schedule, then its upstream schedules, nearest first, until one is missing. Lookups are cached."""
         line = [row]
         while isinstance(row.spec.trigger, After) and len(line) <= queries.MAX_CHAIN:
             name = (row.spec.namespace, row.spec.trigger.schedule)

@@ -63,7 +63,7 @@ def exposition(form: StatusForm, drained: Collection[str], employed: Collection[
 
 
 def certificate_series(expiry_ms: Mapping[str, int]) -> bytes:
-    """Return the expiry time of each certificate, by holder."""
+    """Render each holder's certificate expiry time as a Prometheus gauge, in seconds."""
     registry = CollectorRegistry()
     name = "fencepost_certificate_expiry_timestamp_seconds"
     gauge = Gauge(name, "When the certificate expires.", ["holder"], registry=registry)
@@ -137,7 +137,7 @@ class _Series:
                     runs.append(f'{_RUNS}{{{whose},state="{state.value}"}} {count}\n')
 
     def text(self, schedules: int) -> bytes:
-        """Render all families with their headers; `schedules` is the total number of schedules."""
+        """Set the count of omitted schedules from the total `schedules`, and render all families as Prometheus text."""
         self._lines[_LEFT_OUT] = [f"{_LEFT_OUT} {max(0, schedules - self._schedules)}\n"]
         heads = {name: f"# HELP {name} {says}\n# TYPE {name} {kind}\n" for name, (kind, says) in _FAMILIES.items()}
         return "".join(part for name, lines in self._lines.items() for part in (heads[name], *lines)).encode()

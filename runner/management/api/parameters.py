@@ -49,7 +49,7 @@ def body_of(request: Request, form: type[B], decode: Callable[[bytes], B] | None
 
 
 def qualified_name(request: Request, parameter: str = "schedule") -> tuple[str, str] | None:
-    """Return the namespace and name of `NAMESPACE/NAME`; None without the parameter."""
+    """Split a `NAMESPACE/NAME` query parameter; return None if it is absent, and raise a 400 if it is malformed."""
     text = request.query.get(parameter)
     return None if text is None else split_name(text, parameter)
 
@@ -63,7 +63,7 @@ def split_name(text: str, parameter: str) -> tuple[str, str]:
 
 
 def schedule(request: Request) -> tuple[str, str]:
-    """Return the required `namespace` and `name` parameters."""
+    """Return the `namespace` and `name` query parameters; raise a 400 if either is missing or empty."""
     namespace, name = request.query.get("namespace", ""), request.query.get("name", "")
     if not (namespace and name):
         raise bad_request("The query names no schedule; add namespace=NAMESPACE and name=NAME.")
@@ -71,13 +71,13 @@ def schedule(request: Request) -> tuple[str, str]:
 
 
 def instant_ms(request: Request, name: str) -> int | None:
-    """Parse an optional timestamp parameter; the default zone is UTC."""
+    """Parse an optional query parameter to Unix milliseconds, or raise a 400. The default zone is UTC."""
     text = request.query.get(name)
     return None if text is None else parse_timestamp(text, name)
 
 
 def parse_timestamp(text: str, name: str) -> int:
-    """Parse the timestamp of the field `name`; the default zone is UTC."""
+    """Parse a timestamp to Unix milliseconds, or raise a 400 about the field `name`. The default zone is UTC."""
     at_ms = parse_utc_ms(text)
     if at_ms is None:
         raise bad_request(f"{name} {text[:100]!r} is not a valid timestamp in the years 1970 to 9995; {RIGHT_INSTANT}.")
@@ -85,7 +85,7 @@ def parse_timestamp(text: str, name: str) -> int:
 
 
 def resolve_relative_times(request: Request, now_ms: int) -> Request:
-    """Replace `yesterday`, `18h ago` and the like in the query with timestamps."""
+    """Return a request with `yesterday`, `18h ago` and the like in its query replaced by timestamps."""
     # On other routes, `after` is a pagination cursor.
     names = ("after",) if request.path == "/v1/next" else ("since", "until", "from", "to")
     resolved: dict[str, str] = {}
@@ -97,7 +97,7 @@ def resolve_relative_times(request: Request, now_ms: int) -> Request:
 
 
 def cursor(request: Request, read: Callable[[str], M]) -> M | None:
-    """Parse the optional `before` cursor."""
+    """Parse the optional `before` cursor with `read`, or raise a 400."""
     text = request.query.get("before")
     if text is None:
         return None
@@ -108,7 +108,7 @@ def cursor(request: Request, read: Callable[[str], M]) -> M | None:
 
 
 def state(request: Request) -> RunState | None:
-    """Parse the optional `state` filter."""
+    """Parse the optional `state` filter, or raise a 400."""
     text = request.query.get("state")
     if text is None:
         return None
@@ -121,7 +121,7 @@ def state(request: Request) -> RunState | None:
 def number(
     request: Request, name: str = "limit", default: int = DEFAULT_ROWS, *, least: int = 1, most: int = MOST_ROWS
 ) -> int:
-    """Parse an integer parameter between `least` and `most`."""
+    """Parse an integer query parameter between `least` and `most`, or raise a 400."""
     text = request.query.get(name, str(default))
     is_short_number = text.isascii() and text.isdigit() and len(text) <= len(str(most))
     if not is_short_number or not least <= int(text) <= most:
@@ -143,7 +143,7 @@ def bad_request(detail: str) -> Problem:
 
 
 def plain_body(request: Request, form: type[B]) -> B:
-    """Decode the body of a request that has no query parameters of its own."""
+    """Decode a JSON body; raise `Problem` if it is invalid or the query has anything but a POST's `because`."""
     allow_only(request, set())
     return body_of(request, form)
 
@@ -156,7 +156,7 @@ def namespaced_body(request: Request, form: type[N]) -> N:
 
 
 def check_statement(body: AttestBody | AttestIncarnationBody | RerunBody) -> None:
-    """Require each text field of an attestation or rerun to be one non-blank line."""
+    """Raise a 400 unless each text field of an attestation or rerun is one plain, non-blank line."""
     for key in ("attester", "statement", "evidence", "despite_evidence"):
         text = getattr(body, key, None)
         if text is None:

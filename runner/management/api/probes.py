@@ -28,14 +28,14 @@ DAY_MS: Final = 86_400_000
 
 
 async def get_status(management: Management, request: Request) -> Reply:
-    """Respond with this voter's view of the cluster."""
+    """Respond with this voter's view of the cluster; raise a 400 for any query parameter."""
     if request.query:
         raise Problem(400, "Bad Request", "status takes no query parameters.", "not_done")
     return json_reply(await management.reader(request.principal).read(_status_form(management, request)))
 
 
 async def get_metrics(management: Management, request: Request) -> Reply:
-    """Respond with Prometheus metrics."""
+    """Respond with cluster, certificate and per-schedule Prometheus metrics; `?schedules=N` limits the last."""
     allow_only(request, {"schedules"})
     most = number(request, "schedules", SCHEDULES, least=0, most=MOST_SCHEDULES)
     status = _status_form(management, request)

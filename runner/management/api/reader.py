@@ -94,7 +94,7 @@ class Reader:
         return found[0]
 
     async def work(self, piece: Callable[[], T]) -> T:
-        """Run a function in this credential's next turn."""
+        """Wait for this credential's turn, call `piece` and charge its time to the credential."""
         await self.turns.wait(self.account)
         with self.turns.taken(self.account, self.clock.mono_s):
             return piece()

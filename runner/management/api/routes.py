@@ -145,7 +145,7 @@ class RelayEnd:
     refused: Refused
 
     async def answer(self, relayed: RelayRequest) -> Reply:
-        """Authenticate and authorize the original caller, then handle the request.
+        """Authenticate and authorize the original caller, then handle the request. A 401 or 403 is audited.
 
         Raises:
             Problem: 401, 404, 405, 403 as a listener would, then as `Management.answer_relayed`.

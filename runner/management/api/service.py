@@ -251,7 +251,10 @@ class Management:
         return change, op
 
     async def _relay(self, request: Request) -> Reply:
-        """Relay a request to the owner, once, and mark the response so that clients can look for the owner."""
+        """Relay a request to the owner, once, and mark the response so that clients can look for the owner.
+
+        Raises a 503 if no owner is reachable, the caller has no token, or the reply is lost (outcome unknown).
+        """
         owner = self._other_owner()
         if owner is None:
             trouble = self.node.status().trouble

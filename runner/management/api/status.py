@@ -42,7 +42,7 @@ CLOCK_SEEN_S: Final = 10.0
 
 
 def workers_form(db: sqlite3.Connection, owner: Owner, principal: Principal, employed: Collection[str]) -> WorkersForm:
-    """Return the owner's view of its workers.
+    """Return the owner's view of its workers, tasks without a worker, overloaded namespaces and clock state.
 
     Args:
         employed: the names of valid worker credentials; other workers are omitted.

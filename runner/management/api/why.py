@@ -83,7 +83,7 @@ def _read_schedule(db: sqlite3.Connection, span: Span, principal: Principal, new
 def _enumerate(
     span: Span, line: Chain, forms: Callable[[int], Iterator[tuple[int, PlannedForm]]], *, newest: bool
 ) -> Steps[Read]:
-    """Enumerate the stored definition's occurrences in a range, in steps.
+    """Enumerate the stored definition's occurrences in a range, in steps; return the read that explains them.
 
     Args:
         forms: yields the occurrences after a time.

@@ -42,7 +42,7 @@ def endpoint_of(body: EndpointBody) -> EndpointSpec:
 
 
 def _check_url(url: Value) -> None:
-    """Validate a literal URL. The worker validates a secret URL on each attempt."""
+    """Raise BadPolicy if a literal URL is invalid, too long or has credentials. Workers validate secret URLs."""
     if not isinstance(url, str):
         return
     if len(url) > MAX_URL_CHARS:

@@ -31,7 +31,7 @@ class BadPolicy(ValueError):
 
 
 def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = True) -> Retry:
-    """Validate a retry policy and convert it to integers.
+    """Return a retry policy in its stored, integer form, or raise BadPolicy.
 
     Args:
         delivers: the target is a webhook, which by default retries until its deadline.
@@ -57,7 +57,7 @@ def retry_of(body: RetryBody, *, delivers: bool = False, has_exit_code: bool = T
 
 
 def retention_of(retention_s: int) -> int:
-    """Validate `retention`."""
+    """Return `retention_s` unchanged; raise BadPolicy if it is out of range."""
     if not 1 <= retention_s <= LONGEST_RETENTION_S:
         words = f"{retention_s} s is out of range; use 1 s to {LONGEST_RETENTION_S // 86_400} d"
         raise BadPolicy(("retention_s",), words)
@@ -65,14 +65,14 @@ def retention_of(retention_s: int) -> int:
 
 
 def keep_of(keep: int | None) -> int | None:
-    """Validate `keep`, the number of finished runs to retain."""
+    """Return `keep`, the number of finished runs to retain, unchanged; raise BadPolicy if it is out of range."""
     if keep is not None:
         _require_in_range(("keep",), keep, MOST)
     return keep
 
 
 def catch_up_of(body: CatchUpBody) -> CatchUp:
-    """Validate and convert a catch-up policy."""
+    """Convert a catch-up policy; raise BadPolicy if its window or limit is out of range."""
     if not 1 <= body.window_s <= MAX_WINDOW_S:
         words = f"{body.window_s} s is out of range; use 1 s to {MAX_WINDOW_S // 86_400} d"
         raise BadPolicy(("catch_up", "window_s"), words)
@@ -81,14 +81,14 @@ def catch_up_of(body: CatchUpBody) -> CatchUp:
 
 
 def jitter_of(jitter_ms: int) -> int:
-    """Validate `jitter`."""
+    """Return `jitter_ms` unchanged; raise BadPolicy unless it is 0 to 24 hours."""
     if not 0 <= jitter_ms <= MAX_JITTER_MS:
         raise BadPolicy(("jitter_ms",), f"{jitter_ms} ms is out of range; use 0 s to 24 h")
     return jitter_ms
 
 
 def deadline_of(deadline_s: int | None) -> int:
-    """Validate a delivery's `deadline`, or return the default."""
+    """Return a delivery's deadline, or the default for None; raise BadPolicy if it is out of range."""
     if deadline_s is None:
         return DEFAULT_DEADLINE_S
     if not LEAST_DEADLINE_S <= deadline_s <= MAX_WINDOW_S:
@@ -97,7 +97,7 @@ def deadline_of(deadline_s: int | None) -> int:
 
 
 def expect_of(expect_s: int | None) -> int | None:
-    """Validate `expect`, the longest allowed time between successes."""
+    """Return the longest allowed time between successes unchanged; raise BadPolicy if it is out of range."""
     if expect_s is not None and not 1 <= expect_s <= LONGEST_RETENTION_S:
         words = f"{expect_s} s is out of range; use 1 s to {LONGEST_RETENTION_S // 86_400} d"
         raise BadPolicy(("expect_s",), words)
@@ -105,7 +105,7 @@ def expect_of(expect_s: int | None) -> int | None:
 
 
 def max_runs_of(max_runs: int | None) -> int | None:
-    """Validate `max_runs`."""
+    """Return `max_runs` unchanged; raise BadPolicy if it is set and out of range."""
     if max_runs is not None:
         _require_in_range(("max_runs",), max_runs, MOST)
     return max_runs

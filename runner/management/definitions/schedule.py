@@ -147,7 +147,7 @@ def _check_timeout(kind: str, timeout_ms: int | None) -> None:
 
 
 def check_call(call: TaskTarget, *, allow_null: bool = False) -> None:
-    """Validate a task call. Only workers know whether the task exists and accepts the arguments."""
+    """Raise BadPolicy for an excessive timeout or unstorable arguments. The task's signature is not checked."""
     _check_timeout("call", call.timeout_ms)
     _check_argument(call.args, MAX_ARGUMENT_DEPTH, allow_null=allow_null)
     if len(msgspec.msgpack.encode(call)) > MAX_TARGET_BYTES:
@@ -169,7 +169,7 @@ def _check_pod(pod: PodTarget) -> None:
 def _check_argument(
     value: object, depth_left: int, keys: tuple[str, ...] = ("call", "args"), *, allow_null: bool = False
 ) -> None:
-    """Reject values that TOML, JSON and msgpack cannot all represent; TOML has no null."""
+    """Raise BadPolicy for excess nesting or a value that TOML, JSON or msgpack lacks; `allow_null` permits None."""
     if isinstance(value, dict | list):
         if depth_left == 0:
             raise BadPolicy(keys, f"nested deeper than {MAX_ARGUMENT_DEPTH} levels")
@@ -184,7 +184,7 @@ def _check_argument(
 
 
 def command_warning(spec: ScheduleSpec) -> str | None:
-    """Warn about a command line given as `argv`. It stays valid, since any string can be a path or an argument."""
+    """Return a warning if `argv` looks like a shell command line, else None. Such an `argv` is still valid."""
     if isinstance(spec.target, CommandTarget) and len(spec.target.argv) == 1 and " " in spec.target.argv[0]:
         fix = "list each argument separately, or use command.shell"
         return f"{spec.namespace}/{spec.name}: command.argv is a single program name that contains a space; {fix}"

@@ -141,6 +141,7 @@ def decode_any_spelling(raw: bytes, struct: type[Body]) -> Body:
         verbatim = msgspec.json.Decoder(float_hook=str).decode(raw)
 
     def literal(keys: Keys) -> str:
+        """Return the JSON scalar at a key path as text, with floats exactly as written."""
         value: Any = reduce(getitem, keys, verbatim)
         return value if isinstance(value, str) else str(value).lower()
 
@@ -169,7 +170,7 @@ def _expand_shell(command: object, keys: Keys) -> object:
 
 
 def _duration(value: object, field: str, keys: Keys) -> int:
-    """Parse a duration into the unit that the field's name ends with."""
+    """Parse a duration into a whole number of the unit that the field's name ends with, or raise BadPolicy."""
     if not isinstance(value, str) and not (isinstance(value, int | float) and abs(value) < 10**15):
         raise BadPolicy(keys, 'expected a duration such as "30s" or "1h30m"')
     try:

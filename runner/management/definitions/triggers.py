@@ -104,7 +104,7 @@ def trigger_of(body: ScheduleBody) -> TriggerSpec:
 
 
 def _after(body: ScheduleBody, after: str) -> After:
-    """Return the trigger of a schedule that runs after another one, which has no calendar of its own."""
+    """Return the trigger for running after another schedule; raise BadPolicy if calendar settings are used."""
     _reject_settings(body, _CALENDAR_KEYS, f"runs after {after!r}")
     check_trigger(found := After(after), body.timezone)
     return found
@@ -128,7 +128,10 @@ def span_of(body: ScheduleBody) -> tuple[int | None, int | None]:
 
 
 def excluded_of(body: ScheduleBody, calendars: Calendars) -> tuple[NamedDates, ...]:
-    """Validate the exclusions and return the distinct calendars that they refer to; raises BadPolicy."""
+    """Validate the exclusions and return the distinct calendars that they refer to; raises BadPolicy.
+
+    Their dates count toward the request's limit in `calendars`.
+    """
     if len(body.exclude) > MAX_ENTRIES:
         words = (
             f"{len(body.exclude)} entries are too many; at most {MAX_ENTRIES} are allowed: put dates into a calendar"

@@ -101,6 +101,7 @@ def waiting_text(waiting: WaitingForm) -> str:
 
 
 def _describe_needed_worker(run: Run, call: CallTrouble | None, *, shared: bool) -> str:
+    """Describe the worker that a Pending run waits for; `shared` adds that the last free slot is reserved."""
     if call is not None and call.waits:
         return f"a worker that can take it: {call.words}"
     what = "has a free slot" if run.endpoint is None else "sends webhooks and has a free slot"
@@ -118,6 +119,7 @@ def waits_for_unfreeze(freeze: Freeze) -> WaitingForm:
 
 
 def _describe_quiesced(attempt: Attempt) -> list[str]:
+    """Return sentences on how an attempt's stop was established, its permit, and that its result is unknown."""
     who = "its host proved this" if attempt.reason == PROVED else "recovery staff attested to this"
     return [
         f"Attempt {attempt.n} has stopped: {who}.",
@@ -193,6 +195,7 @@ def _with_full_stop(text: str) -> str:
 
 
 def _describe_permit(attempt: Attempt) -> str:
+    """Return a sentence with the permit's commit time and token, or stating that none was recorded."""
     if attempt.token is None or attempt.admitted_ms is None:
         return "Known: no permit was recorded."
     return f"Known: its permit was committed at {instant_text(attempt.admitted_ms)} (token {attempt.token})."

@@ -64,7 +64,10 @@ _PUBLIC: Final = (
 
 
 def describe_event(event: Event, *, with_evidence: bool = True) -> tuple[Fact | None, str | None, str | None]:
-    """Return an event's fact, `why` and `evidence`. Text stored under cluster version 1 is returned unchanged."""
+    """Return an event's fact, `why` and `evidence`. Text stored under cluster version 1 is returned unchanged.
+
+    Without `with_evidence`, the evidence is None and the fact has only its public fields.
+    """
     fact, why, evidence = fact_of(event), event.why, event.evidence
     if fact is not None and event.fact is not None:
         fact = _with_poll_message(fact)
@@ -82,7 +85,7 @@ def describe_reports(attempt: Attempt) -> list[Fact]:
 
 
 def describe_report(report: Fact) -> Fact:
-    """Return a report with its `text`."""
+    """Return a copy of a report with a readable `text` and its `message` prepared for display."""
     text = loss_reason(report.reason) if report.code == "lost" else fill(_REPORTS.get(report.code, "report"), report)
     if report.code == "accepted" and report.message:
         text = "the worker reported the job's status"

@@ -22,7 +22,7 @@ def check_log_url(template: str) -> None:
 
 
 def render_log_url(template: str, run: ShowForm, now_ms: int) -> str:
-    """Fill in a template that has passed `check_log_url`."""
+    """Fill a checked template with the run's URL-encoded identity and its time range, widened by a margin."""
     from_ms = _unix_ms(run.created_at) - _MARGIN_MS
     to_ms = (now_ms if run.ended_at is None else _unix_ms(run.ended_at)) + _MARGIN_MS
     values = dict(zip(PLACEHOLDERS, (run.namespace, run.schedule, run.run_id, from_ms, to_ms), strict=True))

@@ -110,7 +110,7 @@ def _next_cron_run(
 def once_succeeded(
     forms: Iterator[tuple[int, PlannedForm]], row: Schedule, after: Schedule
 ) -> Iterator[tuple[int, PlannedForm]]:
-    """Present an upstream schedule's occurrences as those of its dependent."""
+    """Yield upstream occurrences with a note that `after` must succeed first; none if `row` reached `max_runs`."""
     if row.has_run_out:
         return
     for at_ms, form in forms:

@@ -184,7 +184,7 @@ def explain_refusal(reason: str, detail: Mapping[str, Any]) -> Advice:
 
 
 def with_text_fields(detail: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Add the `heard` and `holds` sentences, which a refusal stores as `reports` and `quota` from cluster version 2."""
+    """Return `detail` with a `holds` sentence for its `quota`, or `heard` for its `reports`, without modifying it."""
     if "quota" in detail:
         return {**detail, "holds": legacy_text.quota_usage(**detail["quota"])}
     if "reports" in detail:

@@ -80,7 +80,7 @@ def explain_skip(form: ExplainedForm, skip: SkipRange, blocker: Run | None, endp
 
 
 def explain_before_dependency(form: ExplainedForm, row: Schedule, above: Schedule) -> WhyForm:
-    """Explain an occurrence that predates a schedule's dependency."""
+    """Explain that an occurrence has no run because it predates the dependency of `row` on `above`."""
     since = instant_text(row.watermark_ms)
     return WhyForm(form.at, BEFORE_CREATION, None, f"it runs after {name_of(above)} only for occurrences since {since}")
 

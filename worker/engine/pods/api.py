@@ -186,7 +186,7 @@ class PodApi:
         return ApiError(f"Kubernetes API status {response.status}: {message}", response.status)
 
     async def refresh_credentials(self) -> None:
-        """Reload the credentials if they are old or were rejected. Does not contact the API server."""
+        """Reload old or rejected credentials, or raise ApiError. Does not contact the API server."""
         try:
             from kubernetes_asyncio.config import ConfigException  # noqa: PLC0415 - optional
         except ImportError:

@@ -38,6 +38,7 @@ class PodEngine:
     def __init__(
         self, api: PodApi, allow: Sequence[AllowRule], *, ledger_id: str, data_dir: Path, clock: Clock, timing: Timing
     ) -> None:
+        """Prepare a cache of this ledger's pods in the allowed namespaces. Watches start in `__aenter__`."""
         self._allow, self._clock, self._worker = allow, clock, worker_label(ledger_id)
         self.api = api
         self.cache = PodCache(api, self._worker, (rule.kubernetes_namespace for rule in allow), self._wake_job)
@@ -70,7 +71,10 @@ class PodEngine:
                 task.result()
 
     async def submit(self, capability: LaunchCapability, claim: Claim) -> PodJob:
-        """Create a gated pod. `observe` lifts the gate, after the caller has stored the receipt (see `base.Engine`)."""
+        """Create a gated pod. `observe` lifts the gate, after the caller has stored the receipt (see `base.Engine`).
+
+        Spends the capability. Raises Refused if the pod is invalid, not allowed or not created in time.
+        """
         key, target = (claim.binding.run_id, claim.binding.attempt), claim.target
         token = capability.spend(*key)
         assert isinstance(target, PodTarget), "engines get targets of their kind"
@@ -155,6 +159,7 @@ class PodEngine:
         return job
 
     def _wake_job(self, key: AttemptKey) -> None:
+        """Make the attempt's job, if it is registered, examine its pod again."""
         if key in self._jobs:
             self._jobs[key].wake()
 

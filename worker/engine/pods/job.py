@@ -117,7 +117,10 @@ class PodJob:
             await self._wait_for_change(min(_RECHECK_S, self._context.timing.engine_missing_s, until_timeout_s))
 
     async def _read_pod(self) -> Pod | None:
-        """Return and remember the attempt's pod, asking the server if the cache lacks it; None if it does not exist."""
+        """Return and remember the attempt's pod, asking the server if the cache lacks it; None if it does not exist.
+
+        Without a receipt, adopts the cached pod's identity. Raises ApiError if the watch is down or the request fails.
+        """
         cache = self._context.cache
         pod = cache.pods.get(self._key)
         if self._execution_id is None:
@@ -135,7 +138,10 @@ class PodJob:
         return pod
 
     async def _lift_or_delete(self, pod: Pod) -> None:
-        """Delete a pod that is cancelled, timed out, or gated without a valid permit. Otherwise lift its gate."""
+        """Delete a pod that is cancelled, timed out, or gated without a valid permit. Otherwise lift its gate.
+
+        Raises ApiError. A rejected lift also voids the permit, so the next call deletes the pod.
+        """
         if pod.is_deleted:
             return
         permit_left_s = self._lift_until_s - self._now_s()

@@ -67,7 +67,10 @@ class PodLog:
                 return None
 
     async def _copy(self, pod: Pod, container: ContainerStatus) -> None:
-        """Append a container's lines that are newer than the last copy. Timestamps, unlike offsets, survive rotation."""
+        """Append a container's lines that are newer than the last copy. Timestamps, unlike offsets, survive rotation.
+
+        The first copied line deletes the attempt's earlier output. A line without a timestamp raises ApiError.
+        """
         name, after = container.name, self._copied_until.get(container.name)
         since = None if after is None else after.strftime("%Y-%m-%dT%H:%M:%SZ")
         prefix = f"[{name}] ".encode() if len(pod.statuses) > 1 else b""

@@ -56,6 +56,7 @@ def _require_known_worker(db: sqlite3.Connection, voter: Voter, _: Principal, op
 
 @router.get("/v1/workers", WorkersForm)
 def get_workers(request: Request) -> ParsedRequest:
+    """Parse a request to list workers, which only the owner can answer."""
     allow_only(request, set())
 
     async def answer(voter: Voter) -> Reply:
@@ -75,6 +76,7 @@ def post_freeze(request: Request) -> ParsedRequest:
 
 @router.post(UNFREEZE)
 def post_unfreeze(request: Request) -> ParsedRequest:
+    """Parse a request to unfreeze the cluster."""
     plain_body(request, EmptyBody)
     return Change(lambda operation, _: SetFrozen(operation, frozen=False))
 
@@ -88,6 +90,7 @@ def post_drain(request: Request) -> ParsedRequest:
 
 @router.post(UNDRAIN, precondition=_require_known_worker)
 def post_undrain(request: Request) -> ParsedRequest:
+    """Parse a request to assign runs to a drained worker again."""
     body = plain_body(request, WorkerBody)
     return Change(lambda operation, _: SetDrained(operation, body.worker, drained=False))
 

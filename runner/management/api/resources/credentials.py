@@ -51,13 +51,17 @@ def _require_unused_name(_: sqlite3.Connection, voter: Voter, __: Principal, op:
 
 
 def _known_join_refusal(db: sqlite3.Connection, op: JoinCredential) -> OpResult | None:
-    """Reject a join from stored state where possible, so that retries cannot fill the disks."""
+    """Return the refusal that stored state implies for a join; None if there is none or its key has a result.
+
+    Refusing without a write keeps retries from filling the disks.
+    """
     is_retry = queries.stored_result(db, op.operation.key) is not None
     return None if is_retry else join_refusal(db, op, queries.head(db).now_ms)
 
 
 @router.get("/v1/credentials", CredentialForm)
 def get_credentials(request: Request) -> ParsedRequest:
+    """Parse a request to list credentials, which only the owner can answer."""
     allow_only(request, set())
 
     async def answer(voter: Voter) -> Reply:

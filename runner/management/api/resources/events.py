@@ -85,7 +85,7 @@ def _schedules_by_run(db: sqlite3.Connection, events: Iterable[Event]) -> Mappin
 def _page(
     principal: Principal, rows: Sequence[Event], last: Event | None, whose: Mapping[str, tuple[str, str]]
 ) -> Page:
-    """Build a page of events, with a cursor at `last`."""
+    """Build a page of events with a cursor at `last`, omitting evidence that the principal may not read."""
     forms = (
         event_form(event, whose.get(event.run_id or ""), with_evidence=may_read_output(principal)) for event in rows
     )

@@ -92,6 +92,7 @@ def get_why(request: Request) -> ParsedRequest:
 
 @router.post(BACKFILL_SCHEDULE, preview=BackfillForm)
 def post_backfill(request: Request) -> ParsedRequest:
+    """Parse a request to backfill a schedule's past occurrences, or to preview that."""
     return backfill.parse(namespaced_body(request, BackfillBody))
 
 
@@ -149,7 +150,7 @@ def upcoming(
 
 
 def _upcoming(row: Schedule, held: BlockedForm | None, met: str | None, head: Head, now_ms: int) -> UpcomingForm | None:
-    """Return a schedule's next occurrence, or None."""
+    """Explain a schedule's next occurrence, or during a freeze the latest overdue one that would start; else None."""
     planned_ms = planned_until_ms(row, head, held)
     from_ms, held_up = max(planned_ms, head.now_ms), list[int]()
     if held is not None and held.why == "frozen":

@@ -103,7 +103,7 @@ def _cursor(attempt: Attempt) -> str:
 
 
 def parse_cursor(text: str | None) -> Cursor:
-    """Parse the `after` cursor, or raise a 400."""
+    """Parse `WORKER/INCARNATION/RUN/ATTEMPT`, or raise a 400. None gives the first page's cursor."""
     if text is None:
         return FIRST
     rest, _, n = text.rpartition("/")  # from the right, because the name of a worker instance contains a slash

@@ -105,6 +105,7 @@ def get_run(request: Request) -> ParsedRequest:
 
 @router.get("/v1/runs/{id}/output", OutputForm)
 def get_output(request: Request) -> ParsedRequest:
+    """Parse a request for a chunk of a run's output, which the owner fetches from the worker."""
     wanted = run_output.parse(request)
     return OwnerRequest(lambda voter: run_output.output(voter.node, voter.owner, wanted, request.principal))
 
@@ -121,12 +122,14 @@ def get_history(request: Request) -> ParsedRequest:
 
 @router.post(CANCEL_RUN, precondition=require_visible_runs)
 def post_cancel(request: Request) -> ParsedRequest:
+    """Parse a request to cancel one run."""
     body = plain_body(request, CancelBody)
     return Change(lambda operation, _: CancelOp(operation, body.run_id))
 
 
 @router.post(RERUN, precondition=require_visible_runs)
 def post_rerun(request: Request) -> ParsedRequest:
+    """Parse a request to run a finished run again; `despite_evidence` must be one plain line."""
     body = plain_body(request, RerunBody)
     check_statement(body)
     return Change(
@@ -198,7 +201,7 @@ def history(
 
 
 def show(db: sqlite3.Connection, principal: Principal, run_id: str, calls: Calls) -> ShowForm:
-    """Return one run with its attempts and newest events.
+    """Return one run with its attempts, newest events and reason for waiting, redacted for the principal.
 
     Raises:
         Problem: 404: there is no such run, or it is not of the principal's namespaces.
@@ -241,7 +244,10 @@ def _waits_for(db: sqlite3.Connection, run: Run, calls: Calls) -> WaitingForm | 
 
 
 def _blocker_and_queue_head(db: sqlite3.Connection, schedule: Schedule, run: Run) -> tuple[str | None, str | None]:
-    """Return the run that blocks this one, and the head of the queue."""
+    """Return the IDs of the overlap slot's holder, possibly `run` itself, and of the first queued run, if any.
+
+    If no other run holds the slot but the concurrency limit is reached, the first concurrent run counts as holder.
+    """
     holder = schedule.slot_run_id
     if holder in {None, run.run_id}:
         beside = slot_queue.concurrent_runs(db, schedule.schedule_id)

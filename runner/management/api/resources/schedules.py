@@ -57,6 +57,7 @@ router: Final = Router()
 
 @router.get("/v1/schedules", ScheduleForm)
 def get_schedules(request: Request) -> ParsedRequest:
+    """Parse a request for a filtered page of schedules."""
     allow_only(request, {"schedule", "match", "only", "recent", "after", "limit"})
     only = next((each for each in ONLY if each == request.query.get("only")), None)
     if only is None and "only" in request.query:
@@ -70,6 +71,7 @@ def get_schedules(request: Request) -> ParsedRequest:
 
 @router.get("/v1/schedules/count", CountForm)
 def get_count(request: Request) -> ParsedRequest:
+    """Parse a request to count the visible schedules, optionally filtered by `match`."""
     allow_only(request, {"match"})
     return Read(partial(count_schedules, principal=request.principal, match=request.query.get("match", "")))
 
@@ -105,6 +107,7 @@ def post_trigger(request: Request) -> ParsedRequest:
 
 @router.post(ENABLE_SCHEDULE, precondition=protect_global_rules)
 def post_enable(request: Request) -> ParsedRequest:
+    """Parse a request to resume a schedule, optionally catching up on missed occurrences."""
     body = namespaced_body(request, EnableBody)
     return Change(
         lambda operation, _: SetEnabled(operation, body.namespace, body.name, enabled=True, catch_up=body.catch_up)
@@ -123,6 +126,7 @@ def post_disable(request: Request) -> ParsedRequest:
 
 @router.post(DELETE_SCHEDULE, precondition=protect_global_rules)
 def post_delete(request: Request) -> ParsedRequest:
+    """Parse a request to delete a schedule or notification rule."""
     name = namespaced_body(request, ScheduleName)
     return Change(lambda operation, _: Delete(operation, name.namespace, name.name))
 

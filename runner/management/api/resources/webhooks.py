@@ -45,6 +45,7 @@ router: Final = Router()
 
 @router.get("/v1/endpoints", EndpointForm)
 def get_endpoints(request: Request) -> ParsedRequest:
+    """Parse a request for a page of webhook endpoints."""
     return _by_name(request, endpoints)
 
 
@@ -62,6 +63,7 @@ def post_enable_endpoint(request: Request) -> ParsedRequest:
 
 @router.get("/v1/deliveries", DeliveryForm, MissedRangeForm)
 def get_deliveries(request: Request) -> ParsedRequest:
+    """Parse a request for a page of webhook deliveries, by default the undelivered ones."""
     allow_only(request, {"endpoint", "state", "before", "limit"})
     return Read(
         partial(
@@ -108,7 +110,7 @@ def _by_name(request: Request, query: Callable[..., Page]) -> Read:
 
 
 def endpoints(db: sqlite3.Connection, principal: Principal, after: tuple[str, str], limit: int) -> Page:
-    """Return endpoints, by namespace and name."""
+    """Return a page of visible endpoints with their health and backlog, ordered by namespace and name."""
     found = queries.endpoints(db, namespaces=principal.namespaces, after=after, limit=limit)
     rows = [endpoint_form(row, queries.waiting_for(db, row), used=queries.has_deliveries(db, row)) for row in found]
     return Page(rows, f"{rows[-1].namespace}/{rows[-1].name}" if len(rows) == limit else None)
