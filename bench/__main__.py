@@ -62,6 +62,7 @@ OPTIONAL_SCENARIOS = (
 
 
 def parse_arguments() -> Namespace:
+    """Parse the command line; exit with a usage error for an unknown scenario."""
     parser = ArgumentParser(prog="python -m bench", description=__doc__, formatter_class=ArgumentDefaultsHelpFormatter)
     parser.add_argument(
         "parts",
@@ -110,7 +111,7 @@ def parse_arguments() -> Namespace:
 
 
 def measure(wanted: Namespace, folder: Path) -> None:
-    """Run the requested scenarios."""
+    """Print the environment, then run the requested or default scenarios and print their results."""
     parts = wanted.parts or DEFAULT_SCENARIOS
     with_etcd = not wanted.no_etcd and etcd.version() is not None
     print_line("# Bench\n")
@@ -199,7 +200,11 @@ def _measure_long(wanted: Namespace, folder: Path) -> None:
 
 
 def main() -> int:
-    """Run the benchmarks, always clean up, and return the exit code."""
+    """Run the benchmarks, always clean up, and return the exit code.
+
+    Installs signal handlers and a `--budget` alarm that abort the run. Returns 1 on failure or timeout, and 130 on
+    SIGINT, SIGTERM or SIGHUP.
+    """
     wanted = parse_arguments()
     for signum in (signal.SIGTERM, signal.SIGHUP):
         signal.signal(signum, signal.default_int_handler)

@@ -214,6 +214,7 @@ _frame_of: Final = msgspec.msgpack.Decoder(Frame)
 
 
 def encode_hello(hello: Hello) -> bytes:
+    """Encode a link's first frame as msgpack."""
     return _packed.encode(hello)
 
 
@@ -266,6 +267,7 @@ def goodbye(session: str, why: str) -> bytes:
 
 
 def encode_frame(frame: Frame) -> bytes:
+    """Encode a frame as msgpack, without validating it."""
     return _packed.encode(frame)
 
 

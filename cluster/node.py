@@ -198,13 +198,13 @@ class Node:
         self._wake.set()
 
     def received(self, link: Link, frame: bytes) -> None:
-        """Queue an incoming frame for the next tick."""
+        """Queue an incoming frame, waking the tick loop if it is urgent. An invalid frame is counted and dropped."""
         self._replica.received(link, frame)
         if self._replica.urgent:
             self._wake.set()
 
     def disconnected(self, link: Link) -> None:
-        """Report that a link has closed."""
+        """Queue the removal of a closed link and wake the tick loop."""
         self._replica.disconnected(link)
         self._wake.set()
 

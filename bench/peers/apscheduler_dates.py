@@ -20,7 +20,7 @@ def start() -> None:
 
 
 def scheduler(socket_folder: str, options: str = "") -> BackgroundScheduler:
-    """Return a paused scheduler with default settings, including ten job threads."""
+    """Start and return a paused scheduler with a PostgreSQL job store and the default ten job threads."""
     store = SQLAlchemyJobStore(f"postgresql+psycopg://postgres@/postgres?host={socket_folder}{options}")
     found = BackgroundScheduler(jobstores={"default": store}, timezone=UTC)
     found.start(paused=True)
@@ -39,7 +39,7 @@ def fill(socket_folder: str, jobs: int) -> None:
 
 
 def main() -> None:
-    """Resume a scheduler whose jobs are all due, and print the time until the last one starts."""
+    """Store due jobs as argv specifies, resume a scheduler, and print the seconds until the last job starts."""
     socket_folder, jobs = sys.argv[1], int(sys.argv[2])
     fill(socket_folder, jobs)
     going = scheduler(socket_folder)

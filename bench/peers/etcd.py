@@ -41,6 +41,7 @@ class Members:
         self.processes = Processes(folder)
 
     def start(self, name: str) -> None:
+        """Spawn a member's etcd process without waiting for it to be ready."""
         client, peer = f"http://127.0.0.1:{self.ports[name]}", self._peer_urls[name]
         options = {
             "name": name,
@@ -72,12 +73,13 @@ class Members:
         return self._dialect.request(list(islice(self._fresh, 1)))
 
     def accepted(self, answer: wire.Answer) -> bool:
+        """Whether the response reports a successful transaction."""
         return self._dialect.accepted(answer, 1)
 
 
 @contextmanager
 def running(folder: Path) -> Iterator[Members]:
-    """Start three members, and always stop them on exit."""
+    """Start three members in a new `folder`, wait for a leader, and always stop them on exit."""
     folder.mkdir()
     members = Members(folder)
     try:

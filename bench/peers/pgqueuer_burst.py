@@ -24,6 +24,7 @@ async def drain_s(socket_folder: str, jobs: int, batch_size: int | None = None) 
     manager, started_s = QueueManager(queries), []
 
     async def record_start(_job: object) -> None:
+        """Append the current time to `started_s`."""
         started_s.append(time.time())
 
     manager.entrypoint("noop")(record_start)

@@ -25,7 +25,7 @@ class Postgres:
     """A server with trust authentication."""
 
     def __init__(self, folder: Path) -> None:
-        """Run initdb in an empty directory. Under root it runs as `USER`, because PostgreSQL refuses root."""
+        """Run initdb in an empty directory. PostgreSQL refuses root, so root chowns it to `USER` and runs as that."""
         found = programs()
         assert found is not None  # callers check first
         self._programs = found

@@ -42,6 +42,7 @@ class WorkerConfig(msgspec.Struct, frozen=True):
     listens: bool = False
 
     def __str__(self) -> str:
+        """Format as `WORKERS x CONCURRENCY`."""
         return f"{self.workers} x {self.concurrency}"
 
 
@@ -86,6 +87,7 @@ class Procrastinate:
         """Insert `at_once` jobs each second, when due; return each one's delay until a worker takes it.
 
         Its own periodic tasks are inserted half a second late, by design.
+        First switches the workers to the `LOW_LATENCY` configuration.
         """
         self._start_workers(LOW_LATENCY)
         first_s = math.ceil(time.time() + 1)
@@ -101,7 +103,7 @@ class Procrastinate:
         return [float(late) * MS for late in self._database.ask(f"{LATE} >= to_timestamp({first_s})").splitlines()]
 
     def burst_s(self, jobs: int) -> float:
-        """Insert jobs that are due at once; return the seconds until the last one's final transaction begins."""
+        """Start the `crew` and insert jobs due at once; return the seconds until the last success is recorded."""
         self._start_workers(self.crew)
         due_s = math.ceil(time.time() + 1 + jobs / 2_000)
         self._database.ask(_insert(jobs, due_s, 1))
@@ -112,7 +114,7 @@ class Procrastinate:
         return float(self._database.ask(last)) - began_s
 
     def steady(self, each_second: int, counted_s: float) -> Steady:
-        """Insert `each_second` jobs per second in advance; measure throughput and CPU time for `counted_s`."""
+        """Start the `crew`, insert `each_second` jobs per second ahead, and measure rate and CPU for `counted_s`."""
         self._start_workers(self.crew)
         first_s = math.ceil(time.time() + each_second / 500)
         self._database.ask(_insert(each_second, first_s, math.ceil(SETTLE_S + counted_s) + 1))
@@ -152,6 +154,7 @@ class Procrastinate:
         )
 
     def _wait_for_idle(self) -> None:
+        """Poll until no job is queued or running; raise `Failed` after `LONGEST_S`."""
         left = "SELECT count(*) FROM procrastinate_jobs WHERE status IN ('todo', 'doing')"
         self._processes.wait_for("all jobs to end", lambda: self._database.ask(left) == "0", LONGEST_S, POLL_S)
 

@@ -23,7 +23,7 @@ LATE_S: Final = 10
 
 
 def run(folder: Path, rounds: int, commands: int, slots: int) -> None:
-    """Print commands per second over rounds of `commands`, and the start latency under light load."""
+    """Run `true` through asyncio, the engine and a new cluster; print the rates and the cluster's start latency."""
     (folder / "engine").mkdir()
     ours, theirs = asyncio.run(_compare_rates(folder / "engine", rounds, commands))
     with product.running(folder / "commands", slots, ("-m", "fencepost", "worker", "--config")) as system:
@@ -62,6 +62,7 @@ async def _commands_per_s(commands: int, one: Callable[[int], Awaitable[None]]) 
     semaphore = asyncio.Semaphore(AT_ONCE)
 
     async def run_limited(number: int) -> None:
+        """Await `one(number)` while holding the semaphore."""
         async with semaphore:
             await one(number)
 

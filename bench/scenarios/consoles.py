@@ -60,7 +60,7 @@ def run(folder: Path, rounds: int, each_second: int) -> None:
 
 @contextmanager
 def _open_pages(voters: runners.Runners) -> Iterator[None]:
-    """Sign in `VIEWERS` separate sessions and keep their live pages open."""
+    """Sign in `VIEWERS` sessions and drain their event streams in threads during the block; may raise `Failed`."""
     listen = load_console(voters.cluster / "console.toml").listen
     token = (voters.cluster / "credentials" / "operator.token").read_text(encoding="ascii").strip()
     with ExitStack() as closing:
@@ -83,6 +83,7 @@ def _open_pages(voters: runners.Runners) -> Iterator[None]:
 
 
 def _is_serving(host: str, port: int) -> bool:
+    """Whether `GET /` returns 200; False on a connection error."""
     with suppress(OSError):
         connection = http.client.HTTPConnection(host, port, timeout=5)
         connection.request("GET", "/")

@@ -12,7 +12,7 @@ PLACES: Final = 2  # per schedule: a run may start while the previous one is bei
 
 
 def run(folder: Path, schedules: int, minutes: float) -> None:
-    """Print how many of all planned runs were skipped, and how late the others started."""
+    """Run one-second schedules on a new cluster; print how many runs were skipped and how late the others started."""
     with product.running(folder / "each-second", PLACES * schedules) as system:
         late_ms = system.late_ms(schedules, round(60 * minutes))
     ran = [late for late in late_ms if late < math.inf]

@@ -11,7 +11,7 @@ SLOTS: Final = 10
 
 
 def run(folder: Path, seconds: float) -> None:
-    """Print each process's CPU use over `seconds`."""
+    """Start a cluster whose schedules are not due, and print each process's CPU use over `seconds`."""
     with product.running(folder / "idle", SLOTS) as system:
         used_ms = system.idle_ms(SCHEDULES, seconds)
     rows = [*used_ms.items(), ("all", sum(used_ms.values()))]

@@ -45,7 +45,7 @@ def daily_schedules(count: int) -> Iterator[dict[str, object]]:
 
 
 def time_listing(cluster: Path, output: str, schedules: int) -> Sequence[float]:
-    """Run the command; return the seconds until its first output and its exit. Raises `Failed` if rows are missing."""
+    """Time `fencepost schedules` to its first output and its exit, in seconds; raise `Failed` if rows are missing."""
     argv = [sys.executable, "-m", "fencepost", "schedules", "--config", str(cluster / "operator.toml")]
     argv += [output] if output == "--json" else []
     reader, writer = os.openpty() if output == "terminal" else os.pipe()

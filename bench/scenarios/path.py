@@ -38,7 +38,7 @@ class Round(msgspec.Struct, frozen=True):
 
 
 def run(folder: Path, most: int, size: Size, peer_names: Sequence[str], *, with_tasks: bool) -> None:
-    """Run up to `most` rounds within the time budget, and print the tables.
+    """Measure end-to-end jobs on new clusters and the peers, up to `most` rounds within --budget; print the tables.
 
     Jobs use a stub engine or, `with_tasks`, no-op Python functions like the peers'.
 

@@ -77,6 +77,7 @@ def _caught_up(cluster: Voters, name: str, index: int) -> Callable[[], bool]:
     """Return a predicate for whether voter `name` knows a leader and has applied log entry `index`."""
 
     def has_caught_up() -> bool:
+        """Query whether the voter knows a leader and has applied `index`; False if it is unreachable."""
         view: Any = cluster.status(name)
         return bool(view and view["leader"] and view["applied_index"] >= index)
 

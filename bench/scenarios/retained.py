@@ -57,12 +57,12 @@ class Filled:
         self.commit(ops.Acquire("node1"))
 
     def begin(self) -> None:
-        """Acquire ownership and apply schedules with distinct targets."""
+        """Create the tables, acquire ownership and apply `SCHEDULES` schedules with distinct targets."""
         self.own()
         self.commit(Apply(self.operation(), (), tuple(_spec(n) for n in range(SCHEDULES))))
 
     def commit(self, op: ops.Op) -> OpResult:
-        """Apply one command in a transaction of its own, as the voter does."""
+        """Apply one operation in its own transaction, assert that the command was applied, and return the result."""
         head = queries.head(self.db)
         command = ops.encode(ops.Command(ops.VERSION, head.epoch, head.revision, self.now_ms, "node1", (op,)))
         self.db.execute("BEGIN")
@@ -104,7 +104,7 @@ class Filled:
         return run_id
 
     def admit(self, run_id: str) -> list[float]:
-        """Claim, permit and finish one attempt, with an owner's read before each; returns the seconds of each step."""
+        """Claim, permit and finish an attempt; return each step's seconds, then the total of the reads before them."""
         claim = ClaimOp(run_id, 1, WORKER, "a", "disk", ("default",))
         took_s, read_s = [], 0.0
         for step in range(3):
@@ -119,6 +119,7 @@ class Filled:
         return [*took_s, read_s]
 
     def _permit_op(self, run_id: str) -> AdmitOp:
+        """Read the run's only attempt and return the operation that requests its launch permit."""
         run, (attempt,) = queries.run(self.db, run_id), queries.attempts(self.db, run_id)
         assert run is not None
         return AdmitOp(WORKER, binding_of(queries.head(self.db), run, attempt), "x1")
@@ -138,7 +139,7 @@ class Filled:
 
 
 def run(folder: Path, many: int, rounds: int, admissions: int) -> None:
-    """Fill two checkpoints, admit in turn, and print the table."""
+    """Fill checkpoints with `FEW` and `many` runs, and print how long each admission step takes in both."""
     small, large = (open_writer(folder / f"{name}.db", "NORMAL", create=True) for name in ("few", "many"))
     with closing(small), closing(large):
         pair = (Filled(small), Filled(large))
@@ -154,7 +155,7 @@ def run(folder: Path, many: int, rounds: int, admissions: int) -> None:
 
 
 def _round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
-    """Return each checkpoint's median step times and their sum, alternating at every admission.
+    """Admit new runs alternately in both checkpoints and empty their WALs; return median step times and their sum.
 
     Medians are summed because, on a busy machine, few whole admissions run uninterrupted.
     """
@@ -169,7 +170,7 @@ def _round(pair: tuple[Filled, Filled], admissions: int) -> list[list[float]]:
 
 
 def fill(filled: Filled, rows: int) -> float:
-    """Replicate one real run, with its attempt and events, `rows` times; return the elapsed seconds."""
+    """Initialize the checkpoint, finish one run and clone it in SQL to `rows` runs; return the elapsed seconds."""
     began_s = time.perf_counter()
     filled.begin()
     filled.admit(filled.make_due())
@@ -231,6 +232,7 @@ def _copied_run_row(first_ms: int, revision: int, n: int) -> tuple[str | int, ..
 
 
 def _schedule_id(n: int) -> str:
+    """Return the fixed UUID of the `n`th benchmark schedule."""
     return f"0190a0a0-0000-7000-8000-{n:012x}"
 
 

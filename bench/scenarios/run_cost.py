@@ -129,12 +129,14 @@ def _plan_op(schedule_id: str, now_ms: int, db: sqlite3.Connection) -> Materiali
 
 
 def _admit_op(run_id: str, db: sqlite3.Connection) -> AdmitOp:
+    """Read the run's only attempt and return the operation that requests its launch permit."""
     row, (attempt,) = queries.run(db, run_id), queries.attempts(db, run_id)
     assert row is not None
     return AdmitOp(WORKER, binding_of(queries.head(db), row, attempt), run_id.replace("-", ""))
 
 
 def _finish_op(run_id: str, now_ms: int) -> ReportOp:
+    """Return the operation that reports the run's first attempt as started and succeeded at `now_ms`."""
     finish = Finish(
         run_id=run_id,
         attempt=1,

@@ -31,7 +31,7 @@ LIMIT: Final = 500
 
 
 def run(folder: Path, pulses: int) -> None:
-    """Print takeover time, turn time and memory use for each size."""
+    """Build a checkpoint for each schedule count in `SIZES`; print takeover time, turn time and memory use."""
     rows: list[tuple[str, ...]] = []
     least = (0.0, 0.0)
     for size in SIZES:
@@ -80,7 +80,7 @@ def _spec(n: int, size: int) -> schedule_spec.ScheduleSpec:
 
 
 def _takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
-    """Compute all fire times; return the elapsed seconds, KiB per schedule and the index."""
+    """Compute all fire times twice, for memory and for time; return the seconds, KiB per schedule and the index."""
     tracemalloc.start()
     before, _ = tracemalloc.get_traced_memory()
     fire_times = _compute_fire_times(filled)
@@ -92,6 +92,7 @@ def _takeover(filled: Filled) -> tuple[float, float, NextFireTimes]:
 
 
 def _compute_fire_times(filled: Filled) -> NextFireTimes:
+    """Build a new index of every enabled schedule's next fire time."""
     fire_times = NextFireTimes()
     fire_times.queue_all(queries.enabled_ids(filled.db))
     while not fire_times.complete:
@@ -100,7 +101,7 @@ def _compute_fire_times(filled: Filled) -> NextFireTimes:
 
 
 def _pulse_ms(filled: Filled, fire_times: NextFireTimes, n: int) -> float:
-    """Return the planning time of the turn in minute `n`, excluding its commit."""
+    """Plan minute `n`, advancing the stored watermarks and `fire_times`; return the time taken, excluding writes."""
     now_ms = filled.now_ms + (n + 1) * MINUTE_MS
     began_s = time.perf_counter()
     rows = _rows(filled, fire_times.wanted(now_ms))

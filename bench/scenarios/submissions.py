@@ -22,7 +22,7 @@ _HEADINGS: Final = ("pending jobs", "submissions/s", "p50 ms", "p99 ms", "peak v
 
 
 def run(folder: Path, jobs: int) -> None:
-    """Submit `jobs` jobs that are due in a day, and print rate, latency and memory after each fifth of them."""
+    """Submit jobs due in a day to a new cluster; print rate, latency and memory per fifth, then CPU per voter."""
     with runners.running(folder / "submissions", rate_limit=100_000) as voters:
         rows, owner = [], leader_of(voters)
         port = voters.ports[owner]
@@ -47,7 +47,10 @@ async def _submit_concurrently(port: int, token: str, orders: Iterator[int]) -> 
 
 
 async def _submit_in_sequence(port: int, token: str, orders: Iterator[int]) -> list[float]:
-    """Submit a job for each order over one persistent connection, and return the latencies in milliseconds."""
+    """Submit a job for each order over one persistent connection, and return the latencies in milliseconds.
+
+    Raises `Failed` if a job is not created.
+    """
     took_ms = []
     headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/json"}
     reader, writer = await asyncio.open_connection("127.0.0.1", port)

@@ -21,7 +21,7 @@ from fencepost.worker.task import registered
 
 
 def run(folder: Path, rounds: int) -> None:
-    """Print the median cost of each kind of task."""
+    """Create `folder`, run each kind of no-op task there, and print its median CPU time per start."""
     folder.mkdir()
     (folder / LOCK).touch()
     table(("task", "ms of CPU per start"), asyncio.run(_measure(folder, rounds)))

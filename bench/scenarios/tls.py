@@ -17,7 +17,7 @@ WANTED: Final = "at least 0.9 x"
 
 
 def run(folder: Path, most: int, size: Size) -> None:
-    """Run up to `most` rounds within the time budget, and print the table."""
+    """Compare bursts on a plain and a TLS cluster for up to `most` rounds within --budget, and print the table."""
     turns: dict[bool, list[Steady]] = {False: [], True: []}
     with ExitStack() as clusters:
         by_tls = {
@@ -50,4 +50,5 @@ def _jobs_per_s(seen: Steady) -> float:
 
 
 def _cpu_ms_per_job(seen: Steady) -> float:
+    """Return the CPU time per job, summed over all processes."""
     return seen.whole_cpu_ms

@@ -12,13 +12,13 @@ SETTLED_S = 60.0  # new remote jobs are polled more often
 
 
 def run(folder: Path, count: int, seconds: float) -> None:
-    """Print CPU and memory use with `count` attempts of each kind, over `seconds`."""
+    """Start workers with `count` waiting task or remote attempts, and print their CPU and memory use."""
     rows = [(f"{count:,} of kind {kind}", *_cost(folder / kind, kind, count, seconds)) for kind in ("task", "remote")]
     table(("waiting attempts", "s of CPU to start all", "% of a core while they wait", "MiB for all"), rows)
 
 
 def _cost(folder: Path, kind: str, count: int, seconds: float) -> tuple[str, str, str]:
-    """Return a worker's startup CPU seconds, idle CPU percentage and added MiB, formatted."""
+    """Run a worker with `count` waiting attempts; return its startup CPU seconds, idle CPU % and added MiB as text."""
     folder.mkdir(parents=True)
     (port,) = free_ports(1)
     processes = Processes(folder)

@@ -36,7 +36,7 @@ CALM_S: Final = 5.0
 
 
 def run(folder: Path, rounds: int, deliveries: int, slots: int, late_s: int) -> None:
-    """Print deliveries per second, and healthy endpoints' latency while another is dead."""
+    """Start a receiver and clusters; print delivery rates, and healthy endpoints' latency while another is dead."""
     with _running_receiver(folder) as url:
         theirs, ours = asyncio.run(_compare_rates(url, rounds, deliveries))
         with product.running(folder / "webhooks", slots, WORKER, MORE, TARGET) as system:
@@ -85,7 +85,7 @@ def endpoint(name: str, url: str, places: int) -> str:
 
 
 def _measure_latencies(folder: Path, url: str, slots: int, late_s: int) -> tuple[list[float], list[float]]:
-    """Return delivery latencies in ms before and after one endpoint dies."""
+    """Start a cluster that sends webhooks; return the latencies in ms before and after making one endpoint hang."""
     with product.running(folder, slots, WORKER, MORE) as system:
         names = [f"e{n}" for n in range(ENDPOINTS)]
         system.apply([endpoint(name, f"{url}/{name}", 10) for name in names])
@@ -147,6 +147,7 @@ async def _deliveries_per_s(deliveries: int, one: Callable[[int], Awaitable[None
     semaphore = asyncio.Semaphore(AT_ONCE)
 
     async def run_limited(number: int) -> None:
+        """Await `one(number)` while holding the semaphore."""
         async with semaphore:
             await one(number)
 
@@ -156,11 +157,13 @@ async def _deliveries_per_s(deliveries: int, one: Callable[[int], Awaitable[None
 
 
 async def _send_with_aiohttp(session: aiohttp.ClientSession, url: str) -> None:
+    """POST an empty JSON object and discard the response, as the baseline."""
     async with session.post(url, data=b"{}") as answer:
         await answer.read()
 
 
 async def _send_with_engine(engine: WebhookEngine, url: str, turn: int, number: int) -> None:
+    """Deliver one webhook through the engine and assert success; `turn` and `number` make the run ID unique."""
     run_id = f"{turn}-{number}"
     binding = Binding("c", 1, "bench", "s", "o", run_id, 1, "n", 1, "w", "i", "l", "d", "default")
     claim = Claim(binding, "s", "2026-01-01T00:00:00Z", "k", WebhookTarget("hook"), 0, Endpoint(url, 10_000))

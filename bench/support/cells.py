@@ -48,7 +48,7 @@ class Cells:
         """Do nothing: the schema never changes."""
 
     def apply(self, db: sqlite3.Connection, command: bytes) -> object:
-        """Apply one command. An invalid one has no effect and an empty result."""
+        """Apply a command's compare-and-sets; return a byte for each, 1 if it wrote. Invalid input returns b''."""
         try:
             ops = _commands.decode(command)
         except msgspec.MsgspecError:

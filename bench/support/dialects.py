@@ -26,6 +26,7 @@ class Fencepost:
     """The format of `bench.support.voter`: the command as the body, and one response byte per operation."""
 
     def __init__(self, token: str) -> None:
+        """Prepare the headers for msgpack requests with this bearer token."""
         self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/msgpack"}
 
     def request(self, ops: Sequence[CompareAndSet]) -> bytes:

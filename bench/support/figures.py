@@ -17,6 +17,7 @@ class Shape(msgspec.Struct, frozen=True):
     ops: int
 
     def __str__(self) -> str:
+        """Format as `CLIENTS x OPS`."""
         return f"{self.clients} x {self.ops}"
 
 
@@ -47,7 +48,7 @@ class Window:
     """Collects the latencies of responses that arrive within the measurement window."""
 
     def __init__(self, load: Load) -> None:
-        """Start the warm-up."""
+        """Start the warm-up now, fixing the window's opening and closing times and the CPU baseline."""
         self._load = load
         self._opens_s = time.perf_counter() + load.warm_s
         self._closes_s = self._opens_s + load.counted_s
@@ -56,7 +57,10 @@ class Window:
         self._cpu_s = time.process_time()
 
     def answered(self, sent_s: float, *, accepted: bool) -> bool:
-        """Record a response to a request sent at `perf_counter` time `sent_s`; return whether to send another."""
+        """Record a response to a request sent at `perf_counter` time `sent_s`; return whether to send another.
+
+        Latency counts only within the window. A refusal is always counted, and stops the client.
+        """
         now_s = time.perf_counter()
         if not accepted:
             self._refused += 1
@@ -65,7 +69,7 @@ class Window:
         return accepted and now_s < self._closes_s
 
     def measured(self) -> Measured:
-        """Summarize the window after all clients have finished."""
+        """Return rate, latency, refusals and CPU share once all clients finish; latency is NaN without samples."""
         took = sorted(self._took_s)
         if not took:
             return Measured(0.0, float("nan"), float("nan"), self._refused, self._cpu())
@@ -83,7 +87,7 @@ class Window:
 
 
 def spread(values: Sequence[float], digits: int = 0) -> str:
-    """Format values as `median (min-max)`."""
+    """Format values as `median (min-max)`; "none" if there are none."""
     if not values:
         return "none"
     return f"{median(values):,.{digits}f} ({min(values):,.{digits}f}-{max(values):,.{digits}f})"

@@ -24,7 +24,7 @@ STEAL: Final = 8  # position of steal time in /proc/stat; later fields are alrea
 
 
 def print_environment(folder: Path, command: str) -> None:
-    """Print the machine, the disk that `folder` is on, and the versions."""
+    """Print the command, commit, machine and versions, and the fsync latency measured with a file in `folder`."""
     commit = _output_of("git", "describe", "--always", "--dirty", "--abbrev=12")
     packages = ", ".join(f"{name} {version(name)}" for name in ("pysyncobj", "aiohttp", "msgspec"))
     p50_ms, p99_ms = _fsync_ms(folder)
@@ -47,7 +47,7 @@ def print_environment(folder: Path, command: str) -> None:
 
 
 def disk_folder(wanted: str | None) -> Path:
-    """Return the working directory, or raise `Failed` if it is in memory, where fsync is free."""
+    """Return `wanted` or the temporary directory; raise `Failed` if it is in memory, where fsync is free."""
     folder = Path(wanted or tempfile.gettempdir())
     if file_system(folder) in IN_MEMORY:
         raise Failed(f"{folder} is in memory, where fsync is free; use --folder to choose a directory on a disk")
@@ -103,7 +103,7 @@ def _steal_share(before: list[int], now: list[int]) -> float:
 
 
 def _fsync_ms(folder: Path) -> tuple[float, float]:
-    """Measure the p50 and p99 of a small append with fdatasync."""
+    """Measure the p50 and p99 of a small append with fdatasync, leaving the file `probe` in `folder`."""
     took = []
     with (folder / "probe").open("wb", buffering=0) as file:
         for _ in range(PROBES):
@@ -116,11 +116,13 @@ def _fsync_ms(folder: Path) -> tuple[float, float]:
 
 
 def _processor() -> str:
+    """Return the CPU model from /proc/cpuinfo, or else the architecture."""
     text = Path("/proc/cpuinfo").read_text(encoding="utf-8")
     return text.partition("model name")[2].partition("\n")[0].strip("\t: ") or platform.machine()
 
 
 def _memory_gib() -> float:
+    """Return the host's total physical memory."""
     return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
 
 

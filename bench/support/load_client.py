@@ -33,7 +33,7 @@ class Client(asyncio.Protocol):
         self._send_next()
 
     def data_received(self, data: bytes) -> None:
-        """Record each complete response and send the next request."""
+        """Record a complete response, then send the next request, or close after a refusal or the window's end."""
         self._buffer += data
         answer = wire.answer(self._buffer)
         if answer is None:
@@ -46,6 +46,7 @@ class Client(asyncio.Protocol):
             self._transport.close()
 
     def connection_lost(self, exc: Exception | None) -> None:
+        """Set `ended`, ignoring any error."""
         del exc
         self.ended.set()
 

@@ -55,5 +55,6 @@ def request_json(port: int, raw: bytes) -> Any:  # noqa: ANN401 - JSON
 
 
 async def _send_with_timeout(port: int, raw: bytes) -> wire.Answer:
+    """Send a raw request to a loopback port; raise `TimeoutError` after `TIMEOUT_S`."""
     async with asyncio.timeout(TIMEOUT_S):
         return await wire.ask(port, raw)

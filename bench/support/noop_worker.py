@@ -21,6 +21,7 @@ class NoopWork:
     """A `base.Work` that succeeds immediately."""
 
     def __init__(self, run_id: str, clock: Clock) -> None:
+        """Create a receipt that records the work as started now."""
         self.receipt = Receipt(f"nothing/{run_id}", clock.wall_ms())
         self._clock = clock
 
@@ -54,6 +55,7 @@ class NoEngine(HostEngine):
         return NoopWork(claim.binding.run_id, self._clock)
 
     def has_disk_space(self) -> bool:
+        """Always return True."""
         return True
 
     def read_output(

@@ -28,7 +28,7 @@ class Plan(msgspec.Struct, frozen=True):
 
 
 def create(folder: Path, ports: list[int]) -> tuple[Plan, Path]:
-    """Create the voters' data directories; return the configuration and its file."""
+    """Create a cluster with random IDs and token: data directories and plan.json. Return the plan and its path."""
     cluster_id = str(uuid.UUID(bytes=secrets.token_bytes(16), version=4))
     plan = Plan(cluster_id, str(folder), dict(zip(NAMES, ports, strict=True)), secrets.token_hex(32))
     members = {name: secrets.token_hex(16) for name in NAMES}

@@ -26,7 +26,7 @@ class Processes:
     """The processes of one cluster."""
 
     def __init__(self, folder: Path) -> None:
-        """Keep logs in `folder`, and start everything there."""
+        """Use `folder` for the logs and as the working directory of processes started later."""
         self._folder = folder
         self._running: dict[str, subprocess.Popen[bytes]] = {}
 
@@ -92,6 +92,7 @@ class Processes:
         return found
 
     def _log_tail(self, name: str) -> str:
+        """Read the last 800 characters of a process's log."""
         return (self._folder / f"{name}.log").read_text(errors="replace")[-800:]
 
 

@@ -38,7 +38,7 @@ class Product:
     def __init__(
         self, voters: runners.Runners, slots: int, worker: Sequence[str], more: str = "", target: str = COMMAND
     ) -> None:
-        """Start a worker for a running cluster.
+        """Set `slots` in worker.toml and as the default pool's limit, start a worker and wait until it connects.
 
         Args:
             worker: Python arguments, to which the configuration path is appended.
@@ -85,13 +85,16 @@ class Product:
         return took_s if early_s > 0 else self.burst_s(jobs)  # applied too late; retry with a better estimate
 
     def burst(self, jobs: int) -> Steady:
-        """Return a burst's throughput and CPU cost, including the cost of applying its schedules."""
+        """Run a burst and return its throughput and CPU cost, including the cost of applying its schedules."""
         before = self.reading()
         took_s = self.burst_s(jobs)
         return replace(before.until(self.reading()), jobs_per_s=jobs / took_s)
 
     def steady(self, each_second: int, counted_s: float) -> Steady:
-        """Add one-second schedules up to `each_second` in total; measure throughput and CPU time for `counted_s`."""
+        """Add one-second schedules up to `each_second` in total; measure throughput and CPU time for `counted_s`.
+
+        The schedules keep running. The first call also records the baseline for `bytes_per_run`.
+        """
         self.add_schedules(each_second - self._offered, every_s=1)
         self._offered = each_second
         time.sleep(SETTLE_S)
@@ -136,9 +139,11 @@ class Product:
         return dict(self._status()["runs"])
 
     def _succeeded_count(self) -> int:
+        """Fetch the number of succeeded runs from the owner."""
         return self.run_counts()["Succeeded"]
 
     def _status(self) -> Any:  # noqa: ANN401 - JSON
+        """Fetch `/v1/status` from the owner, retrying until it responds."""
         return self._get_from_owner("/v1/status")
 
     def _get_from_owner(self, path: str) -> Any:  # noqa: ANN401 - JSON
@@ -154,7 +159,10 @@ class Product:
         return math.ceil(time.time() + 2 + 1.5 * self._apply_s * schedules)
 
     def add_schedules(self, number: int, **when: object) -> list[str]:
-        """Apply `number` schedules with the API fields `when`, and return their names."""
+        """Apply `number` schedules with the API fields `when`, and return their names.
+
+        A large batch also updates the time estimate that `_soon_s` uses.
+        """
         names = [next(self._names) for _ in range(number)]
         began_s = time.time()
         self.apply_schedules([{"namespace": "bench", "name": name, **when, **self._target} for name in names])
@@ -168,7 +176,7 @@ class Product:
             self._voters.post("/v1/apply", {"schedules": schedules[first : first + TABLES_PER_APPLY]})
 
     def apply(self, tables: Sequence[str]) -> None:
-        """Apply TOML tables in batches of `TABLES_PER_APPLY`."""
+        """Write each batch of `TABLES_PER_APPLY` TOML tables to bench.toml and run `fencepost apply` on it."""
         file, operator = self._voters.cluster / "bench.toml", str(self._voters.cluster / "operator.toml")
         for first in range(0, len(tables), TABLES_PER_APPLY):
             file.write_text("\n".join(tables[first : first + TABLES_PER_APPLY]), encoding="utf-8")

@@ -57,6 +57,7 @@ class Runners:
         self.processes = Processes(folder)
 
     def start(self, name: str) -> None:
+        """Spawn a voter's `fencepost runner` process without waiting for it to be ready."""
         config = str(self.cluster / f"{name}.toml")
         self.processes.start(name, [sys.executable, "-m", "fencepost", "runner", "--config", config])
 
@@ -90,7 +91,7 @@ class Runners:
         return self.cluster / "data" / name / "checkpoint.db"
 
     def stored_bytes_and_runs(self) -> tuple[int, int]:
-        """Return the size of the used pages in one voter's saved checkpoint, and its number of runs."""
+        """Return the size of the used pages in node1's saved checkpoint, and its number of runs, excluding skips."""
         with closing(open_reader(self.checkpoint_path("node1"))) as db:
             db.execute("BEGIN")
             names = ("page_count", "freelist_count", "page_size")
@@ -103,12 +104,13 @@ class Runners:
         return max(self.processes.rss_mib(name, peak=True) for name in self.ports)
 
     def change(self) -> bytes:
-        """Return a request for a new write, with a unique idempotency key."""
+        """Return a raw request that sets the default pool's limit to the next value, under a new idempotency key."""
         body = {"pools": [{"name": "default", "limit": next(self._limits)}]}
         key = operation_key(next(self._stamps))
         return wire.request("/v1/apply", json.dumps(body).encode(), {**self._headers, "Idempotency-Key": key})
 
     def accepted(self, answer: wire.Answer) -> bool:
+        """Whether the status is 200."""
         return answer.status == 200  # noqa: PLR2004 - OK
 
 

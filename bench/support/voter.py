@@ -52,10 +52,11 @@ def routes(node: Node, peers: PeerLinks) -> list[Route | SocketRoute]:
         return Reply(body=msgspec.json.encode(await inside.measure(node, msgspec.json.decode(request.body, type=Load))))
 
     async def fill(request: Request) -> Reply:
-        """Create as many cells as the body specifies."""
+        """Create as many cells as the body specifies, and respond with the elapsed seconds."""
         return Reply(body=msgspec.json.encode(await inside.fill(node, int(request.body))))
 
     async def status(_request: Request) -> Reply:
+        """Return this voter's Raft status as JSON."""
         return Reply(body=msgspec.json.encode(node.status()))
 
     return [
@@ -108,7 +109,10 @@ async def serve(plan: Plan, name: str) -> None:
 
 
 def main(plan: str, name: str) -> None:
-    """Run voter `name` of the cluster described in the JSON file `plan`, until SIGTERM."""
+    """Run voter `name` of the cluster described in the JSON file `plan`, until SIGTERM.
+
+    Also configures logging to stderr and the interpreter's thread switch interval.
+    """
     log_to_stderr(node=name)
     sys.setswitchinterval(SWITCH_S)
     asyncio.run(serve(msgspec.json.decode(Path(plan).read_bytes(), type=Plan), name))

@@ -25,7 +25,7 @@ class Voters:
     title = "fencepost"
 
     def __init__(self, folder: Path) -> None:
-        """Initialize a cluster in an empty directory."""
+        """Choose ports and create the voters' data directories in an empty directory, without starting them."""
         self._plan, self._path = plan.create(folder, free_ports(len(plan.NAMES)))
         self._dialect = Fencepost(self._plan.token)
         self._fresh = ops.fresh()
@@ -34,6 +34,7 @@ class Voters:
         self.processes = Processes(folder)
 
     def start(self, name: str) -> None:
+        """Spawn a voter's process without waiting for it to be ready."""
         self.processes.start(name, [sys.executable, "-m", "bench.support.voter", str(self._path), name])
 
     def status(self, name: str) -> Any:  # noqa: ANN401 - JSON
@@ -55,6 +56,7 @@ class Voters:
         return self._dialect.request(list(islice(self._fresh, 1)))
 
     def accepted(self, answer: wire.Answer) -> bool:
+        """Whether the response reports that its single operation succeeded."""
         return self._dialect.accepted(answer, 1)
 
     def load_inside(self, load: Load) -> Measured:
@@ -82,7 +84,7 @@ class Voters:
 
 @contextmanager
 def running(folder: Path) -> Iterator[Voters]:
-    """Start three voters, and always stop them on exit."""
+    """Start three voters in a new `folder`, wait for a leader, and always stop them on exit."""
     folder.mkdir()
     voters = Voters(folder)
     try:

@@ -61,12 +61,13 @@ class Owner:
     """A stub `client.Admission` that issues `count` claims and accepts every request."""
 
     def __init__(self, count: int, engine: str | None) -> None:
+        """Prepare to issue `count` claims: remote jobs for the URL `engine`, or tasks if it is None."""
         self._left, self._engine = count, engine
         self._open = count
         self.all_accepted = asyncio.Event()
 
     async def poll(self, message: Poll) -> PollReply:
-        """Return remaining claims immediately, or hold the poll if there are none."""
+        """Issue as many remaining claims as the slots and reply limit allow; with none, first sleep for `wait_s`."""
         many = min(CLAIMS_PER_REPLY, message.slots, self._left)
         claims = [self._claim(message, self._left - n) for n in range(many)]
         self._left -= many
@@ -106,10 +107,12 @@ class Owner:
 
 
 async def _accept_job(_: web.Request) -> web.Response:
+    """Respond 202 without starting anything."""
     return web.Response(status=202)
 
 
 async def _report_running(_: web.Request) -> web.Response:
+    """Always respond that the job is running."""
     return web.json_response({"state": "running"})
 
 
@@ -120,7 +123,10 @@ def _resource_usage() -> str:
 
 
 async def _work(kind: str, count: int, url: str) -> None:
-    """Run a worker against the stub owner, and write `accepted` once all attempts are."""
+    """Run a worker against the stub owner until cancelled.
+
+    Once all attempts are accepted, write the CPU and memory use from before they started to the file `accepted`.
+    """
     clock, folder = SystemClock(), Path()
     owner = Owner(count, url if kind == "remote" else None)
     ledger = Ledger.open(folder / "ledger", worker="w1", clock=clock, randomness=SystemRandom())

@@ -162,7 +162,10 @@ def relay_handler_of(relay: Callable[[RelayRequest], Awaitable[Reply]]) -> Calla
     """
 
     async def handle(request: Request) -> Reply:
-        """Serve a request that another voter relayed, and mark the reply as relayed, even an error reply."""
+        """Serve a request that another voter relayed, and mark the reply as relayed, even an error reply.
+
+        A missing or invalid target path raises a 400 `Problem`, which is not marked.
+        """
         path = request.headers.get(TARGET.lower(), "")
         if not path.startswith("/") or not path.isascii():
             raise Problem(400, "Bad Request", f"{TARGET} must be a path, such as /v1/runs.", "not_done")
@@ -195,7 +198,7 @@ async def _bounded_body(response: aiohttp.ClientResponse, voter: str) -> bytes:
 
 
 def _listener_error(voter: str, status: int) -> Unreachable | ReplyLost:
-    """Classify a response that came from the other voter's listener instead of its relay handler."""
+    """Return `Unreachable` if the peer listener's status proves that nothing was done, otherwise `ReplyLost`."""
     if status in _BUSY:
         return Unreachable(f"the cluster listener of {voter} is overloaded (HTTP {status})")
     if status in _REFUSED_BY_LISTENER:

@@ -40,6 +40,8 @@ class Page:
 def read_page(db: sqlite3.Connection, table: str, *, after: str | None, limit: int) -> Page:
     """Read the rows after a cursor. The cursor is the last row's key, so inserts and deletes never shift a page.
 
+    A page stops short of `limit` once it exceeds `MAX_PAGE_BYTES`.
+
     Args:
         table: an existing table.
         after: the previous page's `next`, or None for the first page.
@@ -82,6 +84,7 @@ def _key_columns(db: sqlite3.Connection, table: str) -> tuple[str, ...]:
 
 
 def _encode_cursor(key: Sequence[Value]) -> str:
+    """Encode a row's key as msgpack in URL-safe base64."""
     packed = msgspec.msgpack.encode([(value,) if isinstance(value, bytes) else value for value in key])
     return base64.urlsafe_b64encode(packed).decode("ascii")
 
@@ -105,4 +108,5 @@ def _fits_int64(value: int) -> bool:
 
 
 def _quoted(name: str) -> str:
+    """Quote an SQL identifier."""
     return '"' + name.replace('"', '""') + '"'

@@ -198,7 +198,10 @@ class GuardedConnection(web.RequestHandler):
         self._head_deadline: asyncio.TimerHandle | None = None
 
     def reserve_slot(self, wire: asyncio.Transport, *, shakes: bool = False) -> bool:
-        """Reserve a slot and start the header deadline, before any TLS handshake; False if the server is full."""
+        """Reserve a slot and start the header deadline, before any TLS handshake; False if the server is full.
+
+        This may evict a waiting connection. With `shakes`, it also counts toward the limit on TLS handshakes.
+        """
         if not self._server.admits(self):
             return False
         if shakes:
@@ -281,7 +284,10 @@ class GuardedConnection(web.RequestHandler):
         exc: BaseException | None = None,
         message: str | None = None,
     ) -> web.StreamResponse:
-        """Log a malformed request and respond: 431 if it is too large, 400 if it has a valid token, otherwise 401."""
+        """Log a malformed request and respond: 431 if it is too large, 400 if it has a valid token, otherwise 401.
+
+        Further input is discarded and the connection closes. Raises `ConnectionError` if a response has begun.
+        """
         del status, message  # both quote the request
         if request.writer.output_size > 0:
             raise ConnectionError("the response is already partly sent")
@@ -307,6 +313,7 @@ class GuardedConnection(web.RequestHandler):
             self._head_deadline = self._loop.call_later(HEAD_S, self.drop)
 
     def _end_head_deadline(self) -> None:
+        """Cancel the timer that drops a connection with incomplete headers."""
         if self._head_deadline is not None:
             self._head_deadline.cancel()
             self._head_deadline = None
@@ -338,6 +345,7 @@ class _LingeringResponse(web.Response):
     """A final response that lingers until the client stops sending."""
 
     def __init__(self, problem: Problem, linger: Callable[[], Awaitable[None]]) -> None:
+        """Build the response for `problem`, with keep-alive disabled."""
         super().__init__(
             status=problem.status, body=problem.body(), headers={**problem.headers, "Content-Type": CONTENT_TYPE}
         )

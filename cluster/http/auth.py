@@ -129,4 +129,5 @@ def _token_of(authorization: Sequence[bytes]) -> bytes:
 
 
 def _digest(token: bytes) -> bytes:
+    """Return the token's SHA-256."""
     return hashlib.sha256(token).digest()

@@ -264,7 +264,10 @@ class Listener:
         self._stopped.set()
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
-        """Handle a request and convert exceptions to problem responses."""
+        """Handle a request and convert exceptions to problem responses.
+
+        Unexpected ones are logged and become 500. Raises `ConnectionAbortedError` if output was already sent.
+        """
         try:
             return await self._serve(request)
         except Problem as problem:
@@ -332,7 +335,7 @@ def _routed_method(request: web.BaseRequest) -> str:
 
 
 def _request(request: web.BaseRequest, params: Mapping[str, str], principal: Principal, body: bytes) -> Request:
-    """Convert an authenticated aiohttp request to the Request that route handlers take."""
+    """Convert an aiohttp request for a route handler; raise a 400 `Problem` for a repeated query parameter."""
     return Request(
         method=_routed_method(request),
         path=request.path,
@@ -347,6 +350,7 @@ def _request(request: web.BaseRequest, params: Mapping[str, str], principal: Pri
 
 
 def _response(reply: Reply) -> web.Response:
+    """Convert a reply to an aiohttp response, whose body is the reply's file if it has one."""
     body = reply.body if reply.file is None else reply.file
     return web.Response(status=reply.status, body=body, headers={**reply.headers, "Content-Type": reply.content_type})
 

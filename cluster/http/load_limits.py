@@ -104,7 +104,7 @@ class LoopBudget:
 
     @contextmanager
     def taken(self, name: str, mono_s: Callable[[], float]) -> Iterator[None]:
-        """Charge the block's duration to a credential."""
+        """Charge the block's duration to a credential; the first charge schedules a reset for the next iteration."""
         if not self._worked_s:
             asyncio.get_running_loop().call_soon(self._begin_round)
         began_s = mono_s()
@@ -121,6 +121,6 @@ class LoopBudget:
 
 
 def too_busy() -> Problem:
-    """Return the answer to a connection or request beyond the listener's limit."""
+    """Return the 503 response, with Retry-After, for a connection or request beyond the listener's limit."""
     detail = "This listener is overloaded; retry shortly."
     return Problem(503, "Service Unavailable", detail, "not_done", retry_after_s=RETRY_S)

@@ -38,6 +38,7 @@ class Problem(Exception):
         code: str | None = None,
         fields: Mapping[str, object] | None = None,
     ) -> None:
+        """`retry_after_s` also adds a Retry-After header, and `code` defaults to the title in snake_case."""
         super().__init__(f"{status} {title}: {detail} ({certainty})")
         self.status = status
         self.title = title

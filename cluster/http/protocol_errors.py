@@ -20,7 +20,7 @@ class ProtocolErrorLog:
         self._noted: dict[tuple[str, str], float] = {}
 
     def note(self, address: str, why: str) -> None:
-        """Log a client's protocol error, unless it was logged within `SUPPRESS_S`."""
+        """Log a client's error at most once per `SUPPRESS_S`, remembering only the latest `MAX_TRACKED` errors."""
         now_s = self._mono_s()
         if now_s - self._noted.get((address, why), -SUPPRESS_S) < SUPPRESS_S:
             return

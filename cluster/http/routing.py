@@ -62,10 +62,12 @@ class RouteTable(Generic[T]):
 
 
 def _segments(path: str) -> tuple[str, ...]:
+    """Split a path at slashes, keeping empty segments."""
     return tuple(path.split("/"))
 
 
 def _is_parameter(part: str) -> bool:
+    """Whether a route segment is a placeholder such as `{id}`."""
     return part.startswith("{") and part.endswith("}")
 
 

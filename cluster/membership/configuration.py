@@ -53,7 +53,7 @@ class Configuration:
         return {name: disks[-1].disk_id for name, disks in self.disks.items()}
 
     def after(self, index: int, change: Change) -> "Configuration":
-        """Return the configuration after the entry at an index."""
+        """Return a copy with the change's disk assigned at `index`, adding any unknown disks in `change.before`."""
         before = self.with_disks((name, VoterDisk(INITIAL_INDEX, disk_id)) for name, disk_id in change.before.items())
         return before.with_disks([(change.name, VoterDisk(index, change.disk_id))], again=True)
 

@@ -76,13 +76,13 @@ class VotingRights:
         return entitled(disk, disk_id=self._identity.disk_id, applied_index=self._checkpoint.applied_index)
 
     def link_up(self, peer: str, disk_id: str) -> bool:
-        """Record the disk of a newly connected peer; return whether it is new or has changed."""
+        """Record a connected peer's disk and reset its applied index; return whether the disk is new or changed."""
         known = self._peer_disks.get(peer)
         self._peer_disks[peer] = PeerDisk(disk_id)
         return known is None or known.disk_id != disk_id
 
     def note_applied(self, peer: str, applied_index: int) -> None:
-        """Record a peer's applied index, which must have been reported in this voter's term or earlier."""
+        """Advance, never lower, a peer's applied index, as reported in this voter's term or earlier."""
         known = self._peer_disks[peer]
         if applied_index > known.applied_index:
             self._peer_disks[peer] = PeerDisk(known.disk_id, applied_index)
@@ -103,7 +103,7 @@ class VotingRights:
         )
 
     def suffrage(self, name: str, disk_id: str) -> str:
-        """Return the `PeerStatus.suffrage` value for this voter or a connected peer."""
+        """Classify our own or a connected peer's disk: `voter`, `catching_up`, `not_accepted` or `retired`."""
         configuration, applied_index = self.configuration, self._checkpoint.applied_index
         if configuration.retired(name, disk_id):
             return "retired"

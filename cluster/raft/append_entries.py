@@ -30,7 +30,7 @@ class Accepted:
 
 
 def check_append(append: Append, log: LogStore) -> Accepted | Conflict:
-    """Check one batch against a follower's log.
+    """Return the truncation, new entries and commit index that a batch implies, or a conflict; change nothing.
 
     Raises:
         FailStop: the leader contradicts an entry that is committed here.

@@ -64,12 +64,12 @@ class ApplyScheduler:
         return self._next_batch(applied, committed)
 
     def _yields_to_ack(self, *, follows: bool) -> bool:
-        """Whether to skip applying so that new entries are acknowledged first; never twice in a row."""
+        """Decide and record whether a follower skips applying to acknowledge entries first; never twice in a row."""
         self._yielded = follows and not self._yielded and self._log.last_index > self._log.synced_index
         return self._yielded
 
     def pending(self, *, follows: bool) -> bool:
-        """Whether a committed entry must be applied now."""
+        """Return whether a committed entry must be applied now, updating a follower's backlog counters."""
         applied, committed = self._checkpoint.applied_index, self._committed
         if committed <= applied:
             return False

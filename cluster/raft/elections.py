@@ -78,7 +78,7 @@ class Elections:
         self._leader, self._leader_contact_s, self._leader_gone_s, self._pre_vote_term = leader, now_s, None, None
 
     def leader_gone(self, peer: str, view: VoterView) -> float | None:
-        """Handle a disconnected peer whose address refuses connections.
+        """If a peer that refuses connections is the leader, record it as gone, which ends leader stickiness.
 
         Returns:
             An earlier election deadline if that peer was the leader, otherwise None. Deadlines are staggered by voter
@@ -91,7 +91,7 @@ class Elections:
         return min(view.deadline_s, view.now_s + before * STAGGER_S)
 
     def take(self, view: VoterView, peer: str, term: int, message: ElectionMessage) -> tuple[WouldVote | Alive, ...]:
-        """Handle a pre-vote or transfer message sent in `term`, and return the responses."""
+        """Return the responses to a pre-vote request, or record a granted pre-vote or the leader's `TimeoutNow`."""
         match message:
             case PreVote():
                 return self._answer_pre_vote(view, term + 1, message)
@@ -122,7 +122,10 @@ class Elections:
         return Vote() if granted else Alive()
 
     def count_vote(self, voter: str, term: int) -> bool:
-        """Count a vote once, however often it arrives (hazard C); return whether a majority has voted."""
+        """Count a vote once, however often it arrives (hazard C); return whether a majority has voted.
+
+        This voter's own vote is implied. A different `term` discards the earlier votes.
+        """
         if term != self._votes_term:
             self._votes_term, self._votes = term, set()
         self._votes.add(voter)
@@ -142,7 +145,7 @@ class Elections:
         return view.role == "follower" and self._leader_gone_s is None and self._leader_contact_s > since_s
 
     def tick(self, view: VoterView, *, may_stand: bool, rest_s: float = 0.0) -> ElectionStep:
-        """Decide whether to start a pre-vote or a candidacy.
+        """Advance the pre-vote and transfer state; return the election deadline and any pre-vote to send.
 
         PySyncObj campaigns as soon as the election deadline passes, so this postpones the deadline until a majority
         grants the pre-vote or the leader requests a transfer.
@@ -178,7 +181,7 @@ class Elections:
         return backed or self._transfer_term == view.term
 
     def _start_pre_vote(self, view: VoterView) -> float:
-        """Start a pre-vote and return when to retry it."""
+        """Reset the pre-vote tally for the next term; return the retry time, sooner if the leader just died."""
         self._pre_vote_term = view.term + 1
         self._pre_votes.clear()
         hurried = self._leader_gone_s is not None and view.now_s < self._leader_gone_s + self._timing.raft_max_s

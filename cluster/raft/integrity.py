@@ -46,7 +46,7 @@ class IntegrityMonitor:
     def __init__(
         self, identity: Identity, log: LogStore, checkpoint: CheckpointStore, clock: Clock, executor: Executor
     ) -> None:
-        """Restore any doubt stored in the log, unless the tables are new or their checksums were removed."""
+        """Clear the log's stored doubt if the tables are new or lack checksums; mark void tables as corrupt."""
         self._name, self._alone = identity.name, len(identity.members) == 1
         self._log, self._checkpoint, self._now_s, self._executor = log, checkpoint, clock.mono_s, executor
         self.comparison = DigestComparison(identity.name, identity.members)
@@ -62,7 +62,7 @@ class IntegrityMonitor:
     # ---- doubt
 
     def mark_corrupt(self, why: str) -> None:
-        """Mark the tables as corrupt. Only the first reason is kept."""
+        """Unless already in doubt, log an error, record `why` in the log store and drop our running digests."""
         if not self.in_doubt:
             _log.error("checkpoint.db is corrupt", why=why)
             self._log.set_doubt(why)
@@ -121,7 +121,7 @@ class IntegrityMonitor:
         self._compare_due_s = min(self._compare_due_s, soon_s)
 
     def propose_comparison(self, proposals: Proposals) -> None:
-        """Propose a comparison entry if one is due. The leader calls this every second."""
+        """If a comparison is due and there are other voters, propose its entry and schedule the next one."""
         if self._now_s() >= self._compare_due_s and not self._alone:
             self._reschedule_comparison()
             proposals.offer_comparison()
@@ -132,7 +132,10 @@ class IntegrityMonitor:
         self._compare_due_s = self._compared_s + COMPARE_EVERY_S
 
     def advance_scan(self) -> None:
-        """After a tick's commit, collect or start a slice of the contents scan; this may mark the tables corrupt."""
+        """After a tick's commit, collect or start a slice of the contents scan; this may mark the tables corrupt.
+
+        A finished scan's digest is compared with the peers'. A read error or an oversized WAL aborts the scan.
+        """
         reading = self._checkpoint.reading
         if self._slice is not None and self._slice.done():
             done, self._slice = self._slice, None
@@ -158,6 +161,6 @@ class IntegrityMonitor:
             self._slice = self._executor.submit(reading.read_on)
 
     def _compare_contents(self, voter: str, contents: Iterable[IndexedDigest]) -> None:
-        """Record a voter's table digests, and mark our tables as corrupt if a majority differs."""
+        """Unless in doubt, record a voter's table digests and mark our tables as corrupt if a majority differs."""
         if not self.in_doubt and (why := self._contents.compare(voter, contents)) is not None:
             self.mark_corrupt(why)

@@ -25,12 +25,13 @@ class LeaderTransfer:
     """
 
     def __init__(self, voters: int, timing: Timing) -> None:
+        """Start inactive. Retries will be one minimum election timeout apart."""
         self._majority, self._retry_s = voters // 2 + 1, timing.raft_min_s
         self.due_mono_s = float("-inf")
         self.active = False
 
     def begin(self) -> None:
-        """Begin a transfer. Idempotent."""
+        """Mark a transfer as active and due immediately, unless one is already active."""
         if not self.active:
             self.active, self.due_mono_s = True, float("-inf")
 
@@ -39,6 +40,7 @@ class LeaderTransfer:
 
         The target has the highest match index, with ties broken by name. It must have the whole log, or it would lose.
         If it has not won within the minimum election timeout, the choice is repeated.
+        Choosing a target starts the retry timer. The transfer becomes inactive if this voter no longer leads.
 
         Args:
             matched: the match index of each eligible connected peer.

@@ -39,7 +39,7 @@ class Outbox:
         self._waiting = held
 
     def release(self, applied_index: int) -> None:
-        """Send every message, once the tick is committed."""
+        """Empty the queue once the tick is committed, sending each message whose link is still current."""
         waiting, self._waiting = self._waiting, []
         for link, term, message in waiting:
             self._send(link, term, message, applied_index)

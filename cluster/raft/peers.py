@@ -61,7 +61,10 @@ class Peers:
         state.tzdata = ""
 
     def note_frame(self, peer: str, frame: Frame, seen_mono_s: float) -> None:
-        """Update a peer's clock, applied index and status from a frame."""
+        """Update a peer's clock, applied index and status from a frame.
+
+        The frame confirms the peer for `common_version`; a changed version revokes all other confirmations.
+        """
         state = self._states[peer]
         state.clock = PeerClock(peer, frame.wall_ms, seen_mono_s)
         state.applied_index = frame.applied_index

@@ -84,22 +84,23 @@ class Progress:
     """
 
     def __init__(self) -> None:
+        """Start with nothing matched or in flight, and `next_index` at 1."""
         self.matched, self.next_index, self._window = 0, 1, Window()
         self._remembered = 0
 
     @property
     def counted(self) -> int:
-        """The match index that counts toward commits."""
+        """The match index that counts toward commits: 0 until the index from before a disconnect is matched again."""
         return self.matched if self.matched >= self._remembered else 0
 
     def lead(self, last_index: int) -> None:
-        """Reset for a new term as leader, or for a follower with a new disk."""
+        """Discard all acknowledgements and batches in flight, and resume sending after `last_index`."""
         self._window.clear()
         self.matched = self._remembered = 0
         self.linked(last_index)
 
     def unlinked(self) -> None:
-        """Discard the batches in flight and stop trusting earlier acknowledgements."""
+        """Discard the batches in flight and zero the match index, remembering its highest value for the next link."""
         self._window.clear()
         self._remembered, self.matched = max(self._remembered, self.matched), 0
 
@@ -108,13 +109,13 @@ class Progress:
         self.next_index = (self._remembered or last_index) + 1
 
     def acknowledged(self, index: int) -> None:
-        """Advance the match index. A late acknowledgement never lowers it."""
+        """Advance the match and next indices, never lowering them, and release the acknowledged batches."""
         self.matched = max(self.matched, index)
         self.next_index = max(self.next_index, self.matched + 1)
         self._window.acknowledged(index)
 
     def handle_conflict(self, hint: int) -> None:
-        """Lower `next_index` to a conflict's hint, but never to or below the match index."""
+        """Discard the batches in flight and lower `next_index` to the hint, keeping it above the match index."""
         self.next_index = max(self.matched + 1, 2, min(self.next_index, hint))
         self._window.clear()
 
@@ -142,7 +143,7 @@ class Followers:
             progress.lead(last_index)
 
     def link_up(self, peer: str, disk_id: str, last_index: int) -> None:
-        """Register a connected peer, and reset its progress if its disk has changed."""
+        """Record a connected peer and its disk, and set where sending resumes; a changed disk resets its progress."""
         progress = self._progress[peer]
         self._linked.add(peer)
         if self._voting_rights.link_up(peer, disk_id):

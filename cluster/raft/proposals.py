@@ -109,7 +109,7 @@ class Proposals:
         self._queued.append(Proposal(COMPARE))
 
     def expire(self, now_mono_s: float) -> None:
-        """Answer the callers whose deadline has passed: not applied if the proposal is still queued, else unknown.
+        """Record outcomes of overdue proposals for `settle`: not applied if still queued, otherwise unknown.
 
         An appended proposal stays pending without a caller, until its entry is applied or leadership ends.
         """
@@ -145,11 +145,11 @@ class Proposals:
         self._pending[index] = (term, proposal)
 
     def failed(self, proposal: Proposal, fault: str) -> None:
-        """Refuse a proposal that failed its trial."""
+        """Record `NotApplied` for a proposal that failed its trial, for `settle` to deliver."""
         self._record_outcome(proposal, lambda: NotApplied(Why.FAILED_TRIAL, fault))
 
     def applied(self, entry: Entry, result: object) -> None:
-        """Record an entry's result, for `settle` to deliver once the tick has committed.
+        """Resolve the proposal pending at this entry, if any; `settle` delivers the result after the tick commits.
 
         Raises:
             FailStop: an entry of another term replaced a pending proposal.
@@ -163,13 +163,13 @@ class Proposals:
         self._record_outcome(proposal, lambda: Applied(entry.index, entry.term, result))
 
     def leadership_lost(self) -> None:
-        """Answer every pending proposal as unknown: the next leader may commit its entry or drop it."""
+        """Resolve every pending proposal as unknown, for `settle`: the next leader may commit or drop its entry."""
         for _, proposal in self._pending.values():  # in the order of the log: indices only grow
             self._record_outcome(proposal, lambda: OutcomeUnknown("leadership ended with the command pending"))
         self._pending.clear()
 
     def refuse(self, why: Why) -> None:
-        """Refuse every queued proposal: it will never be appended."""
+        """Empty the queue and clear `held`, recording `NotApplied` for `settle` to deliver to each caller."""
         self.held = False
         for proposal in self._queued:
             self._record_outcome(proposal, lambda: NotApplied(why))

@@ -33,9 +33,11 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
         self._log: Final = log
 
     def add(self, command: bytes, idx: int, term: int) -> None:
+        """Append an entry to the log, in memory until the next sync."""
         self._log.append(command, idx, term)
 
     def __getitem__(self, item: int | slice) -> JournalEntry | list[JournalEntry]:
+        """Return (command, index, term) tuples by position in the retained log, not by Raft index."""
         entries = self._log.entries
         return [_as_tuple(entry) for entry in entries[item]] if isinstance(item, slice) else _as_tuple(entries[item])
 
@@ -43,6 +45,7 @@ class JournalAdapter(Journal):  # type: ignore[misc]  # the library carries no t
         return len(self._log.entries)
 
     def setCurrentTerm(self, term: int, votedForNodeId: str | None) -> None:  # noqa: N802, N803 - the library's names
+        """Set the term and vote, in memory until the next sync."""
         self._log.set_term(term, votedForNodeId)
 
     def getCurrentTerm(self) -> int:  # noqa: N802 - the library's name
@@ -86,9 +89,11 @@ class PeerNode(Node):  # type: ignore[misc]  # the library carries no types
         super().__init__(name, rank=rank)
 
     def __hash__(self) -> int:
+        """Hash by rank, which does not depend on PYTHONHASHSEED."""
         return int(self.rank)
 
     def __eq__(self, other: object) -> bool:
+        """Compare by name only."""
         return isinstance(other, PeerNode) and self.id == other.id
 
 

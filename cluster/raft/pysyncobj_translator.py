@@ -59,7 +59,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
     _SyncObj__newAppendEntriesTime = 0.0  # the library inspects every attribute before it sets this one
 
     def __init__(self, own: PeerNode, peers: Sequence[PeerNode], timing: Timing, post: Post) -> None:
-        """Call this inside `pysyncobj_shim.patched_library`, which supplies the log."""
+        """Initialize PySyncObj to send through `post`. Call this inside `patched_library`, which supplies the log."""
         self._transport = TransportAdapter(post)
         super().__init__(own, peers, conf=library_settings(timing), nodeClass=PeerNode, transport=self._transport)
 
@@ -71,12 +71,15 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
     # ---- calls into the library
 
     def _set_term(self, term: int, voted_for: str | None) -> None:
+        """Set the term and vote in PySyncObj and the log store; they are durable after the next sync."""
         self._SyncObj__setCurrentTerm(term, voted_for)
 
     def _become_follower(self) -> None:
+        """Take the follower role, calling `_leadership_ended` if this voter was the leader."""
         self._SyncObj__setState(FOLLOWER)
 
     def _become_leader(self) -> None:
+        """Run PySyncObj's own transition to leader, which appends the new term's no-op."""
         SyncObj._SyncObj__onBecomeLeader(self)
 
     def _draw_timeout_s(self) -> float:
@@ -85,9 +88,11 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         return timeout_s
 
     def _link_up(self, peer: PeerNode) -> None:
+        """Mark a peer as connected in PySyncObj."""
         SyncObj._SyncObj__onNodeConnected(self, peer)
 
     def _link_down(self, peer: PeerNode) -> None:
+        """Mark a peer as disconnected in PySyncObj."""
         SyncObj._SyncObj__onNodeDisconnected(self, peer)
 
     # ---- hooks called by the library, in tick order
@@ -116,6 +121,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
             self._leadership_ended()
 
     def _SyncObj__onBecomeLeader(self) -> None:
+        """Redirect PySyncObj's hook to the overridable `_become_leader`."""
         self._become_leader()
 
     def _SyncObj__applyLogEntries(self) -> bool:
@@ -124,6 +130,7 @@ class RaftCore(SyncObj, ABC):  # type: ignore[misc]  # the library carries no ty
         return False  # nothing is to be sent because of it
 
     def _SyncObj__sendAppendEntries(self) -> None:
+        """Replace PySyncObj's replication with `_send_entries`."""
         self._send_entries()
 
     def _checkCommandsToApply(self) -> None:

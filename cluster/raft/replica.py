@@ -76,7 +76,7 @@ class Replica:
         free_bytes: FreeBytes = unlimited_space,
         tzdata: str = "",
     ) -> None:
-        """Take ownership of the stores. The caller shuts down the executor after `close()`.
+        """Take over the stores and run crash recovery on them. The caller shuts down the executor after `close()`.
 
         Raises:
             Unfit: the checkpoint does not match the log; both are unchanged.
@@ -124,11 +124,11 @@ class Replica:
     # ---- events, which queue for the next tick
 
     def connected(self, link: Link) -> None:
-        """Register a link after its handshake, replacing any older link to the same peer."""
+        """Queue a new link for the next tick, which rejects it or lets it replace the peer's older link."""
         self._queue_event(lambda: self._accept_link(link))
 
     def received(self, link: Link, frame: bytes) -> None:
-        """Queue an incoming frame, or drop it if it is malformed or from another session."""
+        """Queue a frame and set `urgent` if needed; count and drop one that is malformed or from another session."""
         try:
             read = decode_frame_of(link.session, frame)
         except Malformed:
@@ -139,17 +139,17 @@ class Replica:
         self.urgent = self.urgent or self._is_urgent(link.peer, read)
 
     def disconnected(self, link: Link) -> None:
-        """Report that a link has closed."""
+        """Queue the removal of a closed link for the next tick."""
         self._queue_event(lambda: self._drop_link(link))
 
     def refused(self, peer: str) -> None:
-        """Report that a peer refused a new TCP connection, which suggests that its process is dead."""
+        """Report a refused TCP connection; the next tick starts a fast failover if `peer` is the unlinked leader."""
         self._queue_event(
             lambda: None if peer in self._peers.links else self._voter.refused(peer)
         )  # unless it reconnected
 
     def distrust(self, why: str) -> None:
-        """Mark this voter's tables as corrupt (`cluster/raft/integrity.py`). Operators see `why`."""
+        """Mark this voter's tables as corrupt at the next tick. Operators see `why`."""
         self._queue_event(lambda: self._trust.mark_corrupt(why))
 
     def resign(self) -> None:
@@ -183,7 +183,7 @@ class Replica:
         self.urgent = True
 
     def barrier(self, answer: Answer) -> None:
-        """Queue a no-op of the current term; `answer` gets the result None, and is called as in `propose`.
+        """Queue any due version raise, then a no-op; `answer` is called as in `propose`, with the result None.
 
         Raises:
             NotApplied: as `propose`.
@@ -277,7 +277,7 @@ class Replica:
         return self._proposals.due_mono_s, *(() if self._disk_space.full else self._voter.deadlines())
 
     def _tick_voter(self) -> None:
-        """Tick the voter or, on a full disk, step down and reject proposals without writing."""
+        """Tick the voter, resigning first if doubt bars it; on a full disk, only resign and reject proposals."""
         if self._disk_space.full:
             self._voter.resign()  # and skip its tick; the first one after recovery sees a stall
             self._proposals.refuse(Why.STORE_FULL)
@@ -358,7 +358,7 @@ class Replica:
                 self._send_status(link.peer)
 
     def _send_status(self, peer: str) -> None:
-        """Send a peer the end of this voter's log, the highest version that it can apply, and its state digests."""
+        """Queue our status (log end, supported version, disk space, doubt, tzdata) and state digests for a peer."""
         about = self._checkpoint.supported_version, self._disk_space.low, self._trust.in_doubt, self._peers.own_tzdata
         self._outbox.post(peer, self._voter.term, VoterStatus(self._log.last_index, *about))
         self._outbox.post(peer, self._voter.term, self._trust.digests())

@@ -28,7 +28,10 @@ class DigestComparison:
         self.dispute: str | None = None
 
     def compare(self, voter: str, digests: Iterable[IndexedDigest], leader: str | None) -> None:
-        """Record a voter's digests, possibly our own, and raise `FailStop` if this voter has diverged."""
+        """Record a voter's digests, possibly our own, and raise `FailStop` if this voter has diverged.
+
+        Keeps only the latest `MAX_INDICES` indices, and updates `dispute`.
+        """
         for index, digest in digests:
             self._digests.setdefault(index, {})[voter] = digest
         for index in sorted(self._digests)[:-MAX_INDICES]:

@@ -24,7 +24,7 @@ class TickTimer:
         self._longest_s, self.until_mono_s, self.length_s = timing.raft_min_s / 2, now_mono_s, 0.0
 
     def begin(self, ticked_mono_s: float, instants: Iterable[float]) -> None:
-        """Schedule the tick after the one that started at `ticked_mono_s`."""
+        """Schedule the next tick at the first of `instants` from `ticked_mono_s` on, within the interval limits."""
         first_s = min((each for each in instants if each >= ticked_mono_s), default=float("inf"))
         self.length_s = min(self._longest_s, max(MIN_INTERVAL_S, first_s - ticked_mono_s))
         self.until_mono_s = ticked_mono_s + self.length_s

@@ -57,7 +57,7 @@ class CommitNotifier:
         self._sent = (0, 0)
 
     def sent(self, last_index: int, commit_index: int) -> None:
-        """Record the indices sent to all followers."""
+        """Record the indices sent to all followers, and cancel the delayed commit notification."""
         self._sent, self.due_mono_s = (last_index, commit_index), _NEVER
 
     def due(self, last_index: int, commit_index: int, now_s: float) -> bool:
@@ -88,7 +88,10 @@ class Voter(RaftCore):
         clock: Clock,
         timing: Timing,
     ) -> None:
-        """Set up Raft over the stores. Call this inside `pysyncobj_shim.patched_library`, which supplies the log."""
+        """Set up Raft over the stores. Call this inside `pysyncobj_shim.patched_library`, which supplies the log.
+
+        Advances the log's commit index to the checkpoint's applied index if it is behind.
+        """
         self._log, self._checkpoint, self._voting_rights = log, checkpoint, voting_rights
         self._proposals, self._post = proposals, post
         self._now_s, self._timing = clock.mono_s, timing
@@ -184,7 +187,10 @@ class Voter(RaftCore):
     # ---- following (hazards A, S, R, M)
 
     def _on_append(self, leader: PeerNode, term: int, append: Append) -> None:
-        """Follow a current leader, store matching entries, reply and advance the commit index; reject a stale one."""
+        """Follow a current leader, store matching entries, reply and advance the commit index; reject a stale one.
+
+        Conflicting entries are truncated. Raises `FailStop` if this voter leads in the same term.
+        """
         if term < self.term:
             self._send(leader, Alive())  # its frame carries our term, so the stale leader steps down
             return
@@ -277,6 +283,7 @@ class Voter(RaftCore):
         self._proposals.leadership_lost()
 
     def _postpone_election(self) -> None:
+        """Restart the election timer with a new random timeout."""
         self.election_deadline_s = self._now_s() + self._draw_timeout_s()
 
     @property
@@ -287,7 +294,7 @@ class Voter(RaftCore):
         return VoterView(self.role, self.term, *end, self._now_s(), deadline_s, answered_s, entitled)
 
     def _campaign(self, *, may_stand: bool, rest_s: float) -> None:
-        """Update the election deadline and broadcast a pre-vote if one is due."""
+        """Update the election deadline; if a pre-vote is due, clear the known leader and broadcast it."""
         step = self._elections.tick(self._view, may_stand=may_stand, rest_s=rest_s)
         self.election_deadline_s, self._transport.by_leader_transfer = step.deadline_s, step.by_leader_transfer
         if step.pre_vote is not None:
@@ -305,7 +312,7 @@ class Voter(RaftCore):
             self._send(self._nodes[target], TimeoutNow())
 
     def resign(self) -> None:
-        """Step down as leader or candidate, and let another voter win."""
+        """Step down as leader or candidate, and delay our next candidacy so that another voter wins."""
         if self.role != "follower":
             self._become_follower()
             self.leader_node = None
@@ -320,7 +327,7 @@ class Voter(RaftCore):
     # ---- applying (hazards J, V, D)
 
     def _apply_committed(self) -> None:
-        """Apply committed entries that this disk holds; the applied index advances before any caller learns of it."""
+        """Apply the committed entries that are due, advance the applied index and record their proposals' results."""
         for entry in self.applying.due(follows=self._follows):
             result = self._checkpoint.apply(entry)
             self.applied_index = entry.index
@@ -337,4 +344,5 @@ class Voter(RaftCore):
         self.applied_index = self._checkpoint.applied_index
 
     def _send(self, peer: PeerNode, message: Consensus) -> None:
+        """Queue a message for a peer, stamped with the current term."""
         self._post(peer.id, self.term, message)

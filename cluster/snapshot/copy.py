@@ -68,6 +68,8 @@ class OpenCopy:
 def make_copy(source: Path, target: Path) -> Copy:
     """Copy and verify a live database's committed state, in one read transaction that does not block its writer.
 
+    Overwrites `target`, and does not remove it on failure.
+
     Raises:
         CorruptDatabase: the source is corrupt.
         sqlite3.Error, OSError: the copy could not be written, as on a full disk. The source is unaffected.

@@ -237,7 +237,7 @@ def _encode_record(record: object) -> bytes:
 
 
 def _next_record(image: IO[bytes]) -> tuple[bytes, Record]:
-    """Read and verify the next record; return its raw bytes and decoded value."""
+    """Read the next record and return its raw bytes and value; raise `InvalidCopy` if it is truncated or invalid."""
     head = image.read(_HEAD.size)
     if len(head) < _HEAD.size:
         raise InvalidCopy("the file is truncated")

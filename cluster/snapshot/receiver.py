@@ -29,7 +29,7 @@ class SnapshotReceiver:
     """Receives one snapshot at a time, from one leader over one link."""
 
     def __init__(self, folder: Path, identity: Identity, supported_version: int, executor: Executor) -> None:
-        """Delete any partial snapshot left by the previous process."""
+        """Start with no transfer, and delete any partial snapshot left by the previous process."""
         self._path: Final = folder / INCOMING
         self._identity, self._supported_version, self._executor = identity, supported_version, executor
         self._sender: str | None = None
@@ -40,7 +40,10 @@ class SnapshotReceiver:
         self._path.unlink(missing_ok=True)
 
     def take(self, sender: str, piece: Piece) -> PieceKept | None:
-        """Store a chunk and return its acknowledgement, or None if dropped. The last chunk starts verification."""
+        """Store a chunk and return its acknowledgement, or None if dropped. The last chunk starts verification.
+
+        Offset 0 restarts the file. Corrupt or out-of-order chunks are dropped; a write error abandons the transfer.
+        """
         if self._check is not None:
             return None  # a thread is verifying the file
         if zlib.crc32(piece.content) != piece.crc or piece.offset + len(piece.content) > piece.total:
@@ -91,7 +94,7 @@ class SnapshotReceiver:
         return self._copy and replace(self._copy, page_checksums=checksums)
 
     def done(self) -> None:
-        """Delete the copy, after its installation or instead of it."""
+        """Reset the transfer and delete the copy, after its installation or instead of it."""
         self._check = None
         self.drop()
         self._delete_file()

@@ -56,7 +56,7 @@ class SnapshotSender:
     """
 
     def __init__(self, source: Path, clock: Clock, executor: Executor, bounds: Bounds) -> None:
-        """Delete any snapshot left by the previous process."""
+        """Start with no transfers, and delete any snapshot left by the previous process."""
         self._source: Final = source
         self._target: Final = source.with_name(OUTGOING)
         self._now_s, self._executor, self._bounds = clock.mono_s, executor, bounds
@@ -86,6 +86,8 @@ class SnapshotSender:
         self, lagging: Collection[str], matched: Mapping[str, int], saved: int, last: int, *, may_copy: bool
     ) -> None:
         """Start, update and finish transfers. Call it after a leader's tick commits and before `pieces`.
+
+        Stalled transfers back off. The copy is made in the background, and deleted once no transfer remains.
 
         Args:
             lagging: connected voters that need a snapshot.
@@ -178,7 +180,7 @@ class SnapshotSender:
             transfer.sent += len(content)
 
     def kept(self, name: str, kept: PieceKept) -> None:
-        """Record a chunk acknowledgement."""
+        """Advance a transfer's acknowledged offset and reset its stall timer; ignore a stale acknowledgement."""
         transfer, copy = self._transfers.get(name), self._copy
         if transfer is None or copy is None or kept.digest != copy.digest:
             return
@@ -186,7 +188,7 @@ class SnapshotSender:
             transfer.kept, transfer.moved_mono_s = kept.offset, self._now_s()
 
     def drop(self, name: str) -> None:
-        """Abort the transfer to a disconnected voter. It restarts on the next link."""
+        """Abort the transfer to a disconnected voter and reset its backoff. It restarts on the next link."""
         self._transfers.pop(name, None)
         self._backoffs.pop(name, None)
 
@@ -221,6 +223,7 @@ class SnapshotSender:
         self._not_before_mono_s = self._now_s() + self._bounds.stall_s
 
     def _delete_copy(self) -> None:
+        """Delete the finished snapshot file, if there is one; a large file is freed in the background."""
         if self._copy is not None:
             self._copy = None
             with freeing_in_background(self._target, self._executor):

@@ -83,7 +83,7 @@ class Trial:
         return len(self._passed)
 
     def try_apply(self, command: bytes) -> str | None:
-        """Apply the next command speculatively; return its error, or None if it passed.
+        """Apply a command speculatively and keep its result for `take`; on failure, undo it and return the error.
 
         No-op, version and configuration entries always pass, because they are applied only after commit.
 
@@ -187,7 +187,11 @@ class CheckpointStore:
         )
 
     def _load(self, void_at: tuple[int, int] | None) -> None:
-        """Create or validate the tables, upgrade their schema and read the applied state."""
+        """Create or validate the tables, upgrade their schema and read the applied state.
+
+        Raises `Unfit` if they are unusable, too new or behind the log's start; after a quarantine, tables that are
+        behind set `altered` instead.
+        """
         try:
             if not checkpoint_db_schema.tables_exist(self._db):
                 if self._log_start > INITIAL_INDEX and not is_quarantined(self.path):
@@ -225,7 +229,7 @@ class CheckpointStore:
         self._checksums.record_commits()
 
     def discard(self, void_at: tuple[int, int] | None) -> None:
-        """Replace a corrupt file with empty tables.
+        """Replace a corrupt file with empty tables. With `void_at`, the first such file is kept in quarantine.
 
         Args:
             void_at: index and term of the log's first entry if a snapshot must fill the tables; None to replay the log.
@@ -331,7 +335,7 @@ class CheckpointStore:
             self._checksums.record_commits()
 
     def write(self) -> None:
-        """Flush the state machine's cached rows to the tables; raise `FailStop` on failure."""
+        """Flush cached rows into the open transaction and publish them as committed; raise `FailStop` on failure."""
         if self._needs_flush:
             with must_succeed("writing checkpoint.db"):
                 self._machine.flush(self._db)

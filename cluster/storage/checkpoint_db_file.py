@@ -38,6 +38,8 @@ def verify_file(
 ) -> Verification:
     """Checkpoint the WAL and verify every page. `connect` creates the file if it is missing.
 
+    Updates the checksum file, and deletes a missing database's WAL. A blocked checkpoint skips the verification.
+
     Blocks: while reading the whole file, at least a second per GiB, unless it is a snapshot with `known` checksums.
 
     Raises:

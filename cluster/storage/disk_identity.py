@@ -155,11 +155,12 @@ class FolderLock:
     """An exclusive lock on a data folder, held until `release()` or the end of the process."""
 
     def __init__(self, descriptor: int) -> None:
+        """Take ownership of an already locked descriptor; see `take`."""
         self._descriptor = descriptor
 
     @classmethod
     def take(cls, data_dir: Path) -> Self:
-        """Lock the folder.
+        """Lock the folder without waiting, creating its lock file if needed.
 
         Raises:
             Unfit: another process holds it, or the folder cannot be written.

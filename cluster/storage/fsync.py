@@ -14,6 +14,7 @@ def sync_folder(folder: Path) -> None:
 
 
 def _sync(path: Path, flags: int) -> None:
+    """Open a path with `flags`, fsync it and close it."""
     descriptor = os.open(path, flags)
     try:
         os.fsync(descriptor)

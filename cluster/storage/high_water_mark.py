@@ -30,6 +30,7 @@ class MarkFile:
     """Raw access to raft.mark. All methods raise `OSError` on failure."""
 
     def __init__(self, path: Path) -> None:
+        """Open the existing file for reading and writing."""
         self._descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
 
     def read(self) -> bytes:
@@ -56,6 +57,7 @@ class HighWaterMark:
     """
 
     def __init__(self, file: MarkFile, disk_id: str, turn: int, newest: Mark) -> None:
+        """Wrap an open file whose `newest` mark has the sequence number `turn`."""
         self._file, self._disk_id, self._turn, self.newest = file, disk_id, turn, newest
 
     @classmethod
@@ -117,6 +119,7 @@ def _unreadable_error(path: Path, why: str) -> Unfit:
 
 
 def _encode_slot(turn: int, mark: Mark, disk_id: str) -> bytes:
+    """Pack a mark and its sequence number `turn`, followed by a checksum tied to the disk."""
     fields = _FIELDS.pack(_MAGIC, turn, mark.syncs, mark.term, mark.last_index, *(mark.floor or (0, 0)))
     return fields + _SUM.pack(_checksum(fields, disk_id))
 

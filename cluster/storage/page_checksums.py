@@ -45,7 +45,7 @@ class PageChecksums:
     """
 
     def __init__(self, path: Path) -> None:
-        """Resume after the last recorded commit. The database at `path` must be closed."""
+        """Read the checksum file to resume after its last commit. The database at `path` must be closed."""
         self._db, self._wal = path, path.with_name(f"{path.name}-wal")
         self.path = path.with_suffix(".sums")
         self._newest: Checksums = array("I")
@@ -74,6 +74,8 @@ class PageChecksums:
 
     def load_unverified(self) -> None:
         """Load the recorded checksums without verifying them, for when the WAL cannot be checkpointed.
+
+        A corrupt checksum file is deleted.
 
         Raises:
             OSError: a file cannot be read or written.
@@ -145,7 +147,7 @@ class PageChecksums:
         self._salt = b""
 
     def _commits(self) -> Iterator[Checksums]:
-        """Yield a record for each transaction added to the WAL since the last call."""
+        """Yield the page checksums of each new WAL transaction, advancing the stored read position."""
         if not self._wal.exists():
             return
         with self._wal.open("rb") as wal:
@@ -167,7 +169,7 @@ class PageChecksums:
                     sums = array("I")
 
     def _read_records(self) -> Sequence[Checksums]:
-        """Read the base record and the commit records; empty if the file is missing or corrupt."""
+        """Read the base and commit records; empty if the file is missing or, with a logged warning, corrupt."""
         if not self.path.exists():
             return ()
         content, place, records = self.path.read_bytes(), len(_MAGIC), list[Checksums]()
@@ -192,6 +194,7 @@ def read_page_checksums(path: Path, limit: int | None = None) -> Checksums:
 
 
 def _page_checksums(path: Path) -> Iterator[int]:
+    """Read a database file and yield each page's CRC-32."""
     with path.open("rb") as file:
         while block := memoryview(file.read(_PAGES_PER_READ * PAGE_BYTES)):
             for start in range(0, len(block), PAGE_BYTES):

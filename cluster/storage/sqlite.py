@@ -17,7 +17,7 @@ BUSY_MS = 2_000  # for an operator with the sqlite3 shell; no other program writ
 
 
 def open_writer(path: Path, durability: Durability, *, create: bool = False) -> sqlite3.Connection:
-    """Open a database for writing.
+    """Open a database for writing in WAL and autocommit mode, with automatic checkpoints disabled.
 
     Args:
         durability: FULL syncs each commit; NORMAL syncs at the next WAL checkpoint.

@@ -16,7 +16,7 @@ _RETRY_LATER_CODES = frozenset({sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqli
 
 
 def size(path: Path) -> int:
-    """Return the size of a file's WAL, in bytes."""
+    """Return the size of a file's WAL in bytes; 0 if it has none."""
     try:
         return os.stat(f"{path}-wal").st_size  # noqa: PTH116 - runs in every tick, so avoid building a Path
     except FileNotFoundError:

@@ -28,7 +28,7 @@ class WalFlush:
         self._descriptor = -1
 
     def __call__(self) -> None:
-        """Make the bytes of the WAL durable.
+        """Fdatasync the WAL. The first call opens a descriptor, which stays open until `close`.
 
         Raises:
             OSError: the disk failed; the written bytes may or may not be durable.
@@ -48,6 +48,7 @@ class Flusher:
     """Runs flushes one at a time, in the loop or in a thread, whichever delays the loop less."""
 
     def __init__(self, clock: Clock) -> None:
+        """Create a one-thread executor. Flushes run in the event loop until they prove slow."""
         self._now_s = clock.mono_s
         self._executor = ThreadPoolExecutor(max_workers=1, thread_name_prefix="flush")
         self._mean_s = 0.0
@@ -55,6 +56,8 @@ class Flusher:
 
     async def run(self, flush: Callable[[], None]) -> None:
         """Run one flush. If cancelled, its thread may still run until `close()` returns.
+
+        Its duration updates the mean that decides whether flushes run inline or in the thread.
 
         Raises:
             FailStop: the flush failed.
@@ -77,5 +80,5 @@ class Flusher:
         return self._now_s() - began_s
 
     async def close(self) -> None:
-        """Wait for any flush in progress. Idempotent."""
+        """Shut down the executor, waiting for any flush in progress. Idempotent."""
         await asyncio.to_thread(self._executor.shutdown)

@@ -142,7 +142,7 @@ class PeerLinks:
         timing: LinkTiming | None = None,
         tls: ssl.SSLContext | None = None,
     ) -> None:
-        """Configure the links; `run` connects them.
+        """Configure the links and draw a random ID for this process; `run` connects them.
 
         Args:
             urls: base URL of each voter's cluster listener; may include this voter's.
@@ -299,10 +299,11 @@ class PeerLinks:
         )
 
     def _link(self, socket: Socket, hello: messages.Hello, session: str) -> PeerLink:
+        """Wrap a socket that completed its handshake, without registering or starting the link."""
         return PeerLink(socket, hello=hello, session=session, queue_bytes=self._timing.queue_bytes)
 
     async def _serve(self, link: PeerLink) -> None:
-        """Make this the current link of its pair, and carry its frames until it ends."""
+        """Close the peer's older link, register this one with the node, and carry its frames until it closes."""
         older = self._links.get(link.peer)
         if older is not None:
             older.close("replaced by a newer connection")
@@ -340,6 +341,7 @@ class PeerLinks:
             _log.warning("no link", peer=peer, why=why)
 
     def _nonce(self) -> bytes:
+        """Draw `NONCE_BYTES` random bytes."""
         return self._randomness.getrandbits(8 * messages.NONCE_BYTES).to_bytes(messages.NONCE_BYTES, "big")
 
 

@@ -105,7 +105,7 @@ def _resolve_picks(picks: Iterable[Pick], length: int, first: int) -> set[int]:
 
 
 def _parse_day_item(item: str) -> Iterable[int] | Pick:
-    """Parse `L`, `L-3`, `LW`, `L-3W`, `15W` or a numeric range."""
+    """Parse a range into days, or `L`, `L-3`, `LW`, `L-3W` or `15W` into a `Pick`; may raise `BadExpression`."""
     special = _SPECIAL_DAY.fullmatch(item.lower())
     if special is None:
         if any(mark in item.lower() for mark in "lw#"):
@@ -132,7 +132,7 @@ def _parse_day_item(item: str) -> Iterable[int] | Pick:
 
 
 def _nearest_weekday(named: Callable[[int], int]) -> Pick:
-    """Select the Monday to Friday closest to a day, within the same month."""
+    """Return a function that finds the Monday to Friday closest to the `named` day, within the same month."""
 
     def pick(length: int, first: int) -> int | None:
         """Return the Monday to Friday nearest the named day within its month, or None if there is no such day."""
@@ -150,7 +150,7 @@ def _nearest_weekday(named: Callable[[int], int]) -> Pick:
 
 
 def _parse_weekday_item(item: str) -> Iterable[int] | Pick:
-    """Parse `5L`, `1#2` or a range of weekdays."""
+    """Parse a range into weekdays (Sunday is 0), or `5L` or `1#2` into a `Pick`; may raise `BadExpression`."""
     text = item.lower()
     named, hash_mark, nth_text = text.partition("#")
     if hash_mark:
@@ -168,6 +168,8 @@ def _parse_weekday_item(item: str) -> Iterable[int] | Pick:
 
 
 def _nth_weekday(weekday: int, nth: int) -> Pick:
+    """Return a function that finds a month's `nth` `weekday` (Sunday is 0), or None if it has too few."""
+
     def pick(length: int, first: int) -> int | None:
         """Return the day of the month of the `nth` `weekday`, or None if the month has too few."""
         day = (weekday - first) % 7 + 1 + 7 * (nth - 1)
@@ -177,6 +179,8 @@ def _nth_weekday(weekday: int, nth: int) -> Pick:
 
 
 def _last_weekday(weekday: int) -> Pick:
+    """Return a function that finds a month's last day that falls on `weekday` (Sunday is 0)."""
+
     def pick(length: int, first: int) -> int | None:
         """Return the last day of the month that falls on `weekday`, such as the last Friday for `5L`."""
         return length - (weekday_of(length, first) - weekday) % 7

@@ -131,7 +131,11 @@ def _quartz_weekday(item: str) -> str:
 
 
 def _from_hashed(parts: list[str], dialect: str) -> dict[str, str]:
-    """Replace each `H` or `~` with its lowest choice, and spread the start over the other choices with jitter."""
+    """Replace each `H` or `~` with its lowest choice, and spread the start over the other choices with jitter.
+
+    Returns schedule settings, with a longer catch-up window if the jitter spans hours. They are empty if a Jenkins
+    expression restricts both day fields.
+    """
     _, _, day, _, weekday = parts
     if dialect == "Jenkins" and "*" not in {day, weekday}:  # Jenkins requires both to match, cron either one
         return {}

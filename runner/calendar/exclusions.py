@@ -161,6 +161,7 @@ def _find_interval(intervals: tuple[tuple[int, int], ...], at_s: int) -> tuple[i
 
 
 def _merge_intervals(intervals: list[tuple[int, int]]) -> tuple[tuple[int, int], ...]:
+    """Return the intervals sorted, with overlapping and adjacent ones merged."""
     found: list[tuple[int, int]] = []
     for from_s, to_s in sorted(intervals):
         if found and from_s <= found[-1][1]:
@@ -227,4 +228,5 @@ def _parse_minute(text: str, hour: str, minute: str) -> int:
 
 
 def _invalid(text: str, problem: str) -> BadExpression:
+    """Return, without raising it, an `exclude` error that quotes the entry."""
     return BadExpression("exclude", f"exclude {abbreviate(text)} {problem}")

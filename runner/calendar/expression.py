@@ -114,7 +114,7 @@ def _parse_fields(text: str) -> Expression:
 
 
 def _split(text: str) -> list[str]:
-    """Split into six fields, expanding a macro and defaulting the seconds to 0."""
+    """Split into six fields, expanding a macro and defaulting the seconds to 0, or raise `BadExpression`."""
     parts = text.split()
     if parts and parts[0].startswith("@"):
         parts = _expand_macro(text, parts).split()

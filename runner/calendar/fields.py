@@ -52,7 +52,10 @@ def items(field: Field, text: str) -> list[str]:
 
 
 def expand_item(field: Field, item: str) -> range:
-    """Expand `*`, `5` or `1-5`, with an optional `/step`. A single number with a step runs to the field's maximum."""
+    """Expand `*`, `5` or `1-5`, with an optional `/step`. A single number with a step runs to the field's maximum.
+
+    Raises `BadExpression` for an invalid value or step, or a range that wraps around.
+    """
     text, slash, step_text = item.partition("/")
     step = _parse_step(field, item, step_text) if slash else 1
     if text == "*":
@@ -98,7 +101,7 @@ def _range_end(field: Field, first: int, text: str) -> int:
 
 
 def parse_value(field: Field, text: str) -> int:
-    """Parse one number, or a name such as `mon`."""
+    """Parse one number, or a name such as `mon`; raise `BadExpression` if it is invalid or out of range."""
     if text.lower() in field.words:
         return field.low + field.words.index(text.lower())
     value = _parse_digits(text)
@@ -115,6 +118,7 @@ def _parse_digits(text: str) -> int | None:
 
 
 def _parse_step(field: Field, item: str, text: str) -> int:
+    """Parse `text`, the step of `item`; raise `BadExpression` unless it is from 1 to the field's size."""
     step = _parse_digits(text)
     if step is None or not 1 <= step <= field.size:
         unit = {SECOND: "s", MINUTE: "m", HOUR: "h", DAY: "d"}.get(field)
@@ -124,6 +128,7 @@ def _parse_step(field: Field, item: str, text: str) -> int:
 
 
 def _invalid_value_message(field: Field, text: str) -> str:
+    """Describe an invalid value, suggesting a similar name or else the allowed range."""
     word = text.lower()
     allowed = f"{field.low} to {field.high}" + (f" or {field.words[0]} … {field.words[-1]}" if field.words else "")
     near = get_close_matches(word[:3], field.words, n=1)

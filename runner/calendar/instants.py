@@ -117,7 +117,11 @@ def _fire_times_in(
 
 
 def _gap_replacement(expression: Expression, policy: DstPolicy, period: OffsetPeriod, reached_s: int) -> Instant | None:
-    """Return the replacement for matching wall times in a gap just before the period, if there are any."""
+    """Return the replacement for matching wall times in a gap just before the period, if there are any.
+
+    It falls at the period's start, and is marked as made up or skipped according to the policy. There is none for a gap
+    of `CORRECTION_S` or more, or if a skip would coincide with a regular match.
+    """
     start_s = period.from_s + period.offset_s
     if not 0 < start_s - reached_s < CORRECTION_S or next(wall_times(expression, reached_s, start_s), None) is None:
         return None

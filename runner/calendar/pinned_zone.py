@@ -39,7 +39,7 @@ def decode_pin(zone: str, stored: str | None) -> Pin | None:
 
 @lru_cache(maxsize=2048)
 def periods_of(rules: tzinfo, from_s: int, until_s: int) -> tuple[Period, ...]:
-    """Return a zone's periods over a whole number of days."""
+    """Return a zone's periods of constant UTC offset over a whole number of days. The result is cached."""
     periods: list[Period] = []
     for day_s in range(from_s, until_s, DAY_S):
         for stretch in offset_periods(rules, day_s):
@@ -75,6 +75,7 @@ class _PinnedZone(tzinfo):
     """A time zone defined by a pin. Gaps and folds follow PEP 495."""
 
     def __init__(self, installed: tzinfo, pin: Pin) -> None:
+        """Precompute the local time of each pinned offset change, for both values of `fold`."""
         self._installed, self._periods = installed, pin.periods
         self._covered = range(pin.periods[0].from_s, pin.until_s)
         # The local time at which each later period starts, indexed by `fold`.

@@ -48,6 +48,7 @@ def plan(timing: Timing, catch_up: CatchUp, watermark_ms: int, now_ms: int) -> P
 
     Occurrences at most 60 s late all run. Older ones within the window follow the policy, and the rest are missed.
     Exclusions and DST gaps keep their own skip reasons.
+    Work limits may stop the plan before `now_ms`.
     """
     if now_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
@@ -102,7 +103,7 @@ def plan_all(timing: Timing, window_ms: int, watermark_ms: int, now_ms: int, cou
 
 
 def skip(timing: Timing, watermark_ms: int, until_ms: int, reason: ForcedSkip) -> Plan:
-    """Skip every occurrence in `(watermark_ms, until_ms]`."""
+    """Return a plan that skips the occurrences in `(watermark_ms, until_ms]`, as far as the work limits allow."""
     if until_ms <= watermark_ms:
         return Plan(watermark_ms, (), (), next_ms=watermark_ms)
     found, reached_ms = _count_ranges(timing, watermark_ms, until_ms)

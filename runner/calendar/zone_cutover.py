@@ -64,7 +64,7 @@ def _past_only_under(one: _Periods, other: _Periods, expressions: Sequence[Expre
 
 
 def _cutover_s(expressions: Sequence[Expression], old: _Periods, new: _Periods, from_s: int) -> int:
-    """Return the first safe cutover.
+    """Return the first time from `from_s` at which switching offsets neither skips nor repeats a cron match.
 
     A schedule that fires around the clock, at least once per jump, has none. It takes the jump like a DST change.
     """

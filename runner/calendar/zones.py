@@ -49,6 +49,7 @@ def zone(name: str) -> ZoneInfo:
 
 
 def _unknown_zone_message(name: str) -> str:
+    """Describe an empty or unknown zone name, suggesting the closest known one if any."""
     fix = "write a place, such as Europe/Berlin, or UTC"
     if not name:
         return f"timezone is empty; {fix}"
