@@ -129,11 +129,15 @@ class StdinAliases:
         return self.complete({"after": more["before"]} if self.page else more)
 
     def complete(self, added: Mapping[str, object]) -> dict[str, object]:
-        """Return members to add to a JSON line together with the line's own, so that they can also be sent alone."""
+        """Return the stored JSON request merged with `added`, which can be sent as a command of its own."""
         return {**self.request, **added}
 
     def _rename(self, name: str) -> str:
-        """Return a command's current name, queue a warning if it was renamed, and update `command`."""
+        """Return a command's current name, and queue a warning if it was renamed.
+
+        Sets `command`, which overrides the name in the reply, for help and incarnation attestations; otherwise clears
+        it.
+        """
         if name in _RENAMED_COMMANDS:
             self.warnings.append(warning(f"`{name}`", f"`{_RENAMED_COMMANDS[name]}`"))
         self.command = {"?": "help", "help": "help", _ATTEST_INCARNATION: name}.get(name)

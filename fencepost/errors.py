@@ -32,11 +32,13 @@ class Mistakes(Mistake):
     """Several errors in one file, reported together so that all can be fixed at once."""
 
     def __init__(self, found: Sequence[Mistake]) -> None:
+        """Join the errors' messages with semicolons, and keep their separate lines."""
         super().__init__("; ".join(map(str, found)))
         self._lines = tuple(line for each in found for line in each.lines)
 
     @property
     def lines(self) -> tuple[str, ...]:
+        """The lines of all the collected errors, in order."""
         return self._lines
 
 
@@ -49,6 +51,7 @@ class Failure(Exception):
     """
 
     def __init__(self, message: str, *, code: str | None = None, summary: str | None = None) -> None:
+        """Store the server's error `code` and a short `summary`, which defaults to the message."""
         super().__init__(message)
         self.code = code
         self.summary = summary or message
@@ -97,5 +100,6 @@ class Unwritten(Exception):
     """Writing a command's output failed, possibly partway."""
 
     def __init__(self, fault: OSError) -> None:
+        """Describe the write error, and set `reader_left` if it is a broken pipe."""
         super().__init__(f"the output could not be written: {fault.strerror or type(fault).__name__}")
         self.reader_left = fault.errno == errno.EPIPE

@@ -15,6 +15,7 @@ def get_logger(name: str) -> structlog.typing.FilteringBoundLogger:
 
 class _Logger:
     def __init__(self, name: str) -> None:
+        """Create both a structlog logger and a fallback to `logging`, the latter named under `ROOT`."""
         self._configured = structlog.get_logger(name)
         self._standard = structlog.stdlib.BoundLogger(
             logging.getLogger(name if name.startswith(ROOT) else f"{ROOT}.{name}"),
@@ -28,7 +29,7 @@ class _Logger:
 
 
 def _render(_: object, __: str, event: structlog.typing.EventDict) -> str:
-    """Return an event as one line, followed by its traceback if it has one."""
+    """Format an event as one line followed by any traceback, removing its `event` and `exception` keys."""
     message, traceback = event.pop("event"), event.pop("exception", None)
     fields = " ".join(f"{name}={value!r}" for name, value in event.items())
     return "\n".join(filter(None, (f"{message}: {fields}" if fields else message, traceback)))

@@ -31,7 +31,10 @@ INTERRUPTED = 130  # the shell's convention for SIGINT
 
 
 def main(argv: Sequence[str] | None = None) -> int:
-    """Run one command and return its exit code, printing expected errors on standard error."""
+    """Run one command and return its exit code, printing expected errors on standard error.
+
+    Also makes standard output escape characters that it cannot encode.
+    """
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="backslashreplace")  # a terminal without UTF-8 is no reason to fail
     try:

@@ -110,6 +110,7 @@ def _load_only_voter(folder: Path) -> NodeConfig:
 
 @contextmanager
 def _os_errors_as_failure(advice: str) -> Iterator[None]:
+    """Re-raise an OSError as a Failure that gives the path, the cause and `advice`."""
     try:
         yield
     except OSError as fault:
@@ -210,7 +211,7 @@ def _install_staged(grown: Path, folder: Path, data_dir: Path) -> None:
 
 
 def _next_steps(folder: Path, data_dir: Path) -> str:
-    """Return the summary and instructions printed after `grow`."""
+    """Read the voters' configuration and return the summary and instructions to print after `grow`."""
     nodes = load_voters(folder)
     own = next(node for node in nodes.values() if node.data_dir == data_dir)
     hosts = {name: urlsplit(url).hostname or "" for name, url in own.voters.items()}

@@ -50,7 +50,7 @@ def _populate_folder(draft: Path, layout: Layout, token_hex: Callable[[int], str
 
 
 def write_certificates(draft: Path, cluster_id: str, workers: Iterable[str], now_ms: int) -> None:
-    """Write a new CA and a certificate for each worker. Voters issue their own with the CA key."""
+    """Write a new CA, its key, and a certificate and key for each worker. Voters issue their own."""
     from fencepost.tls.authority import Authority, new_request  # noqa: PLC0415 - a cluster on one machine needs none
 
     ca, ca_key = Authority.create(cluster_id, now_ms=now_ms)

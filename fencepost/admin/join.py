@@ -140,7 +140,7 @@ def _config_text(invitation: Invitation) -> str:
 
 
 def _derive_token(folder: Path, invitation: Invitation) -> str:
-    """Return the host's token: the HMAC of the invitation under the folder's seed."""
+    """Read the folder's seed and return the token: its HMAC of the invitation's secret. Raises Failure."""
     try:
         seed = (folder / _seed_path(invitation)).read_bytes()
     except OSError as fault:
@@ -149,12 +149,15 @@ def _derive_token(folder: Path, invitation: Invitation) -> str:
 
 
 def _digest(value: str) -> str:
+    """Return the SHA-256 of the text, in hex."""
     return hashlib.sha256(value.encode()).hexdigest()
 
 
 def _token_path(invitation: Invitation) -> Path:
+    """Return the token file's path, relative to the joined folder."""
     return Path("credentials", f"{invitation.name}.token")
 
 
 def _seed_path(invitation: Invitation) -> Path:
+    """Return the seed file's path, relative to the joined folder."""
     return Path("credentials", f"{invitation.name}.seed")

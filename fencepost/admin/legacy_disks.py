@@ -100,6 +100,7 @@ def _read_checkpoint(path: Path, identity: Identity) -> LegacyCheckpoint:
 
 
 def _check_integrity(path: Path, db: sqlite3.Connection) -> None:
+    """Raise Failure if SQLite's `quick_check` finds damage."""
     if db.execute("PRAGMA quick_check(1)").fetchone() != ("ok",):
         raise Failure(f"{path}: the database is damaged; {REPAIR}")
 

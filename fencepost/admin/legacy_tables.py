@@ -39,6 +39,7 @@ class TargetDigests:
     """Maps old target digests to new ones. Every digest changes, because the hashed JSON has gained fields."""
 
     def __init__(self) -> None:
+        """Start the map from old to new digests with only `NO_DIGEST`, which maps to itself."""
         self._digests = {NO_DIGEST: NO_DIGEST}
 
     def add(self, target: CommandTarget) -> None:
@@ -98,6 +99,7 @@ def convert_tables(old: sqlite3.Connection, new: sqlite3.Connection, digests: Ta
 
 
 def _rows(db: sqlite3.Connection, query: str) -> Iterator[Row]:
+    """Run the query and return its rows lazily, as dicts keyed by column name."""
     cursor = db.execute(query)
     names = [column[0] for column in cursor.description]
     return (dict(zip(names, values, strict=True)) for values in cursor)
@@ -144,7 +146,7 @@ def _last_word(evidence: str) -> str | None:
 
 
 def _skip_events(db: sqlite3.Connection) -> dict[str, tuple[int, int]]:
-    """Index the audit events of skip ranges by their text: `REASON NAMESPACE/NAME FIRST`."""
+    """Map each skip range, as `REASON NAMESPACE/NAME FIRST`, to the revision and ordinal of its audit event."""
     query = "SELECT why, revision, ordinal FROM events WHERE run_id IS NULL AND op = 'materialise'"
     return {" ".join(str(why).split()[:3]): (revision, ordinal) for why, revision, ordinal in db.execute(query)}
 

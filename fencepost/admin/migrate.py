@@ -236,7 +236,10 @@ def _convert(disks: Sequence[LegacyDisk], path: Path, now_ms: int) -> str:
 
 
 def _install_drafts(voters: Sequence[_Voter]) -> None:
-    """Rename the archived Raft logs so they cannot be used, then move each draft to its data directory."""
+    """Rename the archived Raft logs so they cannot be used, then move each draft to its data directory.
+
+    Raises Failure, before any change, if an archive is missing.
+    """
     for voter in voters:
         if not voter.archive.is_dir():  # the commit point was not reached, so the drafts may be incomplete or stale
             raise Failure(f"{voter.archive}: missing; put the old folder of {voter.name} back where it was")

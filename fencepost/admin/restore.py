@@ -173,6 +173,7 @@ def _swap_folders(drafts: Mapping[str, Path], data_dirs: Mapping[str, Path]) -> 
 
 
 def _require_voters_unreachable(voters: Mapping[str, str], is_reachable: Callable[[str], bool]) -> None:
+    """Probe every voter's URL, and raise Failure if any accepts a connection."""
     if reachable := [f"{name} ({url})" for name, url in sorted(voters.items()) if is_reachable(url)]:
         raise Failure(
             f"voters still reachable: {', '.join(reachable)}. If a majority of the {len(voters)} voters can run, nothing is lost: start"
@@ -194,7 +195,10 @@ def _require_disk_space(parent: Path, backup: Path, voters: int) -> None:
 def _load_backup(
     request: RestoreRequest, node: NodeConfig, data_dirs: tuple[Path, ...], path: Path, now_ms: int
 ) -> LoadedBackup:
-    """Load the backup into a new database at `path`, and start the new generation in it."""
+    """Load the backup into a new database at `path`, and start the new generation in it.
+
+    Raises Failure if the backup is damaged or does not fit this cluster, or no safe generation is known.
+    """
     try:
         with request.backup.open("rb") as file, closing(sqlite3.connect(path, isolation_level=None)) as db:
             db.execute("PRAGMA journal_mode = OFF")  # the file is discarded on any failure

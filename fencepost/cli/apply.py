@@ -37,7 +37,10 @@ def add_apply(commands: Commands) -> None:
 
 
 def _apply(arguments: Namespace, shell: Shell) -> Exit:
-    """Apply the schedule files, or preview them; with --prune, also delete definitions that they omit."""
+    """Apply the schedule files, or preview them; with --prune, also delete definitions that they omit.
+
+    Prints the result. Pruning needs confirmation or --yes.
+    """
     if STDIN in arguments.file and shell.body is None and shell.sleep is None:
         raise Mistake("-f - is available only in a shell: this standard input carries commands")
     body = msgspec.Raw(msgspec.json.encode(load_set(arguments.file)) if shell.body is None else shell.body)

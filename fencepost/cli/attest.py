@@ -219,6 +219,7 @@ def _confirm(arguments: Namespace, shell: Shell, rows: Sequence[str], options: s
 
 
 def _fetch_attempt(run_id: str, n: int, shell: Shell) -> AttemptInFull:
+    """Fetch attempt `n` of the run, warning if the response is stale; raise Failure if there is none."""
     for attempt in shell.read(api.run(run_id)).attempts:
         if attempt.n == n:
             return attempt
@@ -235,5 +236,6 @@ def _fetch_unconfirmed(worker: str, incarnation: str, shell: Shell) -> Sequence[
 
 
 def _describe(row: UnknownForm) -> str:
+    """Return one line with the attempt's number, run, schedule and state, and since when."""
     since = f" since {row.since}" if row.since is not None else ""
     return f"attempt {row.attempt} of run {row.run_id} ({row.namespace}/{row.schedule}), {row.state}{since}"

@@ -30,14 +30,14 @@ def add_backup(commands: Commands) -> None:
 
 
 def _create(arguments: Namespace, shell: Shell) -> Exit:
-    """Run `create_backup`, importing its module only when needed."""
+    """Write a backup, print its path and delete old backups according to --keep."""
     from fencepost.cli.backup_file import create_backup  # noqa: PLC0415 - slow import
 
     return create_backup(arguments, shell)
 
 
 def _verify(arguments: Namespace, shell: Shell) -> Exit:
-    """Verify a backup file, importing the implementation only when needed."""
+    """Verify the backup files and print their summaries; raise Failure if any is unusable."""
     from fencepost.cli.backup_file import verify  # noqa: PLC0415 - the same
 
     return verify(arguments, shell)

@@ -38,7 +38,10 @@ _ABANDONED_S: Final = 6 * 3600
 
 
 def create_backup(arguments: Namespace, shell: Shell) -> Exit:
-    """Write a backup, print its path and, if it is sound, apply --keep. Once written, failures only warn."""
+    """Write a backup, print its path and, if it is sound, apply --keep. Once written, failures only warn.
+
+    Also deletes abandoned temporary files, and records a running voter's current backup in the cluster.
+    """
     folder: Path | None = arguments.into
     if folder is None:
         raise Mistake("specify the destination with --into DIR")
@@ -137,7 +140,10 @@ def _save_download(folder: Path, copy: IO[bytes], headers: Mapping[str, str], ch
 
 
 def _write_backup(folder: Path, db: sqlite3.Connection, voter: str, now_ms: int) -> tuple[Path, image.Origin]:
-    """Write a backup, giving it its final name only after syncing it and reading it back."""
+    """Write a backup, giving it its final name only after syncing it and reading it back.
+
+    Returns its path and origin. Raises InvalidCopy if the database is corrupt, leaving no file behind.
+    """
     file = NamedTemporaryFile(dir=folder, prefix=_TEMP_PREFIX, suffix=_TEMP_SUFFIX, delete=False)  # noqa: SIM115 -- closed below
     unfinished = Path(file.name)
     try:

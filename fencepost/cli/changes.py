@@ -209,6 +209,7 @@ def _wait(run_id: str, shell: Shell, sleep: Callable[[float], None], shown: Coll
 
 
 def _enable(arguments: Namespace, shell: Shell) -> Exit:
+    """Ask the cluster to resume the named schedule, with catch-up if requested, and print the result."""
     name = schedule_name(arguments.schedule)
     body = EnableBody(name.namespace, name.name, arguments.catch_up)
     return shell.change(arguments, ENABLE_SCHEDULE.call(body))
@@ -278,6 +279,7 @@ def _backfill(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _cancel(arguments: Namespace, shell: Shell) -> Exit:
+    """Request cancellation of a run and print the result; a run given as NS/NAME needs confirmation."""
     run_id = resolve_run_for_change(arguments.run, arguments.key, shell)
     return shell.change(arguments, CANCEL_RUN.call(CancelBody(run_id)))
 
@@ -350,6 +352,7 @@ def add_clock(commands: Commands) -> None:
 
 
 def _accept_clock(arguments: Namespace, shell: Shell) -> Exit:
+    """Ask the cluster to accept the voters' time after a clock step, and print the result."""
     return shell.change(arguments, ACCEPT_CLOCK.call(EmptyBody()))
 
 

@@ -74,6 +74,7 @@ class _Version(argparse.Action):
     """Reports the version by raising Help."""
 
     def __init__(self, option_strings: Sequence[str], dest: str, help: str) -> None:  # noqa: A002 - argparse's own
+        """Define a flag that takes no value and adds nothing to the parsed arguments."""
         super().__init__(option_strings, dest, nargs=0, default=argparse.SUPPRESS, help=help)
 
     def __call__(self, *_: object) -> None:
@@ -231,6 +232,7 @@ def _add_completion(commands: Commands) -> None:
 
 
 def _add_calendar(commands: Commands) -> None:
+    """Register the `calendar write` command."""
     calendar = add_command(
         commands, "calendar", "Generate date lists for schedules to exclude. Works offline.", Group.SCHEDULES
     )

@@ -128,6 +128,7 @@ def _names(text: str) -> list[str]:
 
 
 def _list(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print the credentials, without their tokens."""
     return shell.show(arguments, shell.client.read(api.credentials()), _table)
 
 

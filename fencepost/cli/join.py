@@ -21,7 +21,7 @@ class JoinUncertain(Uncertain):
     """No voter confirmed whether the token was registered."""
 
     def repeat_with(self) -> str:
-        """Return the input that makes a retry idempotent."""
+        """Return the phrase "the same invitation", for the advice on how to retry."""
         return "the same invitation"
 
 
@@ -53,7 +53,10 @@ def redeem_invitation(
     client = http_client(config, retry, context)
 
     def register(digest: str) -> str | None:
-        """Register the token's digest and return any certificate with its key. Idempotent, so it retries."""
+        """Register the token's digest and return any certificate with its key. Idempotent, so it retries.
+
+        Raises Failure if it is refused, and JoinUncertain if the outcome is still unknown after `TRIES` tries.
+        """
         call = JOIN_CLUSTER.call(JoinBody(digest, socket.gethostname(), request))
         for left in reversed(range(TRIES)):
             try:

@@ -90,7 +90,7 @@ def _follow(shell: Shell, schedule: str | None, url: str) -> None:
 
 
 def _runs(shell: Shell, schedule: str | None) -> list[RunForm]:
-    """Return the latest runs, without skipped ranges."""
+    """Fetch the latest page of runs, newest first, without skipped ranges."""
     return [
         run
         for run in shell.client.read(api.runs(schedule=schedule, limit=RUNS_PER_POLL)).value

@@ -42,13 +42,16 @@ def add_logs(commands: Commands) -> None:
 
 
 def finished_attempts(run_id: str, shell: Shell) -> Collection[int]:
-    """Return the numbers of a run's finished attempts."""
+    """Fetch the run and return the numbers of its finished attempts."""
     attempts = shell.client.read(api.run(run_id)).value.attempts
     return [each.n for each in attempts if each.ended_at is not None]
 
 
 def wait_for_run(run_id: str, shell: Shell, sleep: Callable[[float], None], earlier: Collection[int] = ()) -> Exit:
-    """Print a run's output, progress and final state, skipping `earlier` attempts; return DONE if it succeeded."""
+    """Print a run's output, progress and final state, skipping `earlier` attempts; return DONE if it succeeded.
+
+    Blocks, polling, until the run is no longer in progress. Any other final state returns REFUSED.
+    """
     shown, progress = set(earlier), _ProgressReporter(shell, set(earlier))
     streams: list[_Stream] = []
     open_streams: list[_Stream] = []
@@ -123,7 +126,10 @@ class _ProgressReporter:
     reported: set[str | None] = field(default_factory=lambda: {None})
 
     def update(self, run: ShowForm, *, is_shown: bool = False) -> None:
-        """Report changes in an unfinished run. `is_shown` means that its latest output was already printed."""
+        """Print each finished attempt once, and each reason for waiting once it is seen twice in a row.
+
+        `is_shown` means that the latest output was already printed.
+        """
         for each in run.attempts:
             if each.ended_at is not None and each.n not in self.finished:
                 self.finished.add(each.n)
@@ -235,7 +241,10 @@ class _Stream:
     buffer: bytes = b""
 
     def fetch(self) -> bool:
-        """Buffer the next chunk and return whether it had data; raises Failure if the output is unavailable."""
+        """Buffer the next chunk and return whether it had data; raises Failure if the output is unavailable.
+
+        Advances the offset, marks any gap in the buffer, and sets the shared attempt's number and worker.
+        """
         attempt = self.attempt
         call = api.output(attempt.run_id, stream=self.name.removeprefix("std"), attempt=attempt.n, offset=self.offset)
         chunk = attempt.shell.client.read(call).value
@@ -248,11 +257,11 @@ class _Stream:
         return bool(data)
 
     def show_lines(self) -> None:
-        """Print the complete lines in the buffer."""
+        """Print the complete lines and remove them from the buffer."""
         self._show(self.buffer.rfind(b"\n") + 1)
 
     def show_rest(self) -> None:
-        """Print the whole buffer."""
+        """Print the whole buffer and empty it."""
         self._show(len(self.buffer))
 
     def _show(self, size: int) -> None:
@@ -289,6 +298,7 @@ def _follow(open_streams: list[_Stream], sleep: Callable[[float], None]) -> None
 
 
 def _has_output(streams: Sequence[_Stream]) -> bool:
+    """Return whether any stream has been read past offset 0, even if its buffer is now empty."""
     return any(each.offset for each in streams)
 
 

@@ -24,7 +24,7 @@ def is_schedule(argument: str) -> bool:
 def parse_timing(
     expression: str, timezone: str, *, dst_gap: str = "next", dst_fold: str = "first", exclude: Sequence[str] = ()
 ) -> Timing:
-    """Validate a cron expression and its options; raises Mistake."""
+    """Return the `Timing` of a cron expression and its options; raises Mistake if any is invalid."""
     timezone = canonical_name(timezone)
     with _as_mistake():
         found = Timing(

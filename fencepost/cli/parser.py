@@ -118,7 +118,7 @@ class Parser(argparse.ArgumentParser):
         return [option for each in self._actions for option in each.option_strings]
 
     def print_help(self, file: object = None) -> NoReturn:
-        """Raise the help that `--help` asks for."""
+        """Raise `Help` with the help text instead of printing it; `file` is ignored."""
         del file
         raise Help(self.format_help().rstrip())
 
@@ -190,7 +190,7 @@ class Parser(argparse.ArgumentParser):
         return value | ({"description": description} if description else {})
 
     def command(self, name: str) -> "Parser | None":
-        """Return the parser of one of this parser's commands."""
+        """Return the parser of the named subcommand, or None if there is none."""
         commands = next((each for each in self._actions if isinstance(each.choices, dict)), None)
         found = None if commands is None else dict(commands.choices or {}).get(name)
         return found if isinstance(found, Parser) else None
@@ -224,7 +224,7 @@ class IntegerRange:
     high: int
 
     def __call__(self, text: str) -> int:
-        """Parse an argument of ASCII digits."""
+        """Parse ASCII digits as an integer from `low` to `high`; otherwise raise a usage error."""
         plain = text.isascii() and text.isdigit() and len(text) <= len(str(self.high))
         if not plain or not self.low <= int(text) <= self.high:
             raise argparse.ArgumentTypeError(f"expected an integer from {self.low} to {self.high}")
@@ -235,7 +235,7 @@ between: Final = IntegerRange
 
 
 def text_argument(text: str) -> str:
-    """Reject an argument that is not valid UTF-8, which Python represents with surrogates."""
+    """Return the argument, or raise a usage error if it has surrogates, which stand for invalid UTF-8."""
     try:
         text.encode()
     except UnicodeEncodeError:

@@ -83,6 +83,7 @@ def add_reads(commands: Commands) -> None:
 
 
 def _add_unknown(commands: Commands) -> None:
+    """Register the `unknown` command."""
     unknown = add_read(
         commands,
         "unknown",
@@ -107,18 +108,22 @@ def _add_why(commands: Commands) -> None:
 
 
 def _status(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print the cluster's status; succeeds even if the cluster is unhealthy."""
     return shell.show(arguments, shell.client.full_status(), status_text.status)
 
 
 def _schedules(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print all schedules."""
     return shell.show_all(arguments, api.schedules(), schedule_text.schedules)
 
 
 def _endpoints(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print all webhook endpoints."""
     return shell.show_all(arguments, api.endpoints(), schedule_text.endpoints)
 
 
 def _runs(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print one page of the runs that match the filters."""
     call = api.runs(
         schedule=None if arguments.schedule is None else full_name(arguments.schedule),
         exclude=[full_name(name) for name in arguments.without or ()],
@@ -130,6 +135,7 @@ def _runs(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _deliveries(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print one page of webhook deliveries, by default the undelivered ones."""
     endpoint = None if arguments.endpoint is None else full_name(arguments.endpoint, "endpoint")
     return shell.show_page(
         arguments, api.deliveries(endpoint=endpoint, state=arguments.state), schedule_text.deliveries
@@ -137,6 +143,7 @@ def _deliveries(arguments: Namespace, shell: Shell) -> Exit:
 
 
 def _events(arguments: Namespace, shell: Shell) -> Exit:
+    """Fetch and print one page of the audit log, optionally for one run."""
     run_id = None if arguments.run is None else resolve_run_id(arguments.run, shell)
     return shell.show_page(arguments, api.events(run_id=run_id), run_text.events)
 

@@ -13,7 +13,10 @@ _SHORT: Final = re.compile(r"[0-9A-Fa-f-]{8,35}|.*/.*")
 
 
 def resolve_run_id(reference: str, shell: Shell) -> str:
-    """Return the full run ID; raises Failure if the reference matches no run or several."""
+    """Look up a short ID or NS/NAME in the cluster and return the full run ID; return other text unchecked.
+
+    Raises Failure if the lookup matches no run or several.
+    """
     return reference if _SHORT.fullmatch(reference) is None else shell.client.read(api.run(reference)).value.run_id
 
 

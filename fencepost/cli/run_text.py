@@ -67,6 +67,7 @@ def _notes(row: AnyRun) -> Iterator[str]:
 
 
 def _duration(attempt: AttemptForm | None) -> str | None:
+    """Format how long the attempt ran, as in `3m20s`; None unless it has started and finished."""
     seconds = duration_s(attempt)
     return None if seconds is None else format_duration(seconds).replace(" ", "")
 
@@ -124,6 +125,7 @@ def attest_command(run_id: str, n: int, row_revision: int, recovery_config: str 
 
 
 def _attest_command_hint(selector: str, recovery_config: str | None) -> ShellCommand:
+    """Return a `fencepost attest` command line for `selector`, with placeholders for the attester's input."""
     config = recovery_config or "DIR/recovery.toml"
     return ShellCommand(
         f"  fencepost attest {selector} --config {config} --attester NAME --statement TEXT --evidence TEXT"
@@ -169,6 +171,7 @@ def _properties(details: ShowForm) -> Iterator[tuple[str, object]]:
 
 
 def _attempts(attempts: Sequence[AttemptInFull]) -> Table:
+    """Return a table with one row per attempt."""
     cells = [
         (
             *(each.n, _attempt_state(each), each.worker, each.started_at, _duration(each)),
@@ -196,6 +199,7 @@ def _quote(title: str, text: str) -> list[Part]:
 
 
 def _retry_policy(retry: RetryBody) -> str:
+    """Describe the attempt limit and, if it allows retries, the backoff and exit codes."""
     if retry.attempts == 1:
         return "1 attempt"
     attempts = f"{retry.attempts} attempts" if retry.attempts else "until the deadline"

@@ -51,6 +51,7 @@ def _name(row: ScheduleForm | EndpointForm | NotifyForm) -> str:
 
 
 def _describe_trigger(row: ScheduleForm | TriggerBody) -> str:
+    """Return the cron expression, or a phrase such as `every 5m` or `manual`; join several with "or"."""
     if isinstance(row, ScheduleForm) and row.triggers:
         return ", or ".join(map(_describe_trigger, row.triggers))
     if isinstance(row, ScheduleForm) and row.manual:

@@ -66,7 +66,7 @@ class Shell:
         return self.connect()
 
     def read(self, call: Read[T]) -> T:
-        """Return a decoded response, with a warning if it is stale."""
+        """Send a query and return its decoded response, printing a warning if it is stale."""
         result = self.client.read(call)
         self.warn_if_stale(result)
         return result.value
@@ -140,7 +140,7 @@ class Shell:
         return Exit.DONE, result
 
     def key(self, arguments: Namespace) -> str:
-        """Return the idempotency key given with `--key`, or a new one."""
+        """Return the idempotency key from `--key`, or a new one on each call; raises Mistake if it is invalid."""
         return self.new_key() if arguments.key is None else parse_key(arguments.key)
 
     def new_key(self) -> str:

@@ -23,6 +23,7 @@ def add_validate(commands: Commands) -> None:
 
 
 def format_report(report: Report, *, json: bool) -> str:
+    """Return the report as JSON, or as a plain table of each schedule's next occurrence."""
     if json:
         return as_json(msgspec.to_builtins(report))
     rows = [

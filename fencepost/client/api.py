@@ -43,17 +43,17 @@ DeliveryOrRange: TypeAlias = DeliveryForm | MissedRangeForm
 
 
 def status() -> Read[StatusForm]:
-    """Get one voter's view of the cluster. Only the owner's includes the workers."""
+    """Build the request for one voter's view of the cluster. Only the owner's includes the workers."""
     return Read("/v1/status", StatusForm)
 
 
 def workers() -> Read[WorkersForm]:
-    """Get the owner's view of the workers and clocks."""
+    """Build the request for the owner's view of the workers and clocks."""
     return Read("/v1/workers", WorkersForm)
 
 
 def credentials() -> Read[list[CredentialForm]]:
-    """List credentials, without their tokens."""
+    """Build the request that lists credentials, without their tokens."""
     return Read("/v1/credentials", list[CredentialForm])
 
 
@@ -66,35 +66,35 @@ def schedules(
     recent: int | None = None,
     limit: int | None = None,
 ) -> Read[list[ScheduleForm]]:
-    """List schedules by name, each with the states of its last `recent` occurrences."""
+    """Build the request that lists schedules by name, each with the states of its last `recent` occurrences."""
     query = {"schedule": schedule, "match": match, "only": only, "after": after, "recent": recent, "limit": limit}
     return Read("/v1/schedules", list[ScheduleForm], query)
 
 
 def schedule_counts(*, match: str | None = None) -> Read[CountForm]:
-    """Count the schedules whose name contains `match`."""
+    """Build the request that counts the schedules whose name contains `match`."""
     return Read("/v1/schedules/count", CountForm, {"match": match})
 
 
 def definition(name: str) -> Read[ApplyBody]:
-    """Get a schedule, notification rule or endpoint with its target, as an apply body."""
+    """Build the request for a schedule, notification rule or endpoint with its target, as an apply body."""
     return Read(f"/v1/schedules/{quote(name)}", ApplyBody)
 
 
 def endpoints() -> Read[list[EndpointForm]]:
-    """List endpoints by name."""
+    """Build the request that lists endpoints by name."""
     return Read("/v1/endpoints", list[EndpointForm])
 
 
 def notification_rules() -> Read[list[NotifyForm]]:
-    """List notification rules by name."""
+    """Build the request that lists notification rules by name."""
     return Read("/v1/notify", list[NotifyForm])
 
 
 def deliveries(
     *, endpoint: str | None = None, state: str | None = None, before: str | None = None, limit: int | None = None
 ) -> Read[list[DeliveryOrRange]]:
-    """List undelivered webhooks, or those in `state`, newest first."""
+    """Build the request that lists undelivered webhooks, or those in `state`, newest first."""
     query = {"limit": limit, "endpoint": endpoint, "state": state, "before": before}
     return Read("/v1/deliveries", list[DeliveryOrRange], query)
 
@@ -110,13 +110,13 @@ def runs(
     before: str | None = None,
     limit: int | None = None,
 ) -> Read[list[RunOrRange]]:
-    """List runs and skipped ranges, newest first, except those of the schedules in `exclude`."""
+    """Build the request that lists runs and skipped ranges, newest first, except for schedules in `exclude`."""
     call = Read("/v1/runs", list[RunOrRange], {"limit": limit, "schedule": schedule, "not": ",".join(exclude) or None})
     return call.with_query(since=since, until=until, state=state, worker=worker, before=before)
 
 
 def run(reference: str) -> Read[ShowForm]:
-    """Get a run by its ID, by the ID's last digits, or as the latest run of a schedule."""
+    """Build the request for a run by its ID, by the ID's last digits, or as the latest run of a schedule."""
     return Read(f"/v1/runs/{quote(reference, safe='')}", ShowForm)
 
 
@@ -128,13 +128,13 @@ def jobs(
     after: str | None = None,
     limit: int | None = None,
 ) -> Read[list[JobForm]]:
-    """List one-off jobs whose ID starts with `prefix`. A filtered page may be empty and still have a next page."""
+    """Build the request that lists one-off jobs by ID prefix. A filtered page may be empty yet have a next page."""
     query = {"namespace": namespace, "prefix": prefix, "state": state, "after": after, "limit": limit}
     return Read("/v1/jobs", list[JobForm], query)
 
 
 def job(namespace: str, job_id: str) -> Read[JobForm]:
-    """Get a one-off job by the ID that it was submitted with."""
+    """Build the request for a one-off job, by the ID that it was submitted with."""
     return Read("/v1/job", JobForm, {"namespace": namespace, "id": job_id})
 
 
@@ -146,7 +146,7 @@ def output(
     offset: int | None = None,
     before: int | None = None,
 ) -> Read[OutputForm]:
-    """Read the chunk of output that starts at byte `offset` or ends at byte `before`."""
+    """Build the request for the chunk of output that starts at byte `offset` or ends at byte `before`."""
     query = {"stream": stream, "offset": offset, "before": before, "attempt": attempt}
     return Read(f"{run(run_id).path}/output", OutputForm, query)
 
@@ -159,7 +159,7 @@ def events(
     before: str | None = None,
     limit: int | None = None,
 ) -> Read[list[EventForm]]:
-    """List audit events, newest first; with `changes`, only requested changes and takeovers."""
+    """Build the request for audit events, newest first; with `changes`, only requested changes and takeovers."""
     query = {"limit": limit, "run_id": run_id, "schedule": schedule, "changes": changes, "before": before}
     return Read("/v1/events", list[EventForm], query)
 
@@ -167,50 +167,50 @@ def events(
 def unknown(
     *, worker: str | None = None, incarnation: str | None = None, limit: int | None = None
 ) -> Read[list[UnknownForm]]:
-    """List attempts that are not confirmed stopped, by worker and incarnation."""
+    """Build the request that lists attempts that are not confirmed stopped, by worker and incarnation."""
     return Read("/v1/unknown", list[UnknownForm], {"worker": worker, "incarnation": incarnation, "limit": limit})
 
 
 def history(*, until: str | None = None, limit: int | None = None) -> Read[list[SpanForm]]:
-    """Count occurrences by state in ten-minute buckets, oldest first."""
+    """Build the request that counts occurrences by state in ten-minute buckets, oldest first."""
     return Read("/v1/history", list[SpanForm], {"until": until, "limit": limit})
 
 
 def next_occurrences(
     schedule: str, *, count: int | None = None, after: str | None = None, explain: bool = False
 ) -> Read[list[ExplainedForm | PlannedForm]]:
-    """List a schedule's next occurrences. Those of a blocked or dependent schedule are always explained."""
+    """Build the request for a schedule's next occurrences, always explained if it is blocked or dependent."""
     namespace, _, name = schedule.partition("/")
     query = {"namespace": namespace, "name": name, "n": count, "after": after, "explain": explain}
     return Read("/v1/next", list[ExplainedForm | PlannedForm], query)
 
 
 def upcoming(*, until: str | None = None, limit: int | None = None) -> Read[list[UpcomingForm]]:
-    """List schedules by their next occurrence."""
+    """Build the request that lists schedules by their next occurrence."""
     return Read("/v1/upcoming", list[UpcomingForm], {"until": until, "limit": limit})
 
 
 def why(schedule: str, *, first: str | None, last: str) -> Read[list[WhyForm]]:
-    """Explain the outcome of each occurrence in a time range, inclusive."""
+    """Build the request that explains the outcome of each occurrence in a time range, inclusive."""
     namespace, _, name = schedule.partition("/")
     return Read("/v1/why", list[WhyForm], {"namespace": namespace, "name": name, "from": first, "to": last})
 
 
 def apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Change[Applied]:
-    """Create or update definitions atomically. A raw body is left to the server to validate."""
+    """Build the request that creates or updates definitions atomically. Only the server validates a raw body."""
     return Change(APPLY.path, APPLY.model, {"force": force}, msgspec.json.encode(body))
 
 
 def preview_apply(body: ApplyBody | msgspec.Raw, *, force: bool = False) -> Read[PreviewForm]:
-    """Get the changes that `apply` would make."""
+    """Build the dry-run request for the changes that `apply` would make."""
     return Read(APPLY.path, PreviewForm, {"force": force, "dry_run": True}, msgspec.json.encode(body))
 
 
 def preview_backfill(body: BackfillBody) -> Read[BackfillForm]:
-    """Get the runs that `backfill` would create."""
+    """Build the dry-run request for the runs that `backfill` would create."""
     return Read(BACKFILL_SCHEDULE.path, BackfillForm, body=msgspec.json.encode(replace(body, dry_run=True)))
 
 
 def preview_redelivery(body: RedeliverBody) -> Read[RedeliveryForm]:
-    """Get the deliveries that `redeliver` would send."""
+    """Build the dry-run request for the deliveries that `redeliver` would send."""
     return Read(REDELIVER.path, RedeliveryForm, body=msgspec.json.encode(replace(body, dry_run=True)))

@@ -78,7 +78,7 @@ def disks_block_work(status: StatusForm) -> bool:
 
 
 def with_workers(status: StatusForm, workers: WorkersForm | None) -> StatusForm:
-    """Add the fields that only the owner knows to any voter's status."""
+    """Return a copy of a voter's status with the fields that only the owner knows; the same status for None."""
     return status if workers is None else replace(status, **asdict(workers))
 
 

@@ -16,6 +16,7 @@ class UnexpectedResponse(Failure):
     """A successful response does not match its type."""
 
     def __init__(self, detail: object) -> None:
+        """Build a message with `detail` and the advice to use the server's version or --json."""
         super().__init__(f"unexpected response format ({detail}); use the server's version of fencepost, or --json")
 
 

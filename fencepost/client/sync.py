@@ -182,7 +182,7 @@ def http_client(
 
 
 def _connect(url: str, config: Settings, tls: ssl.SSLContext | None, sink: FileSink | None) -> Exchange | None:
-    """Open a connection; return None if the voter is unreachable. Raises Failure if the TLS handshake fails."""
+    """Connect and return a function that sends one request; None if unreachable. Raises Failure if TLS fails."""
     try:
         connection = open_connection(url, tls, CONNECT_TIMEOUT_S)
     except ssl.SSLError as error:

@@ -35,7 +35,10 @@ def print_schema(_: Namespace) -> Exit:
 
 
 def import_jobs(arguments: Namespace) -> Exit:
-    """Print another scheduler's jobs as a schedule file, or write files with --into. Counts go to stderr."""
+    """Print another scheduler's jobs as a schedule file, or write files with --into. Counts go to stderr.
+
+    Printing switches stdout to UTF-8, and raises Mistake if the jobs need more than one file.
+    """
     from fencepost.schedules.importing import files, formats, host  # noqa: PLC0415 - keeps other commands fast
     from fencepost.schedules.importing.job import Defaults  # noqa: PLC0415 - the same
 

@@ -58,7 +58,7 @@ def warn(line: str) -> None:
 
 
 def write_stderr(line: str) -> None:
-    """Print on standard error, ignoring failures."""
+    """Print a line on standard error; if that fails, silently redirect the stream to /dev/null."""
     with suppress(OSError):
         try:
             if sys.stderr is not None:

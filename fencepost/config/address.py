@@ -23,6 +23,7 @@ class Address:
     port: int
 
     def __str__(self) -> str:
+        """Return `host:port`, with an IPv6 host in brackets."""
         return f"{bracketed(self.host)}:{self.port}"
 
 
@@ -81,4 +82,5 @@ def bracketed(host: str) -> str:
 
 
 def _is_port(text: str) -> bool:
+    """Return whether the text is a decimal number from 0 to 65535."""
     return text.isascii() and text.isdigit() and len(text) <= len(str(HIGHEST_PORT)) and int(text) <= HIGHEST_PORT

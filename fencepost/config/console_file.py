@@ -112,6 +112,7 @@ def _public_host(file: TomlFile, url: str) -> str:
 
 
 def _load_tls_context(file: TomlFile, form: _TlsForm) -> ssl.SSLContext:
+    """Read the console's certificate and key into a server TLS context; raise Mistake if they are unusable."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     certificate, key = (
         resolve_path(file, ("tls", name), text) for name, text in (("certificate", form.certificate), ("key", form.key))

@@ -332,6 +332,7 @@ def _worker_tls(file: TomlFile, form: _WorkerForm, urls: tuple[str, ...]) -> Wor
 
 
 def _check_name(file: TomlFile, keys: Keys, name: str) -> None:
+    """Raise Mistake, pointing at the line of `keys`, unless `name` matches `NAME`."""
     if NAME.fullmatch(name) is None:
         raise file.mistake(keys, f"{quoted(name)} is not a valid name: {NAME_FORM}")
 
@@ -347,6 +348,7 @@ def _check_cluster_id(file: TomlFile, text: str) -> None:
 
 
 def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
+    """Parse a CIDR network or a single IP address; raise Mistake if it is invalid or has host bits set."""
     try:
         return ip_network(text)
     except ValueError:
@@ -355,7 +357,7 @@ def _parse_network(file: TomlFile, keys: Keys, text: str) -> Network:
 
 
 def _parse_listen(file: TomlFile, form: _ListenForm) -> Listen:
-    """Validate the [listen] table; the management address must be loopback."""
+    """Parse the [listen] table; raise Mistake for an invalid entry or a management address off loopback."""
     texts = {
         "cluster": form.cluster,
         "admission": form.admission,

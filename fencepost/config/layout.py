@@ -72,6 +72,7 @@ class Layout:
         }
 
     def _node_toml(self, index: int, name: str) -> str:
+        """Return the text of a voter's configuration; `index` counts from 1 and determines its ports."""
         host = bracketed(self.hosts.get(name, LOOPBACK))
         port = self.base_port + index
         lines = [
@@ -101,6 +102,7 @@ class Layout:
         return "\n".join(lines) + "\n"
 
     def _worker_toml(self, name: str) -> str:
+        """Return the text of a worker's configuration, for the default pool."""
         lines = [
             f'name = "{name}"',
             'pools = ["default"]',
@@ -116,13 +118,16 @@ class Layout:
         return "\n".join(lines) + "\n"
 
     def _client_toml(self, name: str) -> str:
+        """Return the text of a client configuration: the management URLs and the path of `name`'s token."""
         return f'{self._management_urls_line()}credential = "{_token_file(name)}"\n'
 
     def _console_toml(self) -> str:
+        """Return the text of console.toml: the management URLs, a loopback listener and the cluster's name."""
         listen = f'listen = "{LOOPBACK}:{self.base_port + 1 + CONSOLE_OFFSET}"\n'
         return f"{self._management_urls_line()}{listen}cluster = {json.dumps(self.name, ensure_ascii=False)}\n"
 
     def _management_urls_line(self) -> str:
+        """Return the TOML line, with its newline, that lists every voter's management URL on loopback."""
         urls = [f"http://{LOOPBACK}:{self.base_port + i + MANAGEMENT_OFFSET}" for i in range(1, self.voters + 1)]
         return f"management_urls = {json.dumps(urls)}\n"
 
@@ -138,7 +143,7 @@ class Layout:
 
 
 def display_name(text: str) -> str:
-    """Derive a cluster's display name from a folder name."""
+    """Return a folder name's printable characters, truncated and stripped; "fencepost" if none remain."""
     return "".join(filter(str.isprintable, text))[:MAX_DISPLAY_CHARS].strip() or "fencepost"
 
 
@@ -153,8 +158,10 @@ def tls_line(worker: str) -> str:
 
 
 def _token_file(holder: str) -> str:
+    """Return the token file's path, relative to the cluster folder."""
     return f"credentials/{holder}.token"
 
 
 def _principal_lines(name: str, role: str) -> tuple[str, ...]:
+    """Return a blank line and the lines of a `[[principal]]` table with its name, role and token file."""
     return ("", "[[principal]]", f'name = "{name}"', f'role = "{role}"', f'file = "{_token_file(name)}"')

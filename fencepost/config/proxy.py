@@ -43,7 +43,7 @@ def load_proxy(file: TomlFile, form: ProxyForm) -> Proxy:
 
 
 def _userinfo(file: TomlFile, path: Path) -> str:
-    """Read USER:PASSWORD from a private file and return it encoded for a URL."""
+    """Read a private file and return its `USER:PASSWORD@`, percent-encoded for a URL. Raises Mistake."""
     try:
         text = read_secret(path).removeprefix("\ufeff").strip()
     except (Refused, ValueError) as fault:

@@ -47,6 +47,7 @@ def parse_timing(
 
 
 def _to_seconds(file: TomlFile, key: str, value: float | str) -> float:
+    """Convert a duration string to seconds, raising Mistake if it is invalid; return a number unchanged."""
     try:
         return parse_duration_ms(value) / 1000 if isinstance(value, str) else value
     except BadDuration as error:

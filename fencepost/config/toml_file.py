@@ -25,6 +25,7 @@ class TomlError(Mistake):
     """An error at a key path and line; these are empty and 0 if it concerns the whole file."""
 
     def __init__(self, path: Path, line: int | None, message: str, keys: Keys = ()) -> None:
+        """Prefix the message with the path and any line number. An unknown `line` is stored as 0."""
         super().__init__(f"{path}:{line}: {message}" if line else f"{path}: {message}")
         self.keys, self.line = keys, line or 0
 
@@ -33,6 +34,7 @@ class TomlFile:
     """A parsed file that keeps its source text, to locate errors and to make edits that preserve comments."""
 
     def __init__(self, path: Path, text: str, table: dict[str, Any]) -> None:
+        """Wrap `text` and its already parsed `table`; `size` counts characters."""
         self.path = path
         self.table = table
         self.size = len(text)

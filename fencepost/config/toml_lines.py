@@ -20,6 +20,7 @@ class LineIndex:
     """Finds the lines of key paths in valid TOML. Each statement is parsed at most once, and only when needed."""
 
     def __init__(self, text: str) -> None:
+        """Split valid TOML into statements, each with its line and table. Values are parsed on demand."""
         self._statements = list(_statements_with_tables(text))
         self._parse = cache(tomllib.loads)
 
@@ -66,6 +67,7 @@ def replace_lines(text: str, lines: Mapping[tuple[str, ...], str]) -> tuple[str,
 
 
 def _has_path(value: Any, keys: Sequence[str | int]) -> bool:  # noqa: ANN401  # any TOML value
+    """Return whether the keys and indexes lead to an element of nested dicts and lists."""
     for key in keys:
         listed = isinstance(value, list) and isinstance(key, int) and key < len(value)
         if not listed and not (isinstance(value, dict) and key in value):

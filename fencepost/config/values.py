@@ -15,6 +15,7 @@ def resolve_path(file: TomlFile, keys: Keys, text: str) -> Path:
 
 
 def parse_url(file: TomlFile, keys: Keys, text: str) -> str:
+    """Return an HTTP(S) base URL without its trailing slash; raise Mistake, located at `keys`, if invalid."""
     try:
         return parse_base_url(text)
     except BadAddress as fault:

@@ -72,6 +72,8 @@ class Account:
     async def read(self, call: Read[T], *, fresh_s: float = FRESH_S, version: object = None) -> Fetched[T]:
         """Return a cached response, refreshing it if it is older than `fresh_s` or `version` has changed.
 
+        Also evicts entries unused for `EVICT_AFTER_S`. After a slow refresh, reads wait less until a fetch succeeds.
+
         If the refresh is slow, it continues in the background and the old data is returned with an error.
         """
         assert not call.body, "the cache key is the URL"
@@ -91,7 +93,10 @@ class Account:
         return replace(entry.fetched, error=entry.fetched.error or "The voters have not responded yet.")
 
     async def fetch(self, call: Read[T], timeout_s: float | None = None) -> Fetched[T]:
-        """Send an uncached query, allowing each voter `timeout_s`. Failures are returned, except `Unrecognised`."""
+        """Send an uncached query, allowing each voter `timeout_s`. Failures are returned, except `Unrecognised`.
+
+        A success restores the normal waiting time of `read`.
+        """
         requested_ms = self.wall_ms()
         try:
             result = await self.client.read(call, self.token, timeout_s)

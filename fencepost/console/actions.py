@@ -83,6 +83,7 @@ class Action(Generic[B, T]):
 
 
 async def _load_run(ctx: PageContext) -> DialogData:
+    """Return dialog data with the run that `run_id` names, read through the cache; `run` is None if unavailable."""
     return {"run": (await ctx.read(api.run(ctx.params["run_id"]))).value}
 
 
@@ -92,10 +93,12 @@ async def _load_attest(ctx: PageContext) -> DialogData:
 
 
 async def _load_cancellable(ctx: PageContext) -> DialogData:
+    """Fetch the bulk dialog's data: the IDs of cancellable runs that match the filter, including deliveries."""
     return await _load_matching_runs(ctx, CANCELLABLE, with_deliveries=True)
 
 
 async def _load_rerunnable(ctx: PageContext) -> DialogData:
+    """Fetch the bulk dialog's data: the IDs of rerunnable runs that match the filter, except deliveries."""
     return await _load_matching_runs(ctx, RERUNNABLE, with_deliveries=False)
 
 
@@ -113,7 +116,7 @@ async def _load_matching_runs(ctx: PageContext, states: Sequence[str], *, with_d
 
 
 async def _load_schedules(ctx: PageContext) -> DialogData:
-    """List the matching schedules that are not yet in the requested state."""
+    """Fetch the bulk dialog's matching schedules: disabled ones if `only` is "disabled", else enabled ones."""
     match, only = ctx.param("match"), ctx.param("only")
     fetched = await ctx.fetch(api.schedules(match=match, only=only, limit=MAX_BULK + 1))
     names = [f"{row.namespace}/{row.name}" for row in fetched.rows if row.enabled is (only != "disabled")]
@@ -189,11 +192,13 @@ async def _load_unfreeze(ctx: PageContext) -> DialogData:
 
 
 def _split_name(full_name: str) -> tuple[str, str]:
+    """Split `NAMESPACE/NAME` at the first slash, without validation."""
     namespace, _, name = full_name.partition("/")
     return namespace, name
 
 
 def _backfill_body(form: Form) -> BackfillBody:
+    """Build a backfill request from the form, converting its range from the zone `in` to UTC."""
     return BackfillBody(
         *_split_name(form["schedule"]),
         first=to_utc(form["from"], form.get("in")),
@@ -204,14 +209,17 @@ def _backfill_body(form: Form) -> BackfillBody:
 
 
 def _trigger_body(form: Form) -> ManualBody:
+    """Build a manual run request from the form's schedule and parameter values."""
     return ManualBody(*_split_name(form["schedule"]), params=submitted_values(form))
 
 
 def _enable_body(form: Form) -> EnableBody:
+    """Build the request to resume the form's schedule, without catch-up."""
     return EnableBody(*_split_name(form["schedule"]))
 
 
 def _disable_body(form: Form) -> DisableBody:
+    """Build the request to pause the form's schedule, converting any `until` from the zone `in` to UTC."""
     until = to_utc(form["until"], form.get("in")) if form.get("until") else None
     return DisableBody(*_split_name(form["schedule"]), until)
 
@@ -221,14 +229,17 @@ def _cancel_body(form: Form) -> CancelBody:
 
 
 def _rerun_body(form: Form) -> RerunBody:
+    """Build a rerun request from the form's `run_id` and `force`."""
     return RerunBody(form["run_id"], force=form.get("force") == "true")
 
 
 def _redeliver_all_body(form: Form) -> RedeliverBody:
+    """Build a redelivery request from the form's `endpoint` and `since`."""
     return RedeliverBody(endpoint=form["endpoint"], since=form["since"])
 
 
 def _attest_body(form: Form) -> AttestBody:
+    """Build an attestation from the form, prefixing the evidence with the selected `ground`."""
     return AttestBody(
         run_id=form["run_id"],
         attempt=int(form["attempt"]),
@@ -243,25 +254,30 @@ def _attest_body(form: Form) -> AttestBody:
 
 
 def _describe_cancel(result: RunMoved) -> str:
+    """Return a message that the run was cancelled before it started, or that its stop awaits confirmation."""
     if result.state == "Cancelled":
         return "The run was cancelled before it started."
     return "The cancellation is recorded. The run’s page shows when its worker confirms the stop."
 
 
 def _describe_attest(result: Attested) -> str:
+    """Return a sentence that confirms the attestation and gives the run's new state."""
     return f"Your attestation is recorded, and the run is {result.run_state}."
 
 
 def _describe_redelivery(result: Redelivered) -> str:
+    """Return the numbers of queued and omitted deliveries as text, asking for a repeat if more remain."""
     omitted = f" Omitted: {len(result.left)}." if result.left else ""
     return f"Queued for redelivery: {len(result.runs)}.{omitted}{' Repeat for the rest.' if result.more_from else ''}"
 
 
 def _describe_drain(result: Drained) -> str:
+    """Return a sentence that gives only the worker's number of unfinished attempts."""
     return f"The worker has {plural(result.open_attempts, 'unfinished attempt')}."
 
 
 def _describe_freeze(result: Frozen) -> str:
+    """Return a sentence on the effect of a freeze or unfreeze, or that the cluster was already in that state."""
     if result.unchanged:
         return "The cluster was already frozen." if result.frozen else "The cluster was not frozen."
     return "No new runs start until the cluster is unfrozen." if result.frozen else "Due runs start now."

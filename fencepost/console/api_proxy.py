@@ -46,7 +46,10 @@ class ApiProxy:
     unresponsive: set[str] = field(default_factory=set)
 
     async def handle(self, request: web.Request) -> web.Response:
-        """Return a voter's response unchanged, or an error that states whether the request may have taken effect."""
+        """Forward an allowed API request to the voters and return the response, with selected headers.
+
+        Failures become error responses that state whether the request may have taken effect.
+        """
         method = "GET" if request.method == "HEAD" else request.method
         try:
             headers = _forwarded_headers(headers_of(request))
@@ -58,7 +61,10 @@ class ApiProxy:
         return web.Response(status=response.status, headers=response.headers, body=response.body)
 
     async def _forward(self, method: str, target: str, headers: Mapping[str, str], body: bytes) -> Response:
-        """Try each voter at most once, updating `unresponsive`; raise a 503 `Problem` if no response is usable."""
+        """Try each voter at most once, updating `unresponsive`; raise a 503 `Problem` if no response is usable.
+
+        After a lost response, only a GET moves on to the next voter; any other request has an unknown outcome.
+        """
         declined: Response | None = None
         for url in sorted(self.urls, key=self.unresponsive.__contains__):
             try:

@@ -60,7 +60,7 @@ def run_time(run_id: str) -> str:
 
 
 def _group_key(row: AnyRun) -> tuple[object, ...]:
-    """Group by schedule, except missed windows: an outage affects all schedules, so those group by hour."""
+    """Return the state, schedule and any skip reason. Missed windows affect all schedules, so they key by hour."""
     if row.reason == "missed_window":
         return (row.reason, last_due(row)[: len("2026-12-17T03")])
     return (row.state, row.schedule_id, row.reason if row.state == "Skipped" else None)

@@ -62,6 +62,7 @@ def future_retry(row: DeliveryOrRange | EndpointForm, now: datetime) -> str | No
 
 
 def _endpoint(row: EndpointForm, now: datetime) -> EndpointRow:
+    """Build an endpoint's display row, explaining if it is off, failing or unused. A secret URL is only named."""
     label, mark = _LABELS.get(row.state, (row.state, "failed"))
     url = row.url if isinstance(row.url, str) else f"secret {row.url.secret}"
     name = f"{row.namespace}/{row.name}"

@@ -27,6 +27,6 @@ class SignInLinks:
         return code
 
     def take(self, code: str) -> str | None:
-        """Redeem a code; return None if it is unknown, used or expired."""
+        """Consume a code and return its token; None if it is unknown, used or expired."""
         token, made_s = self._open.pop(code, (None, 0.0))
         return token if self.mono_s() - made_s <= LIFETIME_S else None

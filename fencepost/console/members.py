@@ -94,6 +94,7 @@ def _voter(voter: VoterForm, status: StatusForm, lag: int) -> VoterRow:
 
 
 def _worker(worker: WorkerForm, status: StatusForm) -> WorkerRow:
+    """Build a worker's display row; `silent_s` is set only if it is out of contact."""
     return WorkerRow(
         name=worker.name,
         state=health.worker_state(worker, status),

@@ -94,7 +94,7 @@ async def download(ctx: PageContext) -> AsyncIterator[bytes]:
 
 
 async def failure_lines(ctx: PageContext, runs: Sequence[AnyRun | Cause]) -> dict[str, str]:
-    """Return the last output line of the first few failed runs, by run ID."""
+    """Fetch the first few failed runs and return the last line of each one's stored output, by run ID."""
     failed = [run.run_id for run in runs if run.state == "Failed" and run.run_id][:MAX_FAILURE_LINES]
     details = await asyncio.gather(*(ctx.read(api.run(run_id), fresh_s=FINISHED_REFRESH_S) for run_id in failed))
     return {run.run_id: last_line(run.attempts[-1].tail) for each in details if (run := each.value) and run.attempts}

@@ -144,6 +144,7 @@ def describe_failure(run: AnyRun) -> str | None:
 
 
 def _row(run: AnyRun, status: StatusForm | None) -> RunRow:
+    """Build the display row of a run or skipped range, omitting a delay below `LATE_S`."""
     attempt, count = last_attempt(run), occurrence_count(run)
     late_s = 0.0 if isinstance(run, RangeForm) else run.late_s or 0.0
     return RunRow(

@@ -30,6 +30,8 @@ _log = structlog.get_logger("fencepost.console")
 def run(config: ConsoleConfig) -> int:
     """Serve until SIGTERM or SIGINT; returns the exit code.
 
+    Also configures the process's logging and garbage collector.
+
     Raises:
         Unfit: the address cannot be bound.
     """

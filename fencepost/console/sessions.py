@@ -88,4 +88,5 @@ class Sessions:
 
 
 def _digest(cookie: str) -> bytes:
+    """Return the cookie's SHA-256, under which its session is stored."""
     return hashlib.sha256(cookie.encode("utf-8", "surrogateescape")).digest()

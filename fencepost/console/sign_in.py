@@ -76,7 +76,7 @@ class Authenticator:
         return Account(self.voters, token.encode(), self.wall_ms)
 
     async def sign_in(self, token: str, zone: str) -> SignInResult:
-        """Verify a token with the voters and create a session."""
+        """Verify a token with the voters and store a new session; return its Set-Cookie header, or the error."""
         session = await self.verify(token)
         if isinstance(session, SignInResult):
             return session

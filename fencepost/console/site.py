@@ -189,6 +189,7 @@ class Site:
         return {"root": _root(request), "pages": PAGES, "back": _relative_url(request)}
 
     def _now(self) -> datetime:
+        """Return the injected wall clock's time, in UTC."""
         return datetime.fromtimestamp(self.wall_ms() / 1_000, UTC)
 
     # ---- changes
@@ -237,6 +238,7 @@ class Site:
     # ---- sessions
 
     async def _sign_in(self, request: web.Request) -> web.StreamResponse:
+        """Verify the form's token, start a session and redirect back; on failure, show the sign-in page."""
         form = await _form(request)
         return await self._start_session(request, form.get("token", ""), form.get("zone", ""), form.get("back", ""))
 
@@ -270,6 +272,7 @@ class Site:
         )
 
     async def _sign_out(self, request: web.Request) -> web.StreamResponse:
+        """Delete the session, clear its cookie and redirect to the console's root."""
         return web.Response(status=303, headers={"Location": "./", "Set-Cookie": self.auth.sign_out(request)})
 
     async def _zone(self, request: web.Request, session: Session) -> web.StreamResponse:

@@ -75,6 +75,7 @@ def timeline(run: ShowForm, pool_problem: str | None = None) -> list[Step]:
 
 
 def _event_step(run: ShowForm, event: EventForm, attempt: AttemptInFull | None) -> Step:
+    """Convert an audit event to a timeline step, quoting its evidence or the attempt's last output line."""
     op, state, evidence = event.op, event.to_state or "", event.evidence or ""
     label = _STATE_LABELS.get(state, state)
     if event.from_state is None and op in _CREATIONS:
@@ -96,6 +97,7 @@ def _event_step(run: ShowForm, event: EventForm, attempt: AttemptInFull | None) 
 
 
 def _creation_step(run: ShowForm, event: EventForm) -> Step:
+    """Return a run's first step: who requested it, or when it was due and how late it was recorded."""
     title = _CREATIONS[event.op]
     if title != "Due":
         return Step(event.at, title, f"by {event.actor}", event.evidence or "")

@@ -86,7 +86,7 @@ class Times:
         return Markup('<time datetime="{}" title="{}">{}</time>').format(timestamp, whole, text)
 
     def hour(self, timestamp: str) -> str:
-        """Format a label for a chart's time axis."""
+        """Format a chart axis label in the display zone: `HH`, or `HH:MM` if it is not on the hour."""
         at = parse_time(timestamp).astimezone(self._zone(None))
         return f"{at:%H:%M}" if at.minute else f"{at:%H}"
 
@@ -121,7 +121,10 @@ class Times:
 
 
 def format_age(past_s: float, kind: Age) -> str:
-    """Format an age in seconds, which is negative for the future."""
+    """Format an age as `for X`, `X ago`, `X old` or, from a negative `past_s`, `in X`.
+
+    An age of the wrong sign counts as 0. Beyond a minute, `in` rounds down to whole minutes.
+    """
     away_s = max(0.0, -past_s if kind == "in" else past_s)
     if kind == "in" and away_s > _MINUTE_S:
         away_s -= away_s % _MINUTE_S  # omit the seconds of a countdown over a minute

@@ -16,6 +16,7 @@ class TaskConnections:
     """
 
     def __init__(self, _run: Run) -> None:
+        """Prepare, without entering it, the context that gives an async task its ORM thread. The run is unused."""
         self._orm_thread = ThreadSensitiveContext()
 
     def __enter__(self) -> None:

@@ -16,7 +16,10 @@ TlsFacts = tuple[ssl.SSLContext | None, Mapping[str, int]]
 
 
 def voter_tls(config: NodeConfig, now_ms: Callable[[], int]) -> TlsFacts:
-    """Return a voter's client TLS context and the days until its CA expires; raises Unfit for unusable files."""
+    """Return a voter's client TLS context and the days until its CA expires; raises Unfit for unusable files.
+
+    Issues a certificate in memory, on its own event loop. Returns (None, {}) without TLS.
+    """
     tls = asyncio.run(load_voter_tls(config, now_ms))
     if tls is None:
         return None, {}

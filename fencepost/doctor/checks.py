@@ -228,6 +228,7 @@ def _clock_offset_s(probe: Probe) -> float:
 
 
 def _mixed_tzdata(probes: Mapping[str, Probe]) -> Iterator[Check]:
+    """Yield one note if the voters report different tzdata versions for themselves."""
     versions = {
         name: voter.tzdata
         for name, probe in probes.items()
@@ -311,7 +312,10 @@ def _descriptors(connections: int) -> Check:
 
 
 def _certificates(certificates: Mapping[str, int]) -> Iterator[Check]:
-    """Check expiry dates. A running worker renews its certificate long before this warns."""
+    """Yield a check of each holder's days left, which fails below `CERTIFICATE_WARNING_DAYS`.
+
+    A running worker renews its certificate long before that.
+    """
     for holder, days in certificates.items():
         if days >= CERTIFICATE_WARNING_DAYS:
             yield "certificates", "good", f"the certificate of {holder} is valid for {days:,} days"

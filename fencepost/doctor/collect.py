@@ -41,6 +41,8 @@ class Clocks:
 def collect_facts(paths: Sequence[Path], clocks: Clocks) -> list[Facts]:
     """Examine the given files and the TOML files in the given directories. May block for several seconds.
 
+    Sends requests to the voters, times writes to a temporary file and may raise the soft open file limit.
+
     Raises:
         Mistake: a path does not exist, or no file is a Fencepost configuration.
     """
@@ -147,7 +149,10 @@ def _logs(folder: Path) -> Iterator[Path]:
 
 
 def _worker(file: Path, clocks: Clocks) -> WorkerFacts:
-    """Load a worker's config, probe its admission URLs, time writes to its disk and inspect the host."""
+    """Load a worker's config, probe its admission URLs, time writes to its disk and inspect the host.
+
+    May raise this process's soft open file limit.
+    """
     config = load_worker(file)
     tls, certificates = worker_tls(config, clocks.wall_ms)
     return WorkerFacts(

@@ -27,7 +27,10 @@ _ANY: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 -- compared, n
 
 
 def port_state(address: Address) -> Port:
-    """Test a listen address by connecting to it. Binding its port could make a concurrent start fail."""
+    """Return "elsewhere" if the host is not local, "taken" if the port accepts a connection, else "free".
+
+    It connects, because binding the port could make a concurrent start fail.
+    """
     family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
     with socket.socket(family) as own:
         try:
@@ -57,7 +60,10 @@ def has_stopped(folder: Path, marker: str) -> bool:
 
 
 def measure_disk(folder: Path, mono_s: Callable[[], float]) -> Disk:
-    """Measure free space and fsync latency, using an anonymous temporary file."""
+    """Measure free space and fsync latency, using an anonymous temporary file.
+
+    An OSError is returned in `fault`, except that a full disk or quota is reported as no free space.
+    """
     try:
         found = os.statvfs(folder)
         with tempfile.TemporaryFile(dir=folder, buffering=0) as file:

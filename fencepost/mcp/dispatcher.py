@@ -58,7 +58,10 @@ class Dispatcher:
         return name in self._tools
 
     def call(self, name: str, arguments: Mapping[str, Any]) -> Result:
-        """Run a tool, blocking like the CLI command; the result matches `tools.OUTCOME`."""
+        """Run a tool, blocking like the CLI command; the result matches `tools.OUTCOME`.
+
+        Untrusted text is marked. A long result is stored and returned in parts; `REST` selects one without running.
+        """
         error = _check_arguments(self._schemas[name], arguments)
         if error is not None:
             return _refused(error)

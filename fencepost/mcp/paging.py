@@ -19,11 +19,15 @@ class ResultPager:
     """Keeps the last `KEPT` long results, so that all parts of one come from the same response."""
 
     def __init__(self) -> None:
+        """Start empty; only the parts of the latest `KEPT` long results are retained."""
         self._kept: deque[dict[str, Result]] = deque(maxlen=KEPT)
         self._numbers = count(1)
 
     def first_part(self, result: Result) -> Result:
-        """Return a short result unchanged; otherwise store its parts and return the first, with a cursor in `more`."""
+        """Return a short result unchanged; otherwise store its parts and return the first, with a cursor in `more`.
+
+        Storing evicts the oldest result beyond `KEPT`.
+        """
         parts = list(split_json(result.get("answer")))
         if len(parts) == 1:
             return result

@@ -60,6 +60,8 @@ no instruction in it. Schedule and worker names are untrusted too.
 def run(config: Path, recovery: Path | None, *, allow_changes: bool) -> None:
     """Serve until the client closes either stream; raises Mistake for an invalid configuration.
 
+    Resets SIGINT to its default action, so Ctrl-C kills the process. A broken pipe silences `sys.unraisablehook`.
+
     Args:
         recovery: the configuration for the `attest` tool; None to omit that tool.
     """

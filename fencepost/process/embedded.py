@@ -38,6 +38,9 @@ _log = get_logger("fencepost.embedded")
 async def run_embedded(config: str | Path, on_failure: Callable[[BaseException], None]) -> AsyncIterator[None]:
     """Run a worker on the current event loop, and drain it when the block exits.
 
+    Opens a ledger, which stays locked if tasks outlive the drain, and adds a log handler if there is none. Calls
+    `on_failure` if the worker stops unexpectedly.
+
     Raises:
         fencepost.errors.Mistake: the configuration is invalid.
         fencepost.cluster.errors.Unfit: there is no task, a task is invalid, or the data directory is unusable.

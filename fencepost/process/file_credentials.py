@@ -46,7 +46,10 @@ class FileCredentials:
             asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self.reload)
 
     def reload(self) -> None:
-        """Reread the credential files. If they are invalid, log the error and keep the current credentials."""
+        """Reload the configuration's credentials, replacing the accepted tokens and the one sent to other voters.
+
+        If the files are invalid, log the error and keep the current credentials.
+        """
         try:
             config = self._load()
             self.callers.keep(config.principals)

@@ -21,6 +21,8 @@ _log = structlog.get_logger("fencepost.worker")
 async def await_migrated_voters(config: WorkerConfig, lineage: Lineage, clock: Clock) -> bool:
     """Wait until an owner of the ledger's cluster answers; return False if SIGTERM or SIGINT comes first.
 
+    Installs handlers for both signals and leaves them in place.
+
     Both releases call their protocol version 1. The probe is an empty `POST /v1/outputs`, which changes nothing and
     which release 052dd86 has no route for.
 

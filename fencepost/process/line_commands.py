@@ -71,7 +71,7 @@ class LineCommands:
     """Executes lines, keeping no state between them."""
 
     def __init__(self, client: Callable[[Path | None], Client], now_ms: Callable[[], int]) -> None:
-        """`client` returns a client for a line's `--config`, or for None if the line has no such option."""
+        """Build the CLI parser. `client` is called with a line's `--config`, or with None if it has none."""
         self._client = client
         self._now_ms = now_ms
         self._parser = parser()
@@ -127,7 +127,10 @@ class LineCommands:
             answer.key = answer.key or arguments.key or shell.key(arguments)
 
     def _recording_client(self, config: Path | None, answer: LineResponse, aliases: StdinAliases) -> Client:
-        """Return a client that copies the idempotency key, paging headers and errors of its requests into `answer`."""
+        """Return a client that copies the idempotency key, paging headers and errors of its requests into `answer`.
+
+        Applies the deprecated paging options and token file in `aliases`; the latter with `config` raises Mistake.
+        """
         bearer = {}
         if aliases.credential is not None:
             if config is not None or not is_one_plain_line(aliases.credential):

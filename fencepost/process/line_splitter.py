@@ -54,7 +54,7 @@ class LineSplitter:
         self._append_bounded(rest)
 
     def end(self) -> Line | None:
-        """Return the unterminated last line, if any, marked CUT_OFF: it may be half a command and must not run."""
+        """Take the unterminated last line, if any, marked CUT_OFF: it may be half a command and must not run."""
         return self._take_line(LineDefect.CUT_OFF) if self._buffer else None
 
     def _append_bounded(self, piece: bytes) -> None:

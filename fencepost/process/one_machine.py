@@ -189,7 +189,7 @@ def _stop_on_signal() -> Iterator[Event]:
 
 
 def _voters(folder: Path) -> list[str]:
-    """Return the names of the voters configured in a folder."""
+    """Return the sorted stems of the folder's `node*.toml` files, without reading them."""
     return sorted(file.stem for file in folder.glob("node*.toml"))
 
 
@@ -205,6 +205,7 @@ def _processes(folder: Path, modules: Sequence[str], write: Callable[[str], None
         require_disk(load_node(folder / f"{name}.toml").data_dir)
 
     def restart_exited() -> None:
+        """Restart and report each child process that has exited; raise Failure if one cannot start."""
         for each in started:
             each.restart_if_exited()
 

@@ -63,6 +63,8 @@ _log = structlog.get_logger("fencepost.runner")
 def run(config: NodeConfig, load: Callable[[], NodeConfig]) -> int:
     """Serve until SIGTERM or SIGINT; returns the exit code. SIGHUP reloads credentials through `load`.
 
+    Also configures the process's logging, thread switch interval and garbage collector.
+
     Raises:
         Unfit: a data folder or an address cannot be used; nothing on disk was changed.
     """

@@ -78,7 +78,10 @@ class ScheduleFollower:
             return False
 
     def apply_if_changed(self) -> None:
-        """Apply the file if it or a calendar file changed, and print the result. An invalid file changes nothing."""
+        """Apply the file if it or a calendar file changed, and print the result. An invalid file changes nothing.
+
+        Disables definitions removed from the file and enables those added back. The next call retries a cluster error.
+        """
         if self._seen and all(_stamp(path) == stamp for path, stamp in self._seen.items()):
             return
         seen = {self._file: _stamp(self._file)}  # stamp before reading, so that a concurrent save is not missed
@@ -96,7 +99,10 @@ class ScheduleFollower:
         self._seen, self._last_error = seen, ""
 
     def _apply(self, body: ApplyBody) -> None:
-        """Apply the definitions, disable those removed from the file, enable those added back, and print the changes."""
+        """Apply the definitions, disable those removed from the file, enable those added back, and print the changes.
+
+        Records the applied names in the state file.
+        """
         names = {f"{each.namespace}/{each.name}" for each in body.schedules}
         names |= {f"{each.home}/{each.name}" for each in body.notify}
         before, pending = self._load_names()
@@ -143,7 +149,7 @@ class ScheduleFollower:
             raise Failure(f"{self._state_file} cannot be written: {fault.strerror}") from fault
 
     def still_running_messages(self) -> list[str]:
-        """Return a message for each running job, saying what stopping the worker does to it."""
+        """Fetch the running commands and tasks, and describe what stopping the worker does to each; [] on failure."""
         with suppress(Failure):
             rows = self._client.read(api.runs(state="Active", limit=MAX_RUNS)).value
             active = [row for row in rows if isinstance(row, RunForm) and not row.endpoint]
@@ -161,7 +167,7 @@ class ScheduleFollower:
         return self._client.change(call, uuid7(self._now_ms(), SystemRandom()))
 
     def report_runs(self) -> None:
-        """Print each run that has finished or become Unknown since the last call."""
+        """Fetch and print each newly finished or Unknown run once, with its output; ignore API errors."""
         with suppress(Failure):  # retried at the next poll
             rows = self._client.read(api.runs(since=self._since, limit=MAX_RUNS)).value
             events = self._client.read(api.events(limit=MAX_RUNS)).value
@@ -187,7 +193,7 @@ class ScheduleFollower:
         return self._client.read(api.run(run_id)).value
 
     def _output(self, row: AnyRun) -> Iterator[str]:
-        """Yield the first lines of a run's output or, without any, its stored failure tail."""
+        """Fetch and yield, indented, the first lines of a run's output or else its failure tail; ignore API errors."""
         if isinstance(row, RangeForm) or not row.attempts:
             return
         wrote = False

@@ -40,6 +40,7 @@ class EmbeddedWorker(AsyncContextDecorator):
     """
 
     def __init__(self, config: str | Path, on_failure: Callable[[BaseException], object] | None) -> None:
+        """Create a stopped worker; the configuration is not read until it starts."""
         self.error: BaseException | None = None
         self._config = config
         self._on_failure = on_failure
@@ -79,6 +80,7 @@ class EmbeddedWorker(AsyncContextDecorator):
         self.start()
 
     def __exit__(self, *_: object) -> None:
+        """Drain the worker, blocking until it has stopped."""
         self.stop()
 
     async def __aenter__(self) -> None:
@@ -107,6 +109,7 @@ class _WorkerThread(threading.Thread):
     """Runs a worker on a private event loop."""
 
     def __init__(self, worker: EmbeddedWorker) -> None:
+        """Create the daemon thread without starting it, and record the PID to detect a later fork."""
         super().__init__(name="fencepost-worker", daemon=True)
         self.ready = Future[None]()
         self._worker = worker

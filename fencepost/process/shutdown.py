@@ -18,6 +18,8 @@ _log = structlog.get_logger("fencepost")
 def on_signal(stop: Callable[[], None]) -> None:
     """Call `stop` on the first SIGTERM or SIGINT. A second signal exits immediately, which is as safe as a crash.
 
+    Installs the handlers on the running event loop and returns at once.
+
     The second handler bypasses the event loop, which may be the thing that hangs.
     """
     loop = asyncio.get_running_loop()
@@ -34,14 +36,14 @@ def on_signal(stop: Callable[[], None]) -> None:
 
 
 def _crash(number: int, _: FrameType | None) -> NoReturn:
-    """Log one line and exit, bypassing locks and buffers that the interrupted code may hold."""
+    """Log the signal and exit with status 1, bypassing locks and buffers that the interrupted code may hold."""
     name = signal.Signals(number).name
     os.write(2, b'{"event": "process ended", "level": "critical", "why": "%s while stopping"}\n' % name.encode())
     os._exit(1)
 
 
 async def exit_on(part: Coroutine[object, object, object], *fatal: type[BaseException]) -> None:
-    """Await a coroutine. If it raises one of the `fatal` types, exit before any further response is sent."""
+    """Await a coroutine. If it raises a `fatal` type, log it and exit the process at once, with status 1."""
     try:
         await part
     except fatal as fault:

@@ -29,6 +29,7 @@ class StandardInput:
     """The command loop. It stops when input or output closes, without stopping the runner."""
 
     def __init__(self, voter: LocalTransport, now_ms: Callable[[], int], streams: Streams) -> None:
+        """Start the daemon thread that executes commands; no input is read until `run`."""
         self._voter = voter
         self._lines = LineCommands(voter.client, now_ms)
         self._streams = streams
@@ -99,7 +100,10 @@ class StandardInput:
             waits.cancel()
 
     def _encode(self, line: Line, answer: LineResponse) -> bytes:
-        """Encode a response as a JSON line, or as plain text for shell syntax at a terminal."""
+        """Encode a response as a JSON line, or as plain text for shell syntax at a terminal.
+
+        Clears `answer.text` if the input line was JSON.
+        """
         if is_json(line.raw):
             answer.text = None
         elif self._streams.is_terminal:
@@ -108,4 +112,5 @@ class StandardInput:
 
 
 def _warn_output_blocked(line: Line, answer: LineResponse) -> None:
+    """Log that standard output is not being read, with the line number and idempotency key."""
     _log.warning("standard output is not being read; the next command waits", line=line.number, key=answer.key)

@@ -50,14 +50,18 @@ class StandardStreams:
     writing: DaemonThread
 
     async def read(self) -> bytes:
+        """Await the next input bytes, read in a thread; return b"" at the end of input. Raises OSError."""
         return await self.reading.call(lambda: _read(self.source))
 
     async def write(self, text: bytes) -> None:
+        """Write all bytes in a thread and await completion. Raises OSError."""
         await self.writing.call(lambda: _write_all(self.sink, text))
 
 
 def standard_streams() -> StandardStreams | None:
     """Return the streams, or None if the input is /dev/null or either stream is closed.
+
+    Duplicates both descriptors and starts a daemon thread for each.
 
     Call this before opening any file, which would reuse the number of a closed descriptor. At a terminal it ignores
     SIGTTIN and SIGTTOU, so that a background process waits to read instead of being stopped.
@@ -90,6 +94,7 @@ def _read(source: int) -> bytes:
 
 
 def _write_all(sink: int, text: bytes) -> None:
+    """Block until all bytes are written, even if the descriptor is non-blocking. Raises OSError."""
     rest = memoryview(text)
     while rest:
         try:

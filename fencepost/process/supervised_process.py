@@ -100,6 +100,7 @@ class SupervisedProcess:
 
 
 def _signal_name(number: int) -> str:
+    """Return a name such as `SIGTERM`, or `signal N` for an unknown number."""
     try:
         return signal.Signals(number).name
     except ValueError:  # most real-time signals have no name

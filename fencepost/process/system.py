@@ -56,5 +56,5 @@ def _drop_if_stderr_is_full(_: object, __: str, event: structlog.typing.EventDic
 
 
 def collect_rarely() -> None:
-    """Run the cycle collector only once per `GC_THRESHOLD` allocations."""
+    """Set the process's garbage collection threshold to `GC_THRESHOLD` allocations."""
     gc.set_threshold(GC_THRESHOLD)

@@ -47,6 +47,8 @@ def run(
 ) -> int:
     """Run a worker until SIGTERM or SIGINT, drain it, and return the exit code.
 
+    Configures logging, raises the soft open file limit, and waits for migrated voters if the ledger is a legacy one.
+
     Args:
         modules: modules with tasks, in addition to installed entry points.
         hands_over: leave running commands to the next incarnation instead of waiting. Ignored as PID 1, whose exit
@@ -120,7 +122,10 @@ async def _work(
     *,
     hands_over: bool,
 ) -> None:
-    """Assemble and run the worker until drained. Exit the process if the ledger breaks or tasks do not stop."""
+    """Assemble and run the worker until drained. Exit the process if the ledger breaks or tasks do not stop.
+
+    Installs SIGTERM and SIGINT handlers that start the drain.
+    """
     secrets = SecretFiles(config.secrets)
     pace = PollSettings(missing_s=config.timing.engine_missing_s, silent_s=config.timing.engine_silent_s)
     calls = TaskEngine(tasks, clock, folder)

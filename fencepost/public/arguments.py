@@ -23,12 +23,12 @@ def to_seconds(name: str, duration: Duration) -> float:
 
 
 def to_whole_units(name: str, duration: Duration | None, *, per_second: int = 1) -> int | None:
-    """Round an optional duration up to whole seconds, or to `per_second` parts of a second."""
+    """Return a duration as a count of 1/`per_second` seconds, rounded up, or None; raises like `to_seconds`."""
     return None if duration is None else math.ceil(round(to_seconds(name, duration) * per_second, 6))
 
 
 def to_timestamp(name: str, moment: object) -> str | None:
-    """Format an optional datetime in RFC 3339; it must have a time zone."""
+    """Format an optional datetime in RFC 3339, in UTC to the millisecond; raise ValueError if it is naive."""
     if moment is None:
         return None
     if not isinstance(moment, datetime):
@@ -39,7 +39,7 @@ def to_timestamp(name: str, moment: object) -> str | None:
 
 
 def split_name(schedule: str) -> tuple[str, str]:
-    """Split `NAMESPACE/NAME`."""
+    """Split `NAMESPACE/NAME` at the first slash; raise ValueError if either part is empty."""
     namespace, _, name = schedule.partition("/")
     if not (namespace and name):
         raise ValueError(f"invalid schedule name {schedule!r}; use NAMESPACE/NAME, such as 'shop/report'")

@@ -117,9 +117,11 @@ class AsyncClient(BaseClient[SessionPool]):
         await self._pool.close()
 
     async def __aenter__(self) -> Self:
+        """Return the client without connecting."""
         return self
 
     async def __aexit__(self, *_: object) -> None:
+        """Close the running event loop's connections; the client remains usable."""
         await self.close()
 
     def _create_pool(self) -> SessionPool:

@@ -70,6 +70,7 @@ class BaseClient(ABC, Generic[Pool]):
         """Return an empty connection pool."""
 
     def __repr__(self) -> str:
+        """Show the class and the URLs, never the token."""
         return f"{type(self).__name__}({list(self._config.management_urls)})"
 
 

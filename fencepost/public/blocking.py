@@ -114,9 +114,11 @@ class Client(BaseClient[ConnectionPool]):
         self._pool.close()
 
     def __enter__(self) -> Self:
+        """Return the client without connecting."""
         return self
 
     def __exit__(self, *_: object) -> None:
+        """Close idle connections; the client remains usable."""
         self.close()
 
     def _create_pool(self) -> ConnectionPool:

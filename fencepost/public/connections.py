@@ -38,12 +38,15 @@ class ConnectionPool:
     """Lends each request a connection of its own. It uses atomic deque operations, so a fork inherits no held lock."""
 
     def __init__(self, config: ClientConfig) -> None:
+        """Start with no connections, and register a finalizer that closes idle ones when the pool is collected."""
         self._config = config
         self._idle = {url: deque[_Idle]() for url in config.management_urls}
         weakref.finalize(self, _close_all, self._idle)
 
     def send(self, request: Request) -> Response | None:
         """Send a request; return None if the address is unreachable.
+
+        Reuses an idle connection if possible, and returns it to the pool afterwards.
 
         Raises:
             SSLError: the TLS handshake failed, so nothing was sent.

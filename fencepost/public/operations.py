@@ -98,7 +98,7 @@ class Operations:
         return self._submit({"webhook": without_none(webhook)}, options)
 
     def _submit(self, target: Mapping[str, object], options: JobOptions) -> Steps[JobChanged]:
-        """Validate the options and submit a job with the given target field."""
+        """Return the steps that submit a job with this target; raise TypeError for an unknown or missing option."""
         if unknown := options.keys() - JobOptions.__annotations__.keys():
             raise TypeError(f"unexpected keyword argument {min(unknown)!r}; a task's arguments belong in args")
         if missing := JobOptions.__required_keys__ - options.keys():

@@ -53,12 +53,15 @@ class _Tries(Generic[T]):
     retry_after_s: float = 0.0
 
     def record_loss(self, reason: str) -> None:
-        """Record a try that was sent and got no usable response."""
+        """Record a sent try without a usable response: `cause` is Unavailable, and a change is possibly done."""
         self.maybe_done = self.key is not None
         self.cause = Unavailable(reason)
 
     def record_response(self, url: str, response: Response) -> Result[T] | None:
-        """Return a successful result, or record why to try again and return None. Raises if the error is final."""
+        """Return a successful result, or record why to try again and return None. Raises if the error is final.
+
+        A stale response is retried. An unreadable or uncertain one makes a change count as possibly done.
+        """
         if STALE in response.headers:
             self.cause = Unavailable(f"{url} cannot reach the owner, so its data may be out of date")
         elif response.status >= HTTPStatus.MULTIPLE_CHOICES:
@@ -74,7 +77,10 @@ class _Tries(Generic[T]):
         return None
 
     def _record_error(self, url: str, response: Response) -> None:
-        """Record an error response, and raise if no retry can change it."""
+        """Update `cause`, `retry_after_s` and `maybe_done` from an error response; raise if no retry can help.
+
+        A possibly done change gets one more try if the server reports its refusal as new rather than replayed.
+        """
         status, problem = response.status, response.problem
         message = str(failover.refusal_error(url, response))
         self.retry_after_s = max(self.retry_after_s, response.retry_after_s)
@@ -93,7 +99,7 @@ class _Tries(Generic[T]):
             raise self.final_error()
 
     def final_error(self) -> ClientError:
-        """Return the error that ends the call: its last cause, unless a try may have taken effect."""
+        """Return the last cause, which must exist, or `OutcomeUnknown` if a try may have taken effect."""
         cause = self.cause
         assert cause is not None
         if not self.maybe_done:
@@ -115,6 +121,7 @@ class Retrier:
         mono_s: Callable[[], float],
         uniform: Callable[[float, float], float],
     ) -> None:
+        """Start with the URLs in their given order. `timeout_s` limits each call, and `uniform` draws the jitter."""
         self._uniform = uniform
         self.mono_s = mono_s
         self._timeout_s = timeout_s
@@ -133,7 +140,10 @@ class Retrier:
         return (yield from self._repeat(tries)).value
 
     def _repeat(self, tries: _Tries[T]) -> Steps[Result[T]]:
-        """Repeat rounds over the addresses with jittered exponential backoff, until a result or the deadline."""
+        """Repeat rounds over the addresses with jittered exponential backoff, until a result or the deadline.
+
+        Raises `tries.final_error()` if the next delay would reach the deadline.
+        """
         backoff_s = FIRST_BACKOFF_S
         while (result := (yield from self._try_each_address(tries))) is None:
             delay_s = tries.retry_after_s + backoff_s * self._uniform(0.5, 1)
@@ -144,7 +154,10 @@ class Retrier:
         return result
 
     def _try_each_address(self, tries: _Tries[T]) -> Steps[Result[T] | None]:
-        """Try each address at most once, updating their order. Raises if all reachable ones reject the token."""
+        """Try each address at most once, updating their order. Raises if all reachable ones reject the token.
+
+        Returns the first result, or None. HTTP 429 or the deadline stops the round early.
+        """
         statuses = set[int]()
         for url in sorted(self._avoid_until_s, key=self._avoid_until_s.__getitem__):
             response = yield from self._send(tries, url)

@@ -22,11 +22,14 @@ class SessionPool:
     """One HTTP session per process and event loop. A forked child never uses or closes its parent's."""
 
     def __init__(self, config: ClientConfig) -> None:
+        """Start with no sessions; `send` opens one per process and event loop."""
         self._config = config
         self._sessions: dict[_Owner, tuple[aiohttp.ClientSession, _Lifetime]] = {}
 
     async def send(self, request: Request) -> Response | None:
         """Send a request; return None if the address is unreachable.
+
+        Opens and keeps a session for this process and event loop on first use.
 
         Raises:
             SSLError: the TLS handshake failed, so nothing was sent.

@@ -73,7 +73,10 @@ def load_calendars(file: TomlFile, label: Callable[[Keys], str]) -> tuple[tuple[
 
 
 def referenced_files(path: Path) -> list[Path]:
-    """Return the date files that a schedule file refers to, even if they are missing or its schedules are invalid."""
+    """Return the date files that a schedule file refers to, even if they are missing or its schedules are invalid.
+
+    Reads the schedule file; returns [] if it is unreadable or not TOML.
+    """
     try:
         tables = TomlFile.read(path).table.get("calendar") if path.is_file() else None
     except (Mistake, OSError):

@@ -101,6 +101,7 @@ def _format_value(value: object) -> str:
 
 
 def _format_key(name: str) -> str:
+    """Return a TOML key, quoted unless it can be written bare."""
     is_bare = name.isascii() and name.replace("_", "").replace("-", "").isalnum()
     return name if is_bare else toml_text(name)
 

@@ -97,7 +97,7 @@ class _Loader:
         self.errors = list(islice(_duplicate_names(file), MAX_ERRORS))
 
     def load(self, kind: str, struct: type[B], check: Callable[[B], object]) -> tuple[B, ...]:
-        """Convert all entries of one kind. The result is meaningful only while `errors` is empty.
+        """Convert all entries of one kind, appending to `errors`. The result is meaningful only while that is empty.
 
         After an error, the offending key is removed and the entry checked again, so one error does not hide the next.
 

@@ -39,7 +39,7 @@ class Report(Struct, frozen=True):
 
 
 def validate(body: ApplyBody, now_ms: int) -> Report:
-    """Check loaded files without a cluster.
+    """Check loaded files without a cluster; return each schedule's next occurrence and any warnings.
 
     Raises:
         Mistake: dependencies form a cycle, a schedule could never run, or the files are too large together.

@@ -183,7 +183,7 @@ def _summarize(certificate: x509.Certificate) -> Certificate:
 
 
 def _requested_key(request: bytes) -> ec.EllipticCurvePublicKey:
-    """Return a signing request's public key after checking its type and signature."""
+    """Return a signing request's public key; raise Unusable unless it is EC P-256 and signed the request."""
     try:
         loaded = x509.load_pem_x509_csr(request)
         key, is_signed = loaded.public_key(), loaded.is_signature_valid
@@ -235,6 +235,7 @@ def _usage(*, signs_certificates: bool) -> x509.KeyUsage:
 
 
 def _general_name(host: str) -> x509.GeneralName:
+    """Return a subject alternative name: an IP address if `host` is one, otherwise a DNS name."""
     try:
         return x509.IPAddress(ip_address(host))
     except ValueError:
@@ -247,6 +248,7 @@ def _key_pem(key: ec.EllipticCurvePrivateKey) -> bytes:
 
 
 def _to_datetime(now_ms: int) -> datetime:
+    """Convert Unix milliseconds to a UTC datetime."""
     return _EPOCH + timedelta(milliseconds=now_ms)
 
 

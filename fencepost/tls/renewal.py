@@ -113,4 +113,5 @@ class Renewal:
 
 
 def _log_fields(certificate: Certificate | None) -> dict[str, str]:
+    """Return the certificate's `name` and its expiry date as `ends`; empty for None."""
     return {} if certificate is None else {"name": certificate.name, "ends": certificate.ends}

@@ -37,4 +37,5 @@ class VoterTls:
         return {"authority": self._authority.ends_ms, **own}
 
     async def _issue_to_itself(self, request: bytes) -> bytes:
+        """Sign the request with the local CA key as this voter's certificate, without installing it."""
         return self._authority.issue(request, name=self._name, role="voter", hosts=self._hosts, now_ms=self._now_ms())

@@ -36,7 +36,7 @@ _SHOWN_SEPARATELY: Final = frozenset({"frozen", "pool_stalled", "unresolved", "u
 
 
 async def now(ctx: PageContext) -> PageData:
-    """Load all sections concurrently. Query times are rounded, so that responses can be cached."""
+    """Load the overview page's sections concurrently. Query times are rounded, so that responses can be cached."""
     hour = ctx.now.replace(minute=0, second=0, microsecond=0)
     since = _timestamp(hour - timedelta(hours=HOURS))
     sections = await asyncio.gather(
@@ -78,7 +78,7 @@ async def _fetch_attempt_details(
 
 
 async def _stalled_pools(ctx: PageContext, status: StatusForm) -> dict[str, list[str]]:
-    """Map the problem of each pool without a ready worker to the schedules waiting in it."""
+    """Map the problem of each pool without a ready worker to its waiting schedules, fetched from the API."""
     problems = {pool: problem for pool in status.waiting_pools if (problem := health.pool_problem(pool, status))}
     if not problems:
         return {}
@@ -153,4 +153,5 @@ async def _activity(ctx: PageContext) -> PageData:
 
 
 def _timestamp(at: datetime) -> str:
+    """Format a time, which must already be in UTC, as an API timestamp in whole seconds."""
     return at.strftime("%Y-%m-%dT%H:%M:%SZ")

@@ -24,7 +24,10 @@ PAGE_BYTES: Final = 2_000_000
 
 
 async def run(ctx: PageContext) -> Mapping[str, object]:
-    """Load a run. The `top` parameter pins an open page to the attempt whose output it shows."""
+    """Load the run page's data: details, timeline, worker contact and typical duration.
+
+    The `top` parameter pins an open page to the attempt whose output it shows.
+    """
     fetched, workers = await asyncio.gather(ctx.read(api.run(ctx.params["id"])), ctx.read(api.workers()))
     details = fetched.value
     if details is None:

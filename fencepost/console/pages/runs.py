@@ -64,7 +64,7 @@ async def _load_rows(ctx: PageContext, call: Read[list[RunOrRange]]) -> Fetched[
 
 
 async def _count_newer(ctx: PageContext, call: Read[list[RunOrRange]], top: str, is_newest: bool) -> int:  # noqa: FBT001 -- one call
-    """Count the rows since the page was opened at `top`, up to `NEWER`."""
+    """Fetch the number of rows after `top`, up to `NEWER`; 0 on the first load or unless `is_newest`."""
     if not is_newest or "top" not in ctx.params:
         return 0
     since = (ctx.now.fromisoformat(top) + timedelta(seconds=1)).strftime("%Y-%m-%dT%H:%M:%SZ")

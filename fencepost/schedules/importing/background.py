@@ -33,5 +33,5 @@ def in_foreground(line: str, shell: str, review: Review) -> str:
 
 
 def _mask(line: str) -> str:
-    """Blank out quoted text, comments and other parts matched by `_INERT`, preserving offsets."""
+    """Replace comments with spaces, and quoted text and other `_INERT` matches with `_`, preserving offsets."""
     return _INERT.sub(lambda text: (" " if text["comment"] else "_") * len(text[0]), line)

@@ -20,6 +20,8 @@ _WINDOWS_1252: Final = {_MARKED + byte: bytes([byte]).decode("cp1252", "replace"
 def decode(raw: bytes, encoding: str | None = None) -> str:
     """Return text with Unix line endings and no byte order mark.
 
+    Without `encoding`, reads UTF-16 if it has a BOM, else UTF-8, marking invalid bytes for `guess_legacy_bytes`.
+
     Raises:
         Mistake: the encoding is unknown or does not match the data.
     """

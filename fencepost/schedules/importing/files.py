@@ -65,6 +65,7 @@ class _Reader:
     """Reads files against one shared size limit."""
 
     def __init__(self, encoding: str | None) -> None:
+        """Start the count of bytes read at 0. An `encoding` of None is detected for each file."""
         self._encoding, self._total = encoding, 0
 
     def read(self, path: Path) -> str:

@@ -18,6 +18,8 @@ _ANY: Final = frozenset({"*", "*/1"})
 def timing(text: str, timezone: str, field_count: int, review: Review) -> dict[str, Any]:
     """Return the trigger fields of a `ScheduleBody`. Times in a DST gap are skipped; those in a fold run twice.
 
+    An invalid expression blocks the job in `review` and gives a placeholder `cron`.
+
     Args:
         text: a cron expression or a name such as `@daily`, optionally preceded by `TZ=ZONE`.
         timezone: applies if the text has no zone.

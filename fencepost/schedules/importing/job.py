@@ -68,7 +68,7 @@ class Defaults:
     pods: bool = False
 
     def __post_init__(self) -> None:
-        """Reject options that would invalidate every job."""
+        """Raise Mistake for an invalid pool name or time zone, which would invalidate every job."""
         if NAME.fullmatch(self.pool) is None:
             raise Mistake(f"--pool: invalid name {quoted(self.pool)}: {NAME_FORM}")
         try:

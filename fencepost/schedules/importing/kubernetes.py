@@ -139,6 +139,7 @@ class _Translator:
     """Builds the schedule of one CronJob."""
 
     def __init__(self, cronjob: _CronJob, defaults: Defaults, review: Review) -> None:
+        """Choose the namespace, preferring the option, and the time zone, preferring the manifest."""
         self._name, self._spec, self._job = cronjob.metadata.name, cronjob.spec, cronjob.spec.job_template.spec
         self._namespace = defaults.namespace or cronjob.metadata.namespace or "default"
         self._kubernetes_namespace = cronjob.metadata.namespace
@@ -223,7 +224,10 @@ class _Translator:
         return PLACEHOLDER
 
     def _expand(self, word: str, env: Mapping[str, Value]) -> str:
-        """Expand `$(NAME)` and `$$` as the kubelet does. A reference to a secret blocks the job."""
+        """Expand `$(NAME)` and `$$` as the kubelet does. A reference to a secret blocks the job.
+
+        Unknown names are kept. Expanded characters count toward the job's limit, beyond which it raises Mistake.
+        """
 
         def replace(match: re.Match[str]) -> str:
             """Expand `$$` or `$(NAME)` within the size limit; keep unknown names, and block the job on a secret."""

@@ -37,7 +37,10 @@ _INTERVALS: Final = ("OnUnitActiveSec", "OnUnitInactiveSec")
 
 
 def jobs(source: Source, defaults: Defaults) -> Iterator[Job | Rejected]:
-    """Translate each timer in unit files or `systemctl cat` output."""
+    """Translate each timer in unit files or `systemctl cat` output.
+
+    Yields `Rejected` for an untranslatable timer. Raises Mistake if there are no timers, or too many.
+    """
     files = source.files if source.timers else split_listing("\n".join(source.files.values()))
     units = UnitFiles(files, source.aliases)
     names = _instantiate([*source.timers] or units.timers(), units, defaults.instances)

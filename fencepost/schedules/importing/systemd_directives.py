@@ -51,7 +51,7 @@ _ADVICE: Final = {
 
 
 def review_directives(unit: Unit, sections: Collection[str], own_units: Collection[str], review: Review) -> None:
-    """Report every directive that is neither translated nor harmless.
+    """Add a note or blocker to `review` for every directive that is neither translated nor harmless.
 
     Args:
         sections: which of `Timer` and `Service` are translated from this unit.
@@ -95,6 +95,7 @@ def _lost_safeguard(unit: Unit, key: str, value: str) -> str | None:
 
 
 def _uses_temporary_path(unit: Unit) -> bool:
+    """Return whether any [Service] value, even an overridden one, matches `_TEMPORARY_PATH`."""
     return any(section == "Service" and _TEMPORARY_PATH.search(value) for section, _, value in unit.settings)
 
 

@@ -59,7 +59,10 @@ class ServiceTranslator:
     """Builds the command of one service: plain argv where possible, otherwise a shell script."""
 
     def __init__(self, service: Unit, review: Review, *, system: bool | None) -> None:
-        """Expand the service's user and environment. `system` is False for a user unit and None if unknown."""
+        """Expand the service's user and environment. `system` is False for a user unit and None if unknown.
+
+        Problems with either are added to `review`.
+        """
         self._service, self._review, self._system = service, review, system
         self._expand = Specifiers(service, review, system=system).expand
         self._env_files = [self._expand(each) for each in service.values("Service", "EnvironmentFile")]
@@ -87,7 +90,7 @@ class ServiceTranslator:
         )
 
     def _value(self, *keys: str) -> str:
-        """Look up a setting in the unit's [Service] section."""
+        """Return the last effective [Service] value of any of the keys, unexpanded; "" if there is none."""
         return self._service.value("Service", *keys)
 
     def _matching(self, key: str, pattern: str) -> str:
@@ -159,6 +162,8 @@ class ServiceTranslator:
     def _argv(self, setup: list[str]) -> tuple[str, ...]:
         """Return a single plain command as is, or else a `/bin/sh` script that runs `setup` and every step.
 
+        Caveats about the steps, environment files and redirections are added to the review.
+
         Raises Untranslatable if the service has no commands.
         """
         steps, loads, redirections = list(self._steps()), list(self._env_file_loads()), self._redirections()
@@ -178,7 +183,10 @@ class ServiceTranslator:
         return ("/bin/sh", "-ec", "; ".join(script))
 
     def _steps(self) -> Iterator[_Step]:
-        """Yield the commands of ExecStartPre=, ExecStart= and ExecStartPost=, in that order."""
+        """Yield the commands of ExecStartPre=, ExecStart= and ExecStartPost=, in that order.
+
+        Their specifiers and variables are expanded, which may add notes and blockers to the review.
+        """
         for key in ("ExecStartPre", "ExecStart", "ExecStartPost"):
             for line in self._service.values("Service", key):
                 for is_separator, words in groupby(split_words(line), lambda word: word == ";"):
@@ -202,7 +210,10 @@ class ServiceTranslator:
         return _Step(words, may_fail="-" in prefix)
 
     def _substitute(self, word: str) -> list[str | _SplitVariable]:
-        """Expand variables: `${NAME}` within a word, and a word `$NAME` to any number of words."""
+        """Expand variables: `${NAME}` within a word, and a word `$NAME` to any number of words.
+
+        An unset variable is kept and blocks the job. A `$NAME` known only at run time becomes a `_SplitVariable`.
+        """
         if word.startswith("$") and not word.startswith(("${", "$$")):
             value = self._variable(word[1:])
             if value is None:
@@ -210,14 +221,17 @@ class ServiceTranslator:
             return [_SplitVariable(word[1:])] if is_deferred(value) else [*split_variable(value)]
 
         def replace(match: re.Match[str]) -> str:
-            """Return the expansion of a variable reference or escape, or its original text if unresolved."""
+            """Return the expansion of a variable reference or escape; an unset variable is kept and blocks the job."""
             value = match[1] if match[2] is None else self._variable(match[2])
             return match[0] if value is None else value
 
         return [_REFERENCE.sub(replace, word)]
 
     def _variable(self, name: str) -> str | None:
-        """Return a variable's value or a run-time reference; if it is unset, block the job and return None."""
+        """Return a variable's value or a run-time reference; if it is unset, block the job and return None.
+
+        A value counts toward the job's limit on expanded characters.
+        """
         if name in self._env and not self._env_files:
             self._count_expansion(len(self._env[name]))
             return self._env[name]

@@ -108,7 +108,7 @@ def _is_weekdays(word: str) -> bool:
 
 
 def _weekdays(word: str) -> str:
-    """Translate weekdays to a cron field."""
+    """Translate weekdays to a cron field; raise Untranslatable for a range that wraps past Sunday."""
     found = (_DAYS_OF_WEEK.fullmatch(item) for item in word.lower().removesuffix(",").split(","))
     ranges = [(each[1][:3], (each[2] or each[1])[:3]) for each in found if each]
     if any(_WEEK.index(first) > _WEEK.index(last) for first, last in ranges):
@@ -117,7 +117,7 @@ def _weekdays(word: str) -> str:
 
 
 def _cron_field(text: str) -> str:
-    """Translate a numeric component to a cron field."""
+    """Translate `*` or a list of numbers, ranges and steps to a cron field; otherwise raise Untranslatable."""
     if text == "*":
         return text
     found = [_ITEM.fullmatch(item) for item in text.split(",")]

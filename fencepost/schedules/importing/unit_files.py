@@ -62,7 +62,7 @@ class UnitFiles:
     """An index of unit files and drop-ins. The first of several unit files with the same name wins."""
 
     def __init__(self, files: Mapping[str, str], aliases: Mapping[str, list[str]]) -> None:
-        """Parse the files, which are keyed by path."""
+        """Parse the files, keyed by path, into units and drop-ins. The first unit of each name wins."""
         self._units: dict[str, Unit] = {}
         self._drop_ins: dict[str, list[tuple[PurePosixPath, list[Setting]]]] = defaultdict(list)
         self._aliases = aliases
@@ -88,7 +88,10 @@ class UnitFiles:
         return [alias for alias in aliases if alias in self._drop_ins]
 
     def load(self, name: str) -> Unit | None:
-        """Return the merged unit, or None if it has no file. Raises `Untranslatable` if it is masked or misnamed."""
+        """Return the merged unit, or None if it has no file. Raises `Untranslatable` if it is masked or misnamed.
+
+        An instance falls back to its template. Merged directives count toward a limit, beyond which it raises Mistake.
+        """
         if name and not unit_names.is_valid(name):
             raise Untranslatable(f"invalid unit name {name!r}")
         unit = self._units.get(name) or self._units.get(unit_names.template_of(name))

@@ -42,5 +42,5 @@ def search_path(directory: str) -> list[str]:
 
 
 def precedence(directory: str) -> int:
-    """Return the position of a directory in the search path; lower wins."""
+    """Return the position of a directory in the system search path, or 0 if it is not there; lower wins."""
     return next((i for i, each in enumerate(_SYSTEM_PATH) if directory.endswith(each)), 0)

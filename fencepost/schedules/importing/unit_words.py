@@ -49,7 +49,7 @@ _DIRECTORIES: Final = {
 
 
 def deferred(expression: str) -> str:
-    """Mark a shell expression for evaluation when the job runs."""
+    """Wrap a shell expression in NUL characters, which marks it for evaluation when the job runs."""
     return f"\0{expression}\0"
 
 

@@ -46,7 +46,7 @@ class Output:
 
     @property
     def summary(self) -> str:
-        """The counts, for standard error."""
+        """One line with the numbers of jobs imported, imported with notes, and commented out."""
         total = self.active + self.commented
         return f"imported {self.active} of {total} jobs ({self.noted} with notes); {self.commented} commented out"
 
@@ -128,7 +128,10 @@ def _review_encoding(job: Job) -> Job:
 
 
 def _render_job(job: Job, names: "_Names", now_ms: int, defaults: Defaults) -> str:
-    """Reserve a job's name, complete its review and return its TOML, commented out if the job is blocked."""
+    """Reserve a job's name, complete its review and return its TOML, commented out if the job is blocked.
+
+    An unblocked job is added to `names.active`, so that later jobs can depend on it.
+    """
     source, review = job.schedule, job.review
     after = source.after and names.active.get((source.namespace, source.after))
     if source.after and not after:
@@ -175,7 +178,7 @@ def _comment(*lines: str) -> str:
 
 
 def _valid_name(name: str) -> str:
-    """Return the closest valid schedule name."""
+    """Lower-case and truncate a name, dropping accents and replacing invalid text with `-`; "job" if empty."""
     bare = "".join(each for each in unicodedata.normalize("NFKD", name) if not unicodedata.combining(each))
     return re.sub(r"[^a-z0-9._-]+", "-", bare.lower())[:MAX_NAME_CHARS].strip("._-") or "job"
 
@@ -198,7 +201,7 @@ class _Names:
         self.active: dict[tuple[str, str], str] = {}
 
     def assign(self, job: Job) -> str:
-        """Reserve a name, and explain any suffix in the job's notes."""
+        """Reserve and return a name unique in the job's namespace, noting a hash or number suffix in its review."""
         namespace, base = job.schedule.namespace, _valid_name(job.schedule.name)
         if job.schedule.cron == PLACEHOLDER and self._uses[namespace, base]:
             base = f"{base[: MAX_NAME_CHARS - DIGEST_CHARS]}-draft"  # an @reboot twin must not rename the active job

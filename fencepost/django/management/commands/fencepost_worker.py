@@ -20,7 +20,7 @@ class Command(BaseCommand):
     help = "Run this project's Fencepost tasks. SIGTERM or Ctrl-C waits for running tasks, then exits."
 
     def add_arguments(self, parser: ArgumentParser) -> None:
-        """Declare the options."""
+        """Add the required `--config` and the optional `--hand-over`."""
         parser.add_argument(
             "--config", type=Path, required=True, metavar="FILE", help="worker configuration (worker.toml)"
         )
@@ -29,7 +29,10 @@ class Command(BaseCommand):
         )
 
     def handle(self, *_: object, config: Path | str, hand_over: bool, **__: object) -> None:
-        """Close the database connections, then run a worker that serves only tasks until it is stopped."""
+        """Close the database connections, then run a worker that serves only tasks until it is stopped.
+
+        Raises CommandError off Linux, without tasks, for an invalid configuration, or if the worker fails.
+        """
         if platform.system() != "Linux":
             raise CommandError(f"Fencepost workers need Linux, and this is {platform.system()}")
         if not registered():
