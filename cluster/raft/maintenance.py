@@ -242,8 +242,8 @@ class Maintenance:
         may_copy = self._disk_space.has(path.stat().st_size + wal.size(path)) if lagging else True
         self._sender.lead(lagging, matched, saved, last, may_copy=may_copy)
         self._sender.pieces(lambda peer, piece: self._post(peer, self._voter.term, piece))
-        if self._sender.altered is not None:
-            self._trust.mark_corrupt(self._sender.altered)
+        if (corruption := self._sender.take_corruption()) is not None:
+            self._trust.mark_corrupt(corruption)
 
     def _wal_checkpoint_due(self) -> bool:
         """Return whether enough entries or WAL bytes have accumulated, and the disk has space to copy them."""

@@ -5,6 +5,7 @@ import sqlite3
 import zlib
 from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import Executor, Future
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -49,11 +50,7 @@ class _Backoff:
 
 
 class SnapshotSender:
-    """A leader's snapshot transfers.
-
-    Attributes:
-        altered: the error message if the latest copy revealed corruption.
-    """
+    """A leader's snapshot transfers."""
 
     def __init__(self, source: Path, clock: Clock, executor: Executor, bounds: Bounds) -> None:
         """Start with no transfers, and delete any snapshot left by the previous process."""
@@ -65,7 +62,7 @@ class SnapshotSender:
         self._job: Future[Copy] | None = None
         self._copy: Copy | None = None
         self._pin = 0
-        self.altered: str | None = None
+        self._corruption: str | None = None
         self._not_before_mono_s = float("-inf")
         self._target.unlink(missing_ok=True)
 
@@ -192,6 +189,11 @@ class SnapshotSender:
         self._transfers.pop(name, None)
         self._backoffs.pop(name, None)
 
+    def take_corruption(self) -> str | None:
+        """Return and clear the error of a copy that revealed corruption, so that it does not outlast the repair."""
+        found, self._corruption = self._corruption, None
+        return found
+
     def stop(self) -> None:
         """Abort all transfers, reset their backoff and delete the snapshot file."""
         self._collect()
@@ -200,14 +202,14 @@ class SnapshotSender:
         self._delete_copy()
 
     def _collect(self) -> None:
-        """Adopt a finished background copy; if it failed, abort transfers and record any corruption in `altered`."""
+        """Adopt a finished background copy; if it failed, abort transfers and record any corruption."""
         if self._job is None or not self._job.done():
             return
-        job, self._job, self.altered = self._job, None, None
+        job, self._job, self._corruption = self._job, None, None
         try:
             self._copy = job.result()
         except CorruptDatabase as error:
-            self.altered = str(error)
+            self._corruption = str(error)
             self._failed(error)
         except (sqlite3.Error, OSError) as error:
             self._failed(error)
@@ -219,12 +221,18 @@ class SnapshotSender:
         """Log the error, abort all transfers, delete the copy and retry later: a full disk must not stop a leader."""
         _log.warning("snapshot failed", error=str(error))
         self._transfers.clear()
-        self._delete_copy()
+        self._copy = None
+        with suppress(OSError):
+            self._delete_file()  # a partial copy would keep the disk full
         self._not_before_mono_s = self._now_s() + self._bounds.stall_s
 
     def _delete_copy(self) -> None:
-        """Delete the finished snapshot file, if there is one; a large file is freed in the background."""
+        """Delete the finished snapshot file, if there is one."""
         if self._copy is not None:
             self._copy = None
-            with freeing_in_background(self._target, self._executor):
-                self._target.unlink(missing_ok=True)
+            self._delete_file()
+
+    def _delete_file(self) -> None:
+        """Unlink the snapshot file if it exists; a large file is freed in the background."""
+        with freeing_in_background(self._target, self._executor):
+            self._target.unlink(missing_ok=True)

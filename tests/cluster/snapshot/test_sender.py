@@ -25,6 +25,7 @@ class Office:
 
     def _make(self, _: Path, target: Path) -> Copy:
         if self.fails:
+            target.write_bytes(b"partial")
             raise OSError(28, "No space left on device")
         self.copies += 1
         target.write_bytes(bytes(45))
@@ -188,9 +189,10 @@ def test_a_voter_that_rests_keeps_nobody_else_waiting(office: Office) -> None:
     assert {name for name, _ in office.copied("node2", "node3")} == {"node3"}
 
 
-def test_a_copy_that_cannot_be_written_is_tried_later(office: Office) -> None:
+def test_a_copy_that_cannot_be_written_is_tried_later(office: Office, tmp_path: Path) -> None:
     office.fails = True
     assert office.copied("node2") == []
+    assert list(tmp_path.iterdir()) == []
     assert (office.sending.pin, office.executor.waiting) == (None, 0)
     office.fails = False
     office.clock.mono += 5.0
@@ -218,5 +220,6 @@ def test_a_leader_whose_bytes_have_changed_sends_nothing_and_says_why(tmp_path: 
     for _ in range(2):
         sending.lead(["node2"], {"node2": 0}, 1, 1, may_copy=True)
         executor.run_all()
-    assert "failed checksum verification" in str(sending.altered)
+    assert "failed checksum verification" in str(sending.take_corruption())
+    assert sending.take_corruption() is None, "a repaired voter can lead again"
     assert sending.pin is None
