@@ -141,8 +141,7 @@ def _timing(job: _Job, timezone: str, review: Review) -> dict[str, Any]:
     """Translate the job's schedule into trigger fields, adding notes and blockers to `review`."""
     text = "0 * * * * *" if job.schedule == "@minutely" else job.schedule
     if text == "@manually":
-        review.block("@manually has no equivalent; set `cron` and shadow = true, and start it with `fencepost trigger`")
-        return {"cron": PLACEHOLDER}
+        return {"manual": True}
     if text.startswith("@at "):
         return {"at": text.removeprefix("@at ").strip()}
     if not text.startswith("@"):

@@ -157,7 +157,7 @@ def _validation_error(schedule: ScheduleBody, now_ms: int) -> str | None:
     """Return why a voter would reject a schedule, or that it has no future occurrence; None if it is usable."""
     try:
         spec = spec_of(msgspec.convert(msgspec.to_builtins(schedule), ScheduleBody), Calendars(), "")
-        if schedule.after is not None:
+        if schedule.after is not None or schedule.manual:
             return None
         when = timing_of(spec, now_ms, now_ms)
         check_timing(when, now_ms)

@@ -102,7 +102,6 @@ def test_shell_executor(tmp_path: Path) -> None:
         ({"disabled": True}, "is disabled"),
         ({"ephemeral": True}, "after its first success"),
         ({"parent_job": "first", "schedule": ""}, "runs after first, which is missing"),
-        ({"schedule": "@manually"}, "@manually"),
         ({"schedule": "@at 2020-01-01T00:00:00Z"}, "no future occurrence"),
         ({"executor": "kafka"}, "executor 'kafka'"),
         ({"config": {"command": "a && b"}}, "without a shell"),
@@ -180,3 +179,7 @@ def test_http_executor(tmp_path: Path, method: str, body: str, expects: str) -> 
 )
 def test_commands_split_at_whitespace_only(tmp_path, command, argv):
     assert job(tmp_path, config={"command": command}).only().command.argv == argv
+
+
+def test_a_manual_job_becomes_a_manual_schedule(tmp_path):
+    assert job(tmp_path, schedule="@manually", timezone="Europe/Berlin").schedules["one"].manual
