@@ -10,6 +10,7 @@ from aiohttp import web
 
 from fencepost.client.aio import async_client
 from fencepost.cluster.http.listener import bound
+from fencepost.config.address import bracketed
 from fencepost.config.console_file import ConsoleConfig
 from fencepost.console.api_proxy import api_proxy
 from fencepost.console.links import SignInLinks
@@ -73,4 +74,4 @@ async def _serve(config: ConsoleConfig) -> None:
 
 def address(config: ConsoleConfig, port: int) -> str:
     """Return the console's URL on this host."""
-    return f"{'http' if config.tls is None else 'https'}://{config.listen.host}:{port}/"
+    return f"{'http' if config.tls is None else 'https'}://{bracketed(config.listen.host)}:{port}/"
