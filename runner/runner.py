@@ -165,10 +165,10 @@ class Runner:
         is_early = served_s < FRESH_POLLS * self._timing.poll_s  # some may not have polled this owner yet
         return None if is_early and found is not None and not found.refused else found
 
-    def upcoming(self, until_ms: int, most: int) -> list[str]:
-        """Return the IDs of up to `most` schedules that fire by `until_ms`; empty on a non-owner."""
+    def upcoming(self, until_ms: int, most: int, namespaces: Collection[str] | None) -> list[str]:
+        """Return the IDs of up to `most` schedules in `namespaces` that fire by `until_ms`; empty on a non-owner."""
         owned = self._loop.owned
-        return [] if owned is None else owned.fire_times.soonest(until_ms, most)
+        return [] if owned is None else owned.fire_times.soonest(until_ms, most, namespaces)
 
     def overloaded(self) -> Mapping[str, int]:
         """Return the overloaded namespaces, each with the Unix milliseconds when it fell behind; none on a non-owner."""

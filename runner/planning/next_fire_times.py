@@ -87,9 +87,10 @@ class NextFireTimes:
         """Return the namespaces that need planning by `until_ms`, and from when; least recently served first."""
         return {name: timers.heap[0][0] for name, timers in self._timers.items() if timers.heap[0][0] <= until_ms}
 
-    def soonest(self, until_ms: int, most: int) -> list[str]:
-        """Return up to `most` schedules that need planning by `until_ms`, earliest first."""
-        entries = merge(*(self._timers[name].expiring(until_ms) for name in self.due_namespaces(until_ms)))
+    def soonest(self, until_ms: int, most: int, namespaces: Collection[str] | None) -> list[str]:
+        """Return up to `most` schedules in `namespaces` (None for all) due by `until_ms`, earliest first."""
+        names = [name for name in self.due_namespaces(until_ms) if namespaces is None or name in namespaces]
+        entries = merge(*(self._timers[name].expiring(until_ms) for name in names))
         return [schedule_id for _, schedule_id in islice(entries, most)]
 
     def queue_all(self, namespaces: Mapping[str, str]) -> None:

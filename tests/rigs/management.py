@@ -224,7 +224,7 @@ class FakeOwner:
     def call_trouble(self, *_: object, **__: object) -> None:
         return None
 
-    def upcoming(self, until_ms: int, most: int) -> list[str]:
+    def upcoming(self, until_ms: int, most: int, _namespaces) -> list[str]:
         return [schedule_id for at_ms, schedule_id in self.soonest if at_ms <= until_ms][:most]
 
     def overloaded(self) -> dict[str, int]:

@@ -145,8 +145,8 @@ class Owner(Protocol):
         """
         ...
 
-    def upcoming(self, until_ms: int, most: int) -> Sequence[str]:
-        """Return the ids of the schedules due by `until_ms`, soonest first."""
+    def upcoming(self, until_ms: int, most: int, namespaces: Collection[str] | None) -> Sequence[str]:
+        """Return the ids of the schedules in `namespaces` (None for all) due by `until_ms`, soonest first."""
         ...
 
     def overloaded(self) -> Mapping[str, int]:

@@ -285,3 +285,11 @@ def test_no_commit_of_a_plan_makes_anything_be_reckoned_again(looks: list[None])
 
 def _planned(one: Voter) -> list[Run]:
     return [row for row in one.runs() if isinstance(row, Run) and row.trigger_id is None]
+
+
+def test_hidden_namespaces_do_not_use_up_the_limit_of_upcoming_schedules():
+    fire_times = NextFireTimes()
+    for name, at_ms in (("hidden", 1), ("own", 2)):
+        fire_times.reach(name, due_schedules.NextFireTime(name, True, 1, 0, at_ms))
+    assert fire_times.soonest(10, 1, None) == ["hidden"]
+    assert fire_times.soonest(10, 1, {"own"}) == ["own"]

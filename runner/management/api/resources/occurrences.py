@@ -74,7 +74,8 @@ def get_upcoming(request: Request) -> ParsedRequest:
 
     async def answer(voter: Voter) -> Read:
         """Ask the owner which schedules are due soonest, and return the read that describes them."""
-        soonest = voter.owner.upcoming(LATEST_INSTANT_MS if until_ms is None else until_ms, limit)
+        last_ms = LATEST_INSTANT_MS if until_ms is None else until_ms
+        soonest = voter.owner.upcoming(last_ms, limit, request.principal.namespaces)
         return Read(partial(upcoming, principal=request.principal, schedule_ids=soonest), of_calls=True, of_clock=True)
 
     return OwnerRequest(answer)
