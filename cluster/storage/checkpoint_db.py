@@ -219,7 +219,11 @@ class CheckpointStore:
         self.configuration = configuration.read_configuration(self._db, self._identity)
 
     def _create(self, void_at: tuple[int, int] | None) -> None:
-        """Create all tables in one transaction: a crash leaves an empty file, which the next start fills."""
+        """Create all tables in one transaction, then record their page checksums.
+
+        With `void_at`, a log index and term, mark them as a placeholder that a snapshot must fill.
+        A crash before the commit leaves an empty file, which the next start fills.
+        """
         self._db.execute("BEGIN IMMEDIATE")
         checkpoint_db_schema.create(self._db, self._identity)
         self._machine.create(self._db)

@@ -110,7 +110,10 @@ class PageChecksums:
         return not kept or _matches_any_commit(found, *kept)
 
     def record_commits(self) -> None:
-        """Record the checksums of commits added to the WAL since the last call. May raise `OSError`."""
+        """Merge the checksums of new WAL commits into memory, and append them to the checksum file if it exists.
+
+        They are not durable until `sync`. May raise `OSError`.
+        """
         records = []
         for commit in self._commits():
             self._apply_commit(commit)

@@ -77,9 +77,10 @@ class Keeper:
     """The main loop of one keeper process."""
 
     def __init__(self, sock: socket.socket, file: int, limits: Limits, reset_signals: list[int]) -> None:
-        """Rename this process, make it a subreaper, and install its start timer and child and stop signal handlers.
+        """Rename this process, try to make it a subreaper, and create its start timer, unarmed.
 
-        The keeper ignores the signals in `reset_signals`; commands get their default handling.
+        Installs signal handlers and a wakeup pipe. The process must already ignore `reset_signals`; commands get their
+        default handling.
         """
         libc = ctypes.CDLL(None)
         libc.prctl(_PR_SET_NAME, b"fencepost-keep", 0, 0, 0)

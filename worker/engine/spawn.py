@@ -93,7 +93,7 @@ def _fork_and_exec(job: Job, path: str, output: tuple[int, int], reset_signals: 
 
 
 def _exec_command(job: Job, path: str, output: tuple[int, int], reset_signals: Iterable[int]) -> None:
-    """In the forked child, apply the job's limits and user, then exec. Never returns normally.
+    """In the forked child, apply the job's limits, umask, user and user environment, then exec. Never returns normally.
 
     Also starts a session, redirects output, resets signals and arms a timer that kills the child if exec is late.
     """

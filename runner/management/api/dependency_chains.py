@@ -72,7 +72,10 @@ class Chains:
         return self._held[row.schedule_id]
 
     def _worker_problem(self, spec: ScheduleSpec) -> CallTrouble | None:
-        """Return why workers cannot run a schedule's target, or None. Cached, because the check visits every worker."""
+        """Return why workers cannot run a schedule's default target, or None.
+
+        Returns None without checking if a parameter has no default. Cached, because the check visits every worker.
+        """
         if has_required_params(spec):
             return None
         call = (default_target(spec), spec.pool, spec.namespace)
