@@ -59,10 +59,16 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     items.sort(key=lambda item: item.get_closest_marker("processes") is None)
 
 
+def pytest_collection() -> None:
+    """Suspend garbage collection, which finds little while modules are imported, until the first test."""
+    gc.disable()
+
+
 def pytest_collection_finish() -> None:
     """Keep the collected tests and their modules out of every later garbage collection."""
     gc.collect()
     gc.freeze()
+    gc.enable()
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -57,6 +57,7 @@ STORIES = {"plain": plain, "refused": refused, "cancelled": cancelled, "late": l
 
 
 @pytest.mark.parametrize("story", STORIES)
+@pytest.mark.slow
 def test_killed_at_every_place(story: str, folder: Path) -> None:
     loop = VirtualLoop()
     count = len(places(loop, World(loop, folder / "whole"), STORIES[story]))

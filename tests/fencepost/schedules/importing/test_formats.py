@@ -63,6 +63,7 @@ def written(folder: Path, capsys: pytest.CaptureFixture[str], *words: str) -> st
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("ends", ["\n", "\r\n"])
 @pytest.mark.parametrize("form", TEXTS)
+@pytest.mark.slow
 def test_format_is_detected_in_any_unicode_encoding(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], form: str, ends: str, encoding: str
 ) -> None:
