@@ -45,15 +45,19 @@ def isolated_logging(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     structlog.reset_defaults()
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Run the deployment tests in one process, because they share `build/` and `dist/`.
+
+    xdist reads the groups before this file's `pytest_collection_modifyitems` runs.
+    """
+    if item.path.parent.name == "deploy" and not item.get_closest_marker("xdist_group"):
+        item.add_marker(pytest.mark.xdist_group("packages"))
+
+
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Mark tests with real processes as slow, and start them first so that they do not run alone at the end.
-
-    Deployment tests share `build/` and `dist/`, so they form one group, which runs in a single process.
-    """
+    """Mark tests with real processes as slow, and start them first so that they do not run alone at the end."""
     for item in items:
-        if item.path.parent.name == "deploy" and not item.get_closest_marker("xdist_group"):
-            item.add_marker(pytest.mark.xdist_group("packages"))
         if item.get_closest_marker("processes") and not item.get_closest_marker("smoke"):
             item.add_marker("slow")
     items.sort(key=lambda item: item.get_closest_marker("processes") is None)
