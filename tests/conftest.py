@@ -9,10 +9,12 @@ from collections.abc import Iterator
 import pytest
 import structlog
 from hypothesis import settings
+from xdist.scheduler import LoadScopeScheduling
 
 settings.register_profile("repeatable", deadline=None, derandomize=True)
 settings.load_profile("repeatable")
 
+SINGLE_PROCESS = ("tests/deploy/", "tests/worker/pods/")  # they share build/ and dist/, or an API server
 CALLER_VARIABLES = (
     *("FENCEPOST_CONFIG", "NOTIFY_SOCKET", "COLUMNS", "LINES"),
     *("NO_COLOR", "FORCE_COLOR", "PYTHON_COLORS", "COLORTERM", "TTY_COMPATIBLE", "TTY_INTERACTIVE"),
@@ -45,13 +47,16 @@ def isolated_logging(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     structlog.reset_defaults()
 
 
-def pytest_itemcollected(item: pytest.Item) -> None:
-    """Run the deployment tests in one process, because they share `build/` and `dist/`.
+class DirectoryGroups(LoadScopeScheduling):
+    """Keeps each of `SINGLE_PROCESS` in one process. xdist 3.8 ignores `xdist_group` marks under pytest 9.2."""
 
-    xdist reads the groups before this file's `pytest_collection_modifyitems` runs.
-    """
-    if item.path.parent.name == "deploy" and not item.get_closest_marker("xdist_group"):
-        item.add_marker(pytest.mark.xdist_group("packages"))
+    def _split_scope(self, nodeid):
+        return next(filter(nodeid.startswith, SINGLE_PROCESS), nodeid)
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config, log):
+    return DirectoryGroups(config, log) if config.getvalue("dist") == "loadgroup" else None
 
 
 @pytest.hookimpl(tryfirst=True)

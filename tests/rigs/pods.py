@@ -22,7 +22,7 @@ from tests.rigs.kubelet import Kubelet
 from tests.rigs.processes import HANG_S, Cluster
 from tests.rigs.worker import claim
 
-MARKS = [pytest.mark.host, pytest.mark.xdist_group("kubernetes")]  # one process, to share its API server
+MARKS = [pytest.mark.host]
 KEY = ("r1", 1)
 
 
