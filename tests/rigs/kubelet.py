@@ -92,6 +92,7 @@ class Kubelet:
         self.missing_images = set()
         self.partitioned = False
         self._pods = {}
+        self._starting = threading.Lock()  # a process can act before Popen has returned it
         self._events = queue.SimpleQueue()
         self._closed = threading.Event()
         self._watch_socket = None
@@ -131,7 +132,8 @@ class Kubelet:
 
     def state(self, name):
         """Return the record of the latest pod with this name."""
-        return [state for state in self._pods.copy().values() if state.pod["metadata"]["name"] == name][-1]
+        with self._starting:
+            return [state for state in self._pods.copy().values() if state.pod["metadata"]["name"] == name][-1]
 
     def log_file(self, state, container):
         """Return the path of a container's combined output."""
@@ -241,7 +243,8 @@ class Kubelet:
                 waiting = {"reason": "ImagePullBackOff", "message": f'Back-off pulling image "{container["image"]}"'}
                 state.states[container["name"]] = {"waiting": waiting}
             else:
-                state.states[container["name"]] = self._start(state, container)
+                with self._starting:
+                    state.states[container["name"]] = self._start(state, container)
 
     def _start(self, state, container):
         """Record a start, spawn the container's command (`true` if it has none) and return its container state."""
