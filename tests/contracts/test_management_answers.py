@@ -234,6 +234,8 @@ async def changes(at: Rig, night: Night) -> None:
     runs = night.runs
     await at.ask(200, "POST /v1/apply?dry_run=true", BODIES["/v1/apply"])
     await at.ask(200, "POST /v1/apply", BODIES["/v1/apply"])
+    manual = {"name": "export", "manual": True, "params": {"days": {"default": 7}}, "command": {"argv": ["true"]}}
+    await at.ask(200, "POST /v1/apply", {"schedules": [PING | manual]})
     await at.ask(200, "GET /v1/schedules?recent=5")
     await at.ask(200, "GET /v1/schedules/count")
     await at.ask(422, "POST /v1/apply", {"schedules": [BODIES["/v1/apply"]["schedules"][0] | {"pool": "none"}]})
