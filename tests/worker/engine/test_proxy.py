@@ -86,6 +86,9 @@ def destination(tmp_path, monkeypatch):
         async with await asyncio.start_server(accept, "127.0.0.1", 0, ssl=context) as listener:
             server.port = listener.sockets[0].getsockname()[1]
             yield server, peers
+        for transport in list(asyncio.get_running_loop()._transports.values()):
+            transport.abort()  # a TLS shutdown through the proxy could outlast the loop
+        await asyncio.sleep(0)
 
     return serve
 
