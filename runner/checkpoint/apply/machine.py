@@ -172,7 +172,7 @@ def _apply_op(commit: Commit, op: Op) -> OpResult:
         result = _ORDINARY[type(op)](commit, op)
     else:
         commit.asked = op.operation  # type: ignore[union-attr]  # each has one
-        result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or change(commit, op))  # type: ignore[union-attr]
+        result = idempotency.apply_once(commit, op.operation, lambda: _check_scope(commit, op) or change(commit, op))  # type: ignore[union-attr]  # every change has `operation`
         commit.asked = None
         if type(op) is SubmitJob and result.reason in {"key_before_restore", "key_too_old"}:
             result = jobs.answer_stale_submission(commit, op)
