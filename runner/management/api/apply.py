@@ -220,13 +220,16 @@ def _prepare(db: sqlite3.Connection, what: Definitions, calls: Calls, now_ms: in
 def _check_past(
     db: sqlite3.Connection, what: Definitions, rows: Sequence[Schedule | None], now_ms: int
 ) -> tuple[list[str], OpResult | None]:
-    """Return a warning for each past `at` that would be due immediately, and the refusal if one repeats a run."""
+    """Return a warning for each schedule with a new past `at`, and the refusal if one repeats a run."""
     head, warnings, repeated = queries.head(db), list[str](), None
     head = replace(head, now_ms=max(head.now_ms, now_ms))
     for spec, row in zip(what.schedules, rows, strict=True):
         if past := first_watermark.past_instants(spec, row, head):
             times = instant_text(past[0]) + (f" (and {len(past) - 1} more)" if past[1:] else "")
-            warnings.append(f"{spec.namespace}/{spec.name}: at {times} is in the past, so it is due immediately")
+            effect = "so it is due immediately"
+            if row is not None and row.deleted_ms is None and not row.enabled:
+                effect = "and the schedule is disabled; to run it, use `enable --catch-up`"
+            warnings.append(f"{spec.namespace}/{spec.name}: at {times} is in the past, {effect}")
             if repeated is None and not what.force:
                 repeated = repeated_one_shot(db, head, spec, row, bounded=what.bounded)
     return warnings, repeated

@@ -55,6 +55,23 @@ async def test_a_dry_run_says_of_each_instant_what_the_backfill_then_does() -> N
     assert (twice["runs"], {each["why"] for each in twice["left"]}) == ([], {"has_run", "missed_window"})
 
 
+async def test_a_past_at_added_to_a_disabled_schedule_warns_and_is_not_planned():
+    owner, _, _ = live_cluster()
+    await change(owner, "/v1/apply", {"schedules": [HOURLY]}, 1)
+    owner.clock.now_ms = NOW_MS + 20_000
+    await change(owner, "/v1/disable", NAME, 2)
+    at = "2026-01-01T00:00:10Z"
+    edited = NAME | {"at": at, "command": HOURLY["command"]}
+    (warning,) = decoded(await change(owner, "/v1/apply", {"schedules": [edited]}, 3))["warnings"]
+    assert "enable --catch-up" in warning
+    span = NAME | {"from": at, "to": at}
+    assert (await change(owner, "/v1/backfill", span, 4)).status == 422
+    await change(owner, "/v1/enable", NAME, 5)
+    # The hourly trigger served that period, so a backfill needs the override.
+    assert decoded(await change(owner, "/v1/backfill", span, 6))["runs"] == []
+    assert len(decoded(await change(owner, "/v1/backfill", span | {"force": True}, 7))["runs"]) == 1
+
+
 async def test_what_the_calendar_leaves_out_is_listed_and_gets_no_run() -> None:
     owner, _, _ = live_cluster()
     excluding = HOURLY | {"exclude": ["wed 21:00-22:00"]}  # 2025-12-31 is a Wednesday

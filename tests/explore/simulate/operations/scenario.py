@@ -175,7 +175,7 @@ class Scenario:
         if not self._exists(name):
             return
         intent = self.oracle.intents[name]
-        span_s = START_S + from_s, int(min(START_S + to_s, intent.disabled_s or self.cluster.now_s()))
+        span_s = START_S + from_s, int(min(START_S + to_s, self._planned_until_s(intent)))
         if span_s[0] > span_s[1]:
             return
         await self.do_why(name, from_s, to_s)
@@ -190,6 +190,13 @@ class Scenario:
             reply = await self._change("backfill", name, body)
             if reply and len(reply["runs"]) != expected:
                 self._report(f"rule 1: backfill created {len(reply['runs'])} runs instead of {expected}")
+
+    def _planned_until_s(self, intent):
+        """Return the latest time that a backfill must accept. Later times need the schedule to be enabled first."""
+        if intent.disabled_s is None:
+            return self.cluster.now_s()
+        added_while_disabled = intent.timetable.one_shots if intent.calendar_since_s > intent.disabled_s else ()
+        return min([intent.disabled_s, *(each - 1 for each in added_while_disabled)])
 
     async def do_why(self, name, from_s, to_s):
         span = {"from": timestamp(START_S + from_s), "to": timestamp(START_S + to_s)}
